@@ -41,7 +41,7 @@ pub(crate) async fn operation<O: Operation>(parts: &mut Parts, body: Body) -> Ht
     let query = query(parts)?;
     let revision = if O::REPLACES { if_match(&parts.headers)? } else { 0 };
     let body = match O::Body::BYTES_MAX {
-        0 => serde_json::from_str("null").expect("an empty body type parses from null"),
+        0 => serde_json::from_slice(b"null").expect("an empty body type parses from null"),
         max => {
             let (body, bytes): (O::Body, _) = json(parts, body, max).await?;
             body.check(bytes)?;
@@ -57,6 +57,11 @@ pub(crate) async fn json<T: DeserializeOwned>(
     body: Body,
     max: usize,
 ) -> HttpResult<(T, usize)> {
+    let bytes = json_bytes(parts, body, max).await?;
+    Ok((serde_json::from_slice(&bytes).map_err(invalid_json)?, bytes.len()))
+}
+
+async fn json_bytes(parts: &Parts, body: Body, max: usize) -> HttpResult<Bytes> {
     let headers = &parts.headers;
     let kind = header_text(headers, header::CONTENT_TYPE).unwrap_or("");
     let essence = kind.split(';').next().unwrap_or("").trim();
@@ -66,11 +71,13 @@ pub(crate) async fn json<T: DeserializeOwned>(
     if body.size_hint().upper().unwrap_or(u64::MAX).min(max as u64) > SMALL_BYTES_MAX {
         Places::of(&parts.extensions).acquire(Pool::LargeBodies).await?;
     }
-    let bytes = bytes(headers, body, max).await?;
-    match serde_json::from_slice(&bytes) {
-        Ok(value) => Ok((value, bytes.len())),
-        Err(e) if e.is_data() => Err(problem::BODY_INVALID.because(format!("invalid body: {e}"))),
-        Err(e) => Err(problem::JSON_INVALID.because(format!("the body is not JSON: {e}"))),
+    bytes(headers, body, max).await
+}
+
+fn invalid_json(e: serde_json::Error) -> Failure {
+    match e.is_data() {
+        true => problem::BODY_INVALID.because(format!("invalid body: {e}")),
+        false => problem::JSON_INVALID.because(format!("the body is not JSON: {e}")),
     }
 }
 

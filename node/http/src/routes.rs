@@ -3,12 +3,16 @@
 use crate::input;
 use crate::problem::HttpResult;
 use axum::extract::{FromRequestParts, Request, State};
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use axum::{Json, Router};
+use futures::future::BoxFuture;
 use quorate_protocol::api::planes::Register;
 use quorate_protocol::operation::Operation;
 use std::sync::Arc;
+
+pub(crate) type BoxedReply = BoxFuture<'static, HttpResult<Response>>;
 
 /// The state that the handlers of one plane share.
 pub trait Handlers: Sized + Send + Sync + 'static {
@@ -44,24 +48,40 @@ impl<H: Handlers> Routes<H> {
     pub fn served_by(self, handlers: Arc<H>) -> Router {
         self.0.with_state(handlers)
     }
+
+    /// Takes a function pointer, so that axum's layers are compiled once for the whole plane.
+    fn add(
+        self,
+        method: Method,
+        path: &str,
+        answer: fn(Arc<H>, H::Caller, Request) -> BoxedReply,
+    ) -> Self {
+        let method = MethodFilter::try_from(method).expect("an ordinary method");
+        let handler = move |State(handlers): State<Arc<H>>, by: H::Caller, request: Request| {
+            answer(handlers, by, request)
+        };
+        Self(self.0.route(path, on(method, handler)))
+    }
 }
 
 impl<H: Handle<O>, O: Operation> Register<O> for Routes<H> {
     fn register(self) -> Self {
         // Only the client plane checks grants, so this route would serve callers without one.
         const { assert!(!O::NEEDS_GRANT, "list operations with a grant for the client plane") };
-        let method = MethodFilter::try_from(O::METHOD).expect("an ordinary method");
-        Self(self.0.route(O::PATH, on(method, answer::<H, O>)))
+        self.add(O::METHOD, O::PATH, |handlers, by, request| {
+            Box::pin(answer::<H, O>(handlers, by, request))
+        })
     }
 }
 
 async fn answer<H: Handle<O>, O: Operation>(
-    State(handlers): State<Arc<H>>,
+    handlers: Arc<H>,
     by: H::Caller,
     request: Request,
-) -> HttpResult<(StatusCode, Json<O::Reply>)> {
+) -> HttpResult<Response> {
     let (mut parts, body) = request.into_parts();
     let operation = input::operation::<O>(&mut parts, body).await?;
     let status = StatusCode::from_u16(O::STATUS).expect("operations have valid statuses");
-    Ok((status, Json(handlers.handle(by, operation).await?)))
+    let reply = handlers.handle(by, operation).await?;
+    Ok((status, Json(reply)).into_response())
 }

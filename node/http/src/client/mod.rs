@@ -14,6 +14,7 @@ use crate::input;
 use crate::middleware::{Limits, wrap};
 use crate::problem::HttpResult;
 use crate::problem::responses::{EDIT, READ, UPLOAD, WRITE};
+use crate::routes::BoxedReply;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -57,8 +58,8 @@ impl<H: HomeApi> ClientPlane<H> {
     where
         H: Perform<O>,
     {
-        let method = MethodFilter::try_from(O::METHOD).expect("an ordinary method");
-        self.routes = self.routes.route(O::PATH, on(method, handle::<H, O>));
+        self =
+            self.route(O::METHOD, O::PATH, |home, request| Box::pin(handle::<H, O>(home, request)));
         let problems: &[_] = match (O::Body::BYTES_MAX > 0, O::REPLACES, O::METHOD == Method::GET) {
             (true, true, _) => &[READ, WRITE, EDIT],
             (true, false, _) => &[READ, WRITE],
@@ -68,6 +69,13 @@ impl<H: HomeApi> ClientPlane<H> {
         };
         crate::openapi::describe::<O>(&mut self.document, problems);
         self
+    }
+
+    /// Takes a function pointer, so that axum's layers are compiled once for the whole plane.
+    fn route(self, method: Method, path: &str, handle: fn(Arc<H>, Request) -> BoxedReply) -> Self {
+        let method = MethodFilter::try_from(method).expect("an ordinary method");
+        let handler = move |State(home): State<Arc<H>>, request: Request| handle(home, request);
+        Self { routes: self.routes.route(path, on(method, handler)), document: self.document }
     }
 
     pub fn document(&self) -> &utoipa::openapi::OpenApi {
@@ -98,7 +106,7 @@ async fn no_store(mut reply: Response) -> Response {
 }
 
 async fn handle<H: Perform<O> + HomeApi, O: Operation>(
-    State(home): State<Arc<H>>,
+    home: Arc<H>,
     request: Request,
 ) -> HttpResult<Response> {
     let (mut parts, body) = request.into_parts();
