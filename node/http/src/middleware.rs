@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 struct PlaneState {
     name: &'static str,
     limits: Limits,
+    forbids_caching: bool,
     pools: Arc<Pools>,
     /// By status and method. Building the labels for each request would cost more than counting.
     metrics: Mutex<BTreeMap<(u16, &'static str), MetricsByRoute>>,
@@ -55,8 +56,18 @@ impl PlaneState {
 
 /// Adds the middleware to `router`, and replies for unknown routes and methods.
 pub fn wrap(name: &'static str, limits: Limits, router: Router) -> Router {
-    let pools = Pools::new(name, &limits);
-    let state = Arc::new(PlaneState { name, limits, pools, metrics: Mutex::default() });
+    add_layer(name, limits, false, router)
+}
+
+/// Like [`wrap`], but keeps replies out of browsers' caches, where content would outlive its deletion.
+pub(crate) fn wrap_uncached(name: &'static str, limits: Limits, router: Router) -> Router {
+    add_layer(name, limits, true, router)
+}
+
+/// There is only one layer, because each one clones all inner ones for every request.
+fn add_layer(name: &'static str, limits: Limits, forbids_caching: bool, router: Router) -> Router {
+    let (pools, metrics) = (Pools::new(name, &limits), Mutex::default());
+    let state = Arc::new(PlaneState { name, limits, forbids_caching, pools, metrics });
     router
         .fallback(unknown_route)
         .method_not_allowed_fallback(wrong_method)
@@ -117,7 +128,10 @@ async fn handle(State(plane): State<Arc<PlaneState>>, request: Request, next: Ne
     } else {
         run_within_limits(&plane, id, &places, request, next).await
     };
-    let reply = finish(reply.into_response(), id);
+    let mut reply = finish(reply.into_response(), id);
+    if plane.forbids_caching {
+        reply.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
     let route = route.as_ref().map_or("unmatched", MatchedPath::as_str);
     plane.count(route, method, reply.status().as_u16(), started.elapsed());
     match exchange {

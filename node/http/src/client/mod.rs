@@ -11,7 +11,7 @@ pub(crate) mod session;
 
 use crate::home_api::{At, HomeApi, Perform};
 use crate::input;
-use crate::middleware::{Limits, wrap};
+use crate::middleware::{Limits, wrap_uncached};
 use crate::problem::HttpResult;
 use crate::problem::responses::{EDIT, READ, UPLOAD, WRITE};
 use crate::routes::BoxedReply;
@@ -94,15 +94,8 @@ impl<H: HomeApi> ClientPlane<H> {
         let reply = ([(header::CONTENT_TYPE, "application/json")], bytes::Bytes::from(document));
         let serve = get(move || std::future::ready(reply.clone()));
         let routes = self.routes.route("/v1/openapi.json", serve);
-        wrap("client", limits, routes.with_state(home))
-            .layer(axum::middleware::map_response(no_store))
+        wrap_uncached("client", limits, routes.with_state(home))
     }
-}
-
-/// Keeps content out of a browser's cache, where it would outlive its deletion.
-async fn no_store(mut reply: Response) -> Response {
-    reply.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    reply
 }
 
 async fn handle<H: Perform<O> + HomeApi, O: Operation>(
