@@ -55,6 +55,10 @@ impl ReadRounds {
         let _task = quorate_net::tasks::essential("raft-reads");
         let (mut waiting, mut turn) = (Vec::new(), 0);
         while queue.recv_many(&mut waiting, READS_MAX).await > 0 {
+            // tokio runs a woken task next, so the first read would otherwise get a round alone.
+            tokio::task::yield_now().await;
+            let room = READS_MAX.saturating_sub(waiting.len());
+            waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
             let mut chosen = std::pin::pin!(self.ask_chosen(turn));
             let result = match tokio::time::timeout(CHOSEN_WAIT_MAX, &mut chosen).await {
                 Ok(Some(index)) => Ok(index),
