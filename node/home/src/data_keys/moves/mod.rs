@@ -16,12 +16,13 @@ use quorate_core::types::{KeyId, Mono};
 use quorate_home::command::MoveStep;
 use quorate_home::moves::rows::MoveRow;
 use quorate_home::moves::state;
-use quorate_home::rows::table;
+use quorate_home::rows::{EpochRow, table};
 use quorate_home::{BATCH_ITEMS_MAX, Command, read};
 use quorate_net::join::join_few;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_protocol::api::moves::MoveState;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
+use quorate_protocol::reshare::MovedKey;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -31,6 +32,9 @@ const POLL_MS: u64 = 250;
 const BATCHES_MAX: usize = 8;
 /// Longest pause after failures. Each attempt may be an entry in the custodians' logs.
 const BACKOFF_MS_MAX: u64 = 16_000;
+/// Rows that one view reads. Each may come from the disk, and a commit waits for the view, and
+/// all later reads for that commit.
+const ROWS_AT_ONCE: usize = 16;
 /// Pause after reading rows of which none has to move.
 const SCAN_PAUSE_MS: u64 = 2;
 /// Delay of a command about first reads, so that many share it.
@@ -145,7 +149,7 @@ impl<'a> Walk<'a> {
         sleep_ms(backoff_ms).await;
         let mut keys = Vec::new();
         loop {
-            if let Err(e) = self.add_keys(&mut keys, cursor, size) {
+            if let Err(e) = self.add_keys(&mut keys, cursor, size).await {
                 self.mover.wait_for(&e);
                 self.step.failed(e);
                 sleep_ms(BACKOFF_MS_MAX).await;
@@ -160,28 +164,36 @@ impl<'a> Walk<'a> {
     }
 
     /// Adds keys that are in use, and then the next ones after `cursor`.
-    fn add_keys(&self, keys: &mut Vec<Candidate>, cursor: &mut Vec<u8>, size: usize) -> Result<()> {
-        let Mover { cx, openings, shard, number, .. } = self.mover;
+    async fn add_keys(
+        &self,
+        keys: &mut Vec<Candidate>,
+        cursor: &mut Vec<u8>,
+        size: usize,
+    ) -> Result<()> {
+        let Mover { cx, shard, .. } = self.mover;
         let in_use = cx.move_notes[shard.number as usize].lock().in_use.take(size - keys.len());
-        let rows = shard.view(|kv| {
-            let mut rows = Vec::new();
-            for key in &in_use {
-                let row = state::live_split(kv, key)?.filter(|row| row.is_unmoved(number));
-                rows.extend(row.map(|row| (state::describe(key.chat, key.epoch, &row), row)));
-            }
-            if let room @ 1.. = size - keys.len() - rows.len() {
-                rows.extend(state::next_splits(kv, cursor, room)?);
-            }
-            Ok(rows)
-        })?;
-        for (key, row) in rows {
-            // A share that is still on its way would arrive after the old ones were destroyed.
-            let is_ready = row.is_unmoved(number) && !openings.is_running(&key.key_id);
-            if is_ready && self.in_flight.lock().insert(key.key_id) {
-                keys.push(Candidate::new(key, &row));
+        for key in in_use {
+            if let Some(row) = shard.view(|kv| state::live_split(kv, &key))? {
+                keys.extend(self.claim(state::describe(key.chat, key.epoch, &row), &row));
             }
         }
+        let mut room = size - keys.len();
+        while room > 0 {
+            let limit = room.min(ROWS_AT_ONCE);
+            let rows = shard.view(|kv| state::next_splits(kv, cursor, limit))?;
+            keys.extend(rows.iter().filter_map(|(key, row)| self.claim(*key, row)));
+            room = if cursor.is_empty() { 0 } else { room - limit };
+            tokio::task::yield_now().await;
+        }
         Ok(())
+    }
+
+    /// Reserves a key for one batch, if it has to move. Nothing may be awaited since `row` was read.
+    fn claim(&self, key: MovedKey, row: &EpochRow) -> Option<Candidate> {
+        let Mover { openings, number, .. } = self.mover;
+        // A share that is still on its way would arrive after the old ones were destroyed.
+        let is_ready = row.is_unmoved(number) && !openings.is_running(&key.key_id);
+        (is_ready && self.in_flight.lock().insert(key.key_id)).then(|| Candidate::new(key, row))
     }
 }
 
