@@ -74,6 +74,35 @@ pub struct HomeCluster {
     pub id: Option<ClusterId>,
 }
 
+/// A [`Stamped`] in its encoded form, which tells the leader its size before it joins a proposal.
+pub struct EncodedCommand(Vec<u8>);
+
+impl EncodedCommand {
+    pub fn new<R: CryptoRng + ?Sized>(
+        command: Command,
+        caller: Option<HomeCluster>,
+        rng: &mut R,
+    ) -> Self {
+        let stamped = Stamped { randomness: EntryRandomness::draw(rng), command, caller };
+        Self(codec::encode(PROPOSAL_VERSION, &stamped))
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the encoding of the [`Proposal`] with these commands.
+    pub fn join(clock_ms: WallMs, commands: &[Self]) -> Vec<u8> {
+        let mut out = codec::encode(PROPOSAL_VERSION, &(clock_ms, commands.len() as u64));
+        out.reserve(commands.iter().map(Self::size_bytes).sum());
+        for command in commands {
+            // Only the proposal has a version byte.
+            out.extend_from_slice(&command.0[1..]);
+        }
+        out
+    }
+}
+
 impl Proposal {
     pub fn new<R: CryptoRng + ?Sized>(
         clock_ms: WallMs,
@@ -464,4 +493,27 @@ fn named(operator: &Operator) -> Result<(), String> {
 fn signed_off(operator: &Operator, reason: &str) -> Result<(), String> {
     named(operator)?;
     at_most("bytes of reason", reason.len(), REASON_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand_chacha::ChaCha20Rng;
+    use rand_core::SeedableRng;
+
+    #[test]
+    fn joined_commands_decode_as_a_proposal() {
+        let caller = Some(HomeCluster { home: HomeId::new("ae").unwrap(), id: None });
+        let command = |at_s| Command::RecoverAlone { at_s };
+        // From 251 on, the number of commands takes more than one byte.
+        for count in [1, COMMANDS_PER_PROPOSAL_MAX as u64] {
+            let mut rng = ChaCha20Rng::seed_from_u64(count);
+            let encode = |n| EncodedCommand::new(command(n), caller.clone(), &mut rng);
+            let bytes = EncodedCommand::join(1 << 40, &Vec::from_iter((0..count).map(encode)));
+            let proposal = Proposal::decode(&bytes).unwrap();
+            assert_eq!((proposal.clock_ms, proposal.encode()), (1 << 40, bytes));
+            let found = proposal.commands.into_iter().map(|c| (c.command, c.caller));
+            assert!(found.eq((0..count).map(|n| (command(n), caller.clone()))));
+        }
+    }
 }

@@ -4,9 +4,9 @@
 
 use crate::consensus::{Consensus, SubmitError, busy};
 use crate::metrics::Metrics;
-use quorate_core::types::{WallMs, codec};
+use quorate_core::types::WallMs;
 use quorate_custody::{
-    Applied, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, HomeCluster, Proposal, committed,
+    Applied, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, EncodedCommand, HomeCluster, committed,
 };
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -24,9 +24,7 @@ const COMMAND_BYTES_MAX: usize = 2 << 20;
 type Answer = Result<Committed<Applied>, SubmitError>;
 
 struct Job {
-    command: Command,
-    bytes: usize,
-    caller: Option<HomeCluster>,
+    command: EncodedCommand,
     clock_ms: WallMs,
     answer: oneshot::Sender<Answer>,
 }
@@ -53,13 +51,14 @@ impl Batcher {
         clock_ms: WallMs,
     ) -> Answer {
         command.within_limits().map_err(SubmitError::Invalid)?;
-        let bytes = codec::encode(0, &command).len();
+        let command = EncodedCommand::new(command, caller, &mut rand::rng());
+        let bytes = command.size_bytes();
         if bytes > COMMAND_BYTES_MAX {
             let why = format!("a command of {bytes} bytes, {COMMAND_BYTES_MAX} are allowed");
             return Err(SubmitError::Invalid(why));
         }
         let (answer, reply) = oneshot::channel();
-        let job = Job { command, bytes, caller, clock_ms, answer };
+        let job = Job { command, clock_ms, answer };
         self.queue.try_send(job).map_err(|_| busy("the proposal queue is full or closed"))?;
         reply
             .await
@@ -79,7 +78,7 @@ async fn run(consensus: Arc<dyn Consensus>, metrics: Metrics, mut jobs: mpsc::Re
         // Lets requests that have already arrived join this proposal.
         tokio::task::yield_now().await;
         let clock_ms = first.clock_ms;
-        let mut bytes = first.bytes;
+        let mut bytes = first.command.size_bytes();
         let mut batch = vec![first];
         while batch.len() < COMMANDS_PER_PROPOSAL_MAX && bytes < FULL_BYTES {
             let Ok(job) = jobs.try_recv() else { break };
@@ -88,7 +87,7 @@ async fn run(consensus: Arc<dyn Consensus>, metrics: Metrics, mut jobs: mpsc::Re
                 held = Some(job);
                 break;
             }
-            bytes += job.bytes;
+            bytes += job.command.size_bytes();
             batch.push(job);
         }
         let (consensus, metrics) = (consensus.clone(), metrics.clone());
@@ -101,13 +100,9 @@ async fn run(consensus: Arc<dyn Consensus>, metrics: Metrics, mut jobs: mpsc::Re
 
 async fn propose(consensus: &dyn Consensus, metrics: &Metrics, batch: Vec<Job>) {
     let clock_ms = batch.iter().map(|j| j.clock_ms).max().unwrap_or(0);
-    let (commands, callers, answers): (Vec<_>, Vec<_>, Vec<_>) =
-        batch.into_iter().map(|j| (j.command, j.caller, j.answer)).collect();
-    let mut proposal = Proposal::new(clock_ms, commands, &mut rand::rng());
-    for (stamped, caller) in proposal.commands.iter_mut().zip(callers) {
-        stamped.caller = caller;
-    }
-    let bytes = proposal.encode();
+    let (commands, answers): (Vec<_>, Vec<_>) =
+        batch.into_iter().map(|j| (j.command, j.answer)).unzip();
+    let bytes = EncodedCommand::join(clock_ms, &commands);
     metrics.batch(answers.len());
     let mut applied =
         consensus.propose(bytes).await.and_then(|(position, reply)| {
