@@ -150,7 +150,11 @@ impl CacheEntry {
 type ExtraChat = (ChatId, tokio::sync::OwnedMutexGuard<CacheEntry>);
 
 /// The cache entry for the creator of a chat whose genesis is on its way to the custodians.
-pub struct CreatorEntry(Subject, Lock<CacheEntry>);
+pub struct CreatorEntry {
+    slot: Lock<CacheEntry>,
+    /// The answer to cache if the custodians accept the genesis.
+    expected: Option<CachedStanding>,
+}
 
 pub struct Directory {
     entries_max: usize,
@@ -301,26 +305,31 @@ impl Directory {
         entry.cache_result(cx, result, now).map_err(OperationError::Home)
     }
 
-    /// Takes the entry before the genesis is sent, so that an invalidation meanwhile is not undone.
-    pub fn creator_entry(&self, who: Subject) -> CreatorEntry {
-        CreatorEntry(who, self.slots.get(who))
-    }
-
-    /// Extends the cached answer about a device to its new chat, which saves a lookup.
+    /// Extends the cached answer about a device to its new chat. Call it before sending the genesis.
     ///
-    /// The custodians in `signed` have signed that the chat has only its genesis. The entry keeps
-    /// the times and log positions of the device's answer, so it is outdated no later than that.
-    pub async fn confirm_creator(&self, entry: CreatorEntry, signed: &BTreeSet<CustodianId>) {
-        let CreatorEntry(who, slot) = entry;
+    /// The answer's log positions are then older than every later statement of the chat, so each
+    /// of them outdates it. An invalidation while the genesis is on its way is not undone either.
+    pub async fn creator_entry(&self, who: Subject) -> CreatorEntry {
+        let slot = self.slots.get(who);
         let of_device = self.slots.get(Subject { chat: None, ..who });
         let of_device = of_device.lock().await;
-        if let Some(known) = &of_device.cached
-            && known.by.iter().all(|(id, _)| signed.contains(id))
+        let expected = of_device.cached.as_ref().map(|known| {
+            let standing = Standing { from_epoch: Some(0), ..known.standing };
+            CachedStanding { who, standing, by: known.by.clone(), ..*known }
+        });
+        CreatorEntry { slot, expected }
+    }
+
+    /// Caches a creator's membership, which saves a lookup.
+    ///
+    /// The custodians in `signed` have signed that the chat has only its genesis.
+    pub fn confirm_creator(&self, creator: CreatorEntry, signed: &BTreeSet<CustodianId>) {
+        let CreatorEntry { slot, expected } = creator;
+        if let Some(cached) = expected
+            && cached.by.iter().all(|(id, _)| signed.contains(id))
             && let Ok(mut entry) = slot.try_lock()
             && entry.cached.is_none()
         {
-            let standing = Standing { from_epoch: Some(0), ..known.standing };
-            let cached = CachedStanding { who, standing, by: known.by.clone(), ..*known };
             *entry = CacheEntry { cached: Some(cached), failed: None };
         }
     }

@@ -252,7 +252,7 @@ async fn create(
     }
     let directory = &leader.access.directory;
     let creator = Subject { account: who.account(), device: who.device(), chat: Some(id) };
-    let entry = directory.creator_entry(creator);
+    let entry = directory.creator_entry(creator).await;
     let replies = relay::submit_to_all(&leader.cx, ChainId::Chat(id), &statement).await;
     let accepted = replies.accepted();
     if !leader.cx.current_policy().satisfied_by(&accepted) {
@@ -271,7 +271,7 @@ async fn create(
         Reply::Chat { repeated, .. } => {
             let is_new = !repeated && replies.acks.values().all(|tip| tip.number == 0);
             if is_new {
-                directory.confirm_creator(entry, &accepted).await;
+                directory.confirm_creator(entry, &accepted);
             }
             Ok(is_new)
         }
