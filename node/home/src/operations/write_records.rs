@@ -333,17 +333,17 @@ async fn answer_repeats(
 ) -> Result<WritePlan> {
     let mut permitted = true;
     let (row, found) = shard.view(|kv| {
-        let row = read::chat(kv, chat)?;
+        let Some(row) = read::chat(kv, chat)? else { return Ok((None, Vec::new())) };
         let mut found: Vec<Vec<Option<IdempotencyRow>>> = Vec::with_capacity(group.len());
         for job in group.iter().map(|j| &j.append) {
             let device = job.who.device();
             let rows =
                 job.messages.iter().map(|(key, _)| read::first_result(kv, chat, &device, key));
             found.push(rows.collect::<Result<_, _>>()?);
-            permitted &= rights::refusal(kv, chat, &job.who.account(), job.action())?.is_none();
+            permitted &= rights::refusal_in(kv, &row, &job.who.account(), job.action())?.is_none();
         }
         let time = read::meta(kv)?.time_ms;
-        Ok((row.map(|r| (r, time)), found))
+        Ok((Some((row, time)), found))
     })?;
     let (row, time) = row.ok_or_else(|| no_chat(chat))?;
     let mut fresh: Vec<RecordIndex> = Vec::new();
