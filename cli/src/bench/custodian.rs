@@ -102,20 +102,36 @@ impl CustodianBench {
     }
 
     /// Creates enough accounts and shares to measure releases for `seconds`.
+    ///
+    /// The other custodians get the accounts and chats too, as they do from clients and homes.
+    /// Otherwise they would fetch them during the measurement, on the same processors.
     pub async fn with_accounts(self, seconds: u64) -> Result<Self, Failure> {
         let authorities = LocalAuthorities::of(&self.layout)?;
         let count = (seconds as usize * ACCOUNTS_PER_SECOND).clamp(64, RELEASED_KEYS);
         let keys = self.batch.max(RELEASED_KEYS / count);
         let (home, deployment) = (&self.home.home, self.home.deployment);
+        let mut others = Vec::new();
+        for other in self.home.trust.custodians().into_keys() {
+            if other != self.custodian
+                && self.home.ask(&other, to_custodian::SealingKey).await.is_ok()
+            {
+                others.push(other);
+            }
+        }
         let accounts = stream::iter(0..count).map(async |_| {
             let (key, genesis) = authorities.new_account()?;
             authorities.registry.register_at(&self.custodian, &genesis).await?;
             let signer = Signer::new(account_id(&genesis), key, deployment, home.clone());
             let (chat, statement) = signer.sign_chat_genesis(false);
             let request = StatementRequest { home: home.clone(), deployment, statement };
-            let reply = self.ask(to_custodian::ChatStatement(request)).await?;
+            let reply = self.ask(to_custodian::ChatStatement(request.clone())).await?;
             if reply.is_err() {
                 return Err(failed("the custodian did not accept a new chat"));
+            }
+            for other in &others {
+                // A custodian that misses one of them fetches it later.
+                let _ = authorities.registry.register_at(other, &genesis).await;
+                let _ = self.home.ask(other, to_custodian::ChatStatement(request.clone())).await;
             }
             let grant = signer.token(&Access::read(vec![chat])).map_err(failed)?.grant().into();
             Ok((grant, self.store_shares(chat, keys).await?))
