@@ -32,11 +32,16 @@ impl Run<'_> {
             Reason::Drill => ("drill", GrantAction::Read),
             Reason::RestoreDrill => (RESTORE_DRILL, GrantAction::Read),
         };
-        let hash = GrantHash::of(&c.grant);
+        let last = self.series.grant.as_ref().filter(|last| last.compact() == c.grant).cloned();
+        let hash = last.as_ref().map_or_else(|| GrantHash::of(&c.grant), |last| *last.hash());
         draft.entry.reason = Some(reason.to_owned());
         let call = ReleaseCall { request, home, ca, node, authority: hash.0, lease_key, keys };
         self.release_shares(draft, Event::Release, &call, |run, draft| {
-            run.verify_grant(draft, c, &hash, action)
+            let grant = match last {
+                Some(grant) => grant,
+                None => run.custody.known.read(&c.grant, &hash)?,
+            };
+            run.verify_grant(draft, c, grant, action)
         })
     }
 
@@ -44,19 +49,21 @@ impl Run<'_> {
         &mut self,
         draft: &mut Draft<'_>,
         c: &Release,
-        hash: &GrantHash,
+        grant: Arc<Grant>,
         action: GrantAction,
     ) -> Result<ValidGrant, Denial> {
-        let grant = self.custody.known.read(&c.grant, hash)?;
         let (account, device) = (grant.claims().account, *grant.device());
         draft.open(DisclosedKind::Account, account.0);
         draft.open(DisclosedKind::Device, device.0);
         let now_ms = draft.time_ms();
         let standings = &self.custody.standings;
+        let standing = cached(&mut self.series.devices, (account, device), || {
+            standings.device(&*self.kv, &account, &device, now_ms)
+        })?;
         let shown = GrantContext {
             deployment: self.custody.deployment.as_ref().ok_or(GrantRefusal::OtherDeployment)?,
             home: &c.home,
-            device: standings.device(self.kv, &account, &device, now_ms)?,
+            device: standing,
             signature_holds: c.signature_holds,
             action,
             now_ms,
@@ -72,15 +79,19 @@ impl Run<'_> {
         }
         let row = tables::GRANT.get(self.kv, GrantKey { device, id: grant.claims().id })?;
         match row {
-            Some(row) if row.hash != hash.0 => return Err(GrantRefusal::IdReused.into()),
+            Some(row) if row.hash != grant.hash().0 => return Err(GrantRefusal::IdReused.into()),
             Some(_) => {}
             None => prune(self.kv, tables::GRANT, tables::GRANT_AGE, now_ms)?,
         }
         self.custody.known.keep(&grant, None);
+        self.series.grant = Some(grant.clone());
         let mut members = BTreeMap::new();
         for range in &grant.claims().chats {
             if c.keys.iter().any(|k| k.chat == range.chat) {
-                members.insert(range.chat, standings.member(self.kv, &range.chat, &account)?);
+                let member = cached(&mut self.series.members, (range.chat, account), || {
+                    standings.member(&*self.kv, &range.chat, &account)
+                })?;
+                members.insert(range.chat, member);
             }
         }
         let budget = match c.reason {
@@ -104,6 +115,20 @@ impl Run<'_> {
         let spent = row.map_or(0, |r| r.spent);
         Ok(ValidGrant { grant, public, members, spent, is_new: row.is_none(), budget })
     }
+}
+
+/// Returns the value of `key`, and calls `read` for it if `known` lacks it.
+fn cached<K: Ord, V: Copy>(
+    known: &mut BTreeMap<K, V>,
+    key: K,
+    read: impl FnOnce() -> Result<V, KvError>,
+) -> Result<V, KvError> {
+    if let Some(value) = known.get(&key) {
+        return Ok(*value);
+    }
+    let value = read()?;
+    known.insert(key, value);
+    Ok(value)
 }
 
 struct ValidGrant {

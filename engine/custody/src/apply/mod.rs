@@ -29,7 +29,7 @@ pub use {
 };
 
 use crate::command::reply::{Applied, ApplyReply, Effect};
-use crate::command::{Command, Proposal, REASON_BYTES_MAX, Stamped};
+use crate::command::{Command, HomeCluster, Proposal, REASON_BYTES_MAX, Stamped};
 use crate::state::budget::Budget;
 use crate::state::budget::storage::{MeteredKv, Written, charge_storage};
 use crate::state::erasure::charges::HomeErasures;
@@ -37,12 +37,15 @@ use crate::state::erasure::remaining::record_erasure;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
 use crate::state::{epochs, releases, tables};
-use quorate_authz::grant::{KnownGrants, NoGrantCache};
+use quorate_authz::grant::{Grant, KnownGrants, NoGrantCache};
 use quorate_authz::officers::{COOL_OFF_MS_MIN, Floor};
+use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::kv::{Kv, KvError};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::table::TableId;
-use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId, KeyId, PolicyId, WallMs};
+use quorate_core::types::{
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyId, PolicyId, WallMs,
+};
 use quorate_log::{
     DisclosedField, DisclosedKind, Entry, EntryRandomness, EntryRef, Event, HexBytes, KeyLine,
     KeyOutcome, Log, OfficersStatement, Subject,
@@ -122,14 +125,12 @@ impl Machine for Custody {
             clock_ms: proposal.clock_ms,
             live: BTreeMap::new(),
             keys_of_homes: BTreeMap::new(),
-            approved: BTreeMap::new(),
+            series: Series::default(),
             freed: BTreeMap::new(),
             ended_waits: Vec::new(),
         };
         let mut applied = Vec::with_capacity(proposal.commands.len());
-        // A store reads no count of shares and changes no approval, so a series shares both.
-        let is_store = |stamped: &Stamped| matches!(stamped.command, Command::StoreShares(_));
-        for series in proposal.commands.chunk_by(|a, b| is_store(a) && is_store(b)) {
+        for series in proposal.commands.chunk_by(Series::continues) {
             for stamped in series {
                 written.set(Written::before(stamped));
                 let one = run.one(stamped)?;
@@ -139,7 +140,7 @@ impl Machine for Custody {
                 run.log_ended_waits(&stamped.randomness)?;
             }
             run.flush_live()?;
-            run.approved.clear();
+            run.series = Series::default();
         }
         let Run { log, kv, .. } = run;
         log.save(kv)?;
@@ -161,12 +162,43 @@ struct Run<'a> {
     live: BTreeMap<u32, i64>,
     /// Changes in the number of keys by home, and by the policy of their oldest share.
     keys_of_homes: BTreeMap<HomeId, BTreeMap<PolicyId, i64>>,
-    /// For each policy, the last home that the current series of stores found it approved for.
-    approved: BTreeMap<PolicyId, HomeId>,
+    series: Series,
     /// The bytes of paid rows that the current command has removed, by home.
     freed: BTreeMap<HomeId, u64>,
     /// The entries that follow the current command's own: the event, and why it was refused.
     ended_waits: Vec<(Event, Option<String>)>,
+}
+
+/// The results of checks that consecutive stores, or consecutive releases, share.
+///
+/// These commands have one entry time, and write none of the rows that the checks read. They also
+/// read no count of shares. Every other command is a series of its own.
+#[derive(Default)]
+struct Series {
+    /// The last caller that no takeover has replaced.
+    served: Option<HomeCluster>,
+    /// The last home that was found approved, and its CA.
+    home: Option<(HomeId, [u8; 32])>,
+    /// The last wrapping version that was found in use.
+    version: Option<u32>,
+    /// For each policy, the last home that it was found approved for.
+    policies: BTreeMap<PolicyId, HomeId>,
+    /// The last valid grant. Only its hash and its parsed form are reused.
+    grant: Option<Arc<Grant>>,
+    devices: BTreeMap<(AccountId, DeviceId), DeviceStanding>,
+    members: BTreeMap<(ChatId, AccountId), MemberStanding>,
+    /// Whether all expired request ids have been removed.
+    is_pruned: bool,
+}
+
+impl Series {
+    fn continues(previous: &Stamped, next: &Stamped) -> bool {
+        matches!(
+            (&previous.command, &next.command),
+            (Command::StoreShares(_), Command::StoreShares(_))
+                | (Command::Release(_), Command::Release(_))
+        )
+    }
 }
 
 /// The log entry under construction for the current command.
@@ -272,9 +304,12 @@ impl Run<'_> {
     fn one(&mut self, stamped: &Stamped) -> Result<Applied, KvError> {
         let time_ms = self.log.time_for(self.clock_ms);
         let command = &stamped.command;
-        if self.is_replaced(stamped.caller.as_ref())? {
-            let entry = EntryRef { index: self.log.size(), leaf: [0; 32], time_ms };
-            return Ok(Applied { entry, effect: Effect::Replaced });
+        if stamped.caller != self.series.served {
+            if self.is_replaced(stamped.caller.as_ref())? {
+                let entry = EntryRef { index: self.log.size(), leaf: [0; 32], time_ms };
+                return Ok(Applied { entry, effect: Effect::Replaced });
+            }
+            self.series.served.clone_from(&stamped.caller);
         }
         if !command.is_logged() {
             return self.apply_unlogged(stamped, time_ms);

@@ -9,7 +9,7 @@ use crate::state::budget::{
     ACCOUNT_BUDGET, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET, SEARCH_BUDGET,
 };
 use crate::state::erasure::pending::pending;
-use crate::state::retention::prune;
+use crate::state::retention::prune_some;
 use crate::state::rows::{self, RequestKey, RequestRow, ShareRow, TombstoneCause};
 use crate::state::tables;
 use crate::state::view::{self, Held};
@@ -234,8 +234,11 @@ impl Run<'_> {
         let row = RequestRow { binding, time_ms, charged: BTreeSet::new() };
         tables::REQUEST.put(self.kv, &id, &row)?;
         tables::REQUEST_AGE.insert(self.kv, (time_ms, &id))?;
-        let end_ms = time_ms.saturating_sub(REQUEST_KEEP_MS);
-        prune(self.kv, tables::REQUEST, tables::REQUEST_AGE, end_ms)?;
+        if !self.series.is_pruned {
+            let end_ms = time_ms.saturating_sub(REQUEST_KEEP_MS);
+            self.series.is_pruned =
+                prune_some(self.kv, tables::REQUEST, tables::REQUEST_AGE, end_ms)?;
+        }
         Ok(Some(row))
     }
 }

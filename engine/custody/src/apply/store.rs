@@ -58,8 +58,10 @@ impl Run<'_> {
             let refused = vec![StoreOutcome::HomeNotApproved; c.items.len()];
             return Ok(Effect::Stored(refused));
         }
-        let version = tables::VERSION.get(self.kv, (KeyKind::Wrapping, c.version))?;
-        if !version.is_some_and(|v| v.state == VersionState::InUse) {
+        let is_in_use = self.series.version == Some(c.version)
+            || view::key_version(self.kv, KeyKind::Wrapping, c.version)?
+                .is_some_and(|v| v.state == VersionState::InUse);
+        if !is_in_use {
             for i in &c.items {
                 draft.key(&i.chat, i.key_id, KeyOutcome::VersionGone, None);
             }
@@ -67,6 +69,7 @@ impl Run<'_> {
             let current = view::version_in_use(self.kv, KeyKind::Wrapping)?;
             return Ok(Effect::WrapAgain { current });
         }
+        self.series.version = Some(c.version);
         let mut outcomes = Vec::with_capacity(c.items.len());
         let mut new = Vec::with_capacity(c.items.len());
         let mut policies = BTreeMap::<_, Vec<_>>::new();
@@ -123,14 +126,14 @@ impl Run<'_> {
         if precedes_erasure(self.kv, (&c.home, &item.chat, item.epoch), &item.key_id)? {
             return Ok(StoreOutcome::Tombstoned);
         }
-        if self.approved.get(&item.policy) != Some(&c.home) {
+        if self.series.policies.get(&item.policy) != Some(&c.home) {
             if !tables::POLICY.contains(self.kv, item.policy)?
                 || tables::LEFT.contains(self.kv, ())?
                 || homes_that_left(self.kv, &item.policy)?.contains(&c.home)
             {
                 return Ok(StoreOutcome::PolicyNotApproved);
             }
-            self.approved.insert(item.policy, c.home.clone());
+            self.series.policies.insert(item.policy, c.home.clone());
         }
         if !self.admit_expiry(&c.home, item, draft.time_ms())? {
             return Ok(StoreOutcome::TimerMismatch);

@@ -182,13 +182,19 @@ impl Run<'_> {
 
     /// Refuses the entry and returns `true` unless the officers approved `home` with this CA.
     pub(super) fn refuse_unapproved_home(
-        &self,
+        &mut self,
         draft: &mut Draft<'_>,
         (home, ca): (&HomeId, &[u8; 32]),
     ) -> Result<bool, KvError> {
+        if self.series.home.as_ref().is_some_and(|last| last.0 == *home && last.1 == *ca) {
+            return Ok(false);
+        }
         let row = tables::HOME.get(self.kv, home)?;
         let why = match row {
-            Some(row) if row.ca == *ca => return Ok(false),
+            Some(row) if row.ca == *ca => {
+                self.series.home = Some((home.clone(), *ca));
+                return Ok(false);
+            }
             Some(_) => "this custodian's officers approved this home with another CA",
             None => "this custodian's officers did not approve this home",
         };

@@ -271,9 +271,21 @@ pub(crate) fn prune<K: KeyPart, R: RowFormat>(
     index: TimeIndex<K>,
     end_ms: WallMs,
 ) -> Result<(), KvError> {
-    for listed in index.all().before::<WallMs>(end_ms).keys(kv, PRUNED_PER_INSERT)? {
+    prune_some(kv, rows, index, end_ms).map(|_| ())
+}
+
+/// Like [`prune`]. Returns `true` only if no such row is left.
+pub(crate) fn prune_some<K: KeyPart, R: RowFormat>(
+    kv: &mut dyn Kv,
+    rows: Table<K, R>,
+    index: TimeIndex<K>,
+    end_ms: WallMs,
+) -> Result<bool, KvError> {
+    let expired = index.all().before::<WallMs>(end_ms).keys(kv, PRUNED_PER_INSERT)?;
+    let is_all = expired.len() < PRUNED_PER_INSERT;
+    for listed in expired {
         rows.delete(kv, &listed.1)?;
         index.delete(kv, &listed)?;
     }
-    Ok(())
+    Ok(is_all)
 }

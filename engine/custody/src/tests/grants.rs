@@ -349,6 +349,36 @@ fn what_a_node_remembers_of_grants_changes_nothing_that_it_decides() {
     }
 }
 
+#[test]
+fn releases_in_one_proposal_share_only_the_checks_that_are_equal() {
+    use GrantRefusal as R;
+    let mut b = stored();
+    b.kv.put(&said_member(&chat(2)), b"left").unwrap();
+    let (text, stranger) = (sign(good()), sign(Claims { account: AccountId([1; 32]), ..good() }));
+    let ask = |n: u8, grant: &str, holds| under(grant, n, holds, vec![key_ref(1, 1)]);
+    let effects = b.effects(vec![
+        Command::Release(ask(1, &text, true)),
+        Command::Release(ask(2, &text, false)),
+        Command::Release(ask(3, &stranger, true)),
+        Command::Release(Release { ca: [7; 32], ..ask(4, &text, true) }),
+        release(5, vec![key_ref(2, 3)]),
+        Command::Release(ask(6, &text, true)),
+        by_quorum(Action::WithdrawHome { home: home("ae") }),
+        Command::Release(ask(7, &text, true)),
+    ]);
+    for (n, expected) in [
+        (0, Ok(1)),
+        (1, Err(Refusal::Grant(R::Signature))),
+        (2, Err(Refusal::Grant(R::DeviceUnknown))),
+        (3, Err(Refusal::HomeNotApproved)),
+        (4, Err(Refusal::Grant(R::NotMember))),
+        (5, Ok(1)),
+        (7, Err(Refusal::HomeNotApproved)),
+    ] {
+        assert_eq!(results(&effects[n]), [expected], "command {n}");
+    }
+}
+
 /// Returns how many keys are released to Anna's phone until a budget refuses one, and the refusal.
 fn drain(b: &mut Bench, reason: Reason) -> (u64, Refusal) {
     let mut released = 0;
