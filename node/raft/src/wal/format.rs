@@ -213,6 +213,12 @@ impl EntriesBody {
         Self { bytes, headers: Vec::new() }
     }
 
+    /// Makes room for this many more entries, whose payloads have `payload_bytes` together.
+    pub fn reserve(&mut self, entries: usize, payload_bytes: usize) {
+        self.bytes.reserve_exact(entries * ENTRY_HEADER_BYTES + payload_bytes);
+        self.headers.reserve_exact(entries);
+    }
+
     pub fn push(&mut self, pos: LogPos, kind: EntryKind, payload: &[u8]) {
         let crc = crc32fast::hash(payload);
         let len = payload.len() as u32;

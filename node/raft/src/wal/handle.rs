@@ -55,6 +55,8 @@ impl GroupWal {
     pub fn append(&self, entries: Vec<NewEntry>, done: WriteCallback) -> Result<(), WalError> {
         let mut bodies = Vec::new();
         let mut body = EntriesBody::new(&[]);
+        let payload_bytes: usize = entries.iter().map(|(_, _, payload)| payload.len()).sum();
+        body.reserve(entries.len(), payload_bytes.min(RECORD_BYTES_MAX));
         for (pos, kind, payload) in &entries {
             if payload.len() > RECORD_BYTES_MAX {
                 return Err(WalError::TooLarge { bytes: payload.len() });
