@@ -22,7 +22,7 @@ use quorate_home::command::{
 use quorate_home::deletion::timers::Writing;
 use quorate_home::read::{shown_header, shown_record};
 use quorate_home::rows::{ChatRow, IdempotencyRow, record_kind};
-use quorate_home::{Command, read};
+use quorate_home::{Command, IDEMPOTENCY_MS_MAX, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::{self, CONTENT_BYTES_MAX, Content, MESSAGES_PER_CALL_MAX, Written};
 use quorate_protocol::peer::KeyRef;
@@ -48,7 +48,7 @@ pub struct NewRecords {
     pub who: Author,
     /// Whether it is the chat's profile, record 0.
     pub profile: bool,
-    /// Idempotency key and content bytes of each.
+    /// Idempotency key and content bytes of each. The keys must be distinct.
     pub messages: Vec<(String, Arc<[u8]>)>,
 }
 
@@ -74,12 +74,13 @@ pub fn contents(request: api::Append) -> Result<Vec<(String, Arc<[u8]>)>> {
     if count == 0 || count > max {
         return Err(invalid(format!("{count} messages; 1 to {max} are allowed")));
     }
-    let mut keys = BTreeSet::new();
-    let mut out = Vec::with_capacity(request.messages.len());
+    let mut keys: Vec<&str> = request.messages.iter().map(|m| m.idempotency_key.as_str()).collect();
+    keys.sort_unstable();
+    if let Some(twice) = keys.windows(2).find(|pair| pair[0] == pair[1]) {
+        return Err(invalid(format!("idempotency key {:?} is used twice", twice[0])));
+    }
+    let mut out = Vec::with_capacity(count);
     for m in request.messages {
-        if !keys.insert(m.idempotency_key.clone()) {
-            return Err(invalid(format!("idempotency key {:?} is used twice", m.idempotency_key)));
-        }
         out.push((m.idempotency_key, encode_content(&m.content)?));
     }
     Ok(out)
@@ -125,7 +126,7 @@ impl Writers {
         {
             let mut queues = self.0.lock();
             let busy = queues.contains_key(&chat);
-            let queue = queues.entry(chat).or_default();
+            let queue = queues.entry(chat).or_insert_with(|| VecDeque::with_capacity(1));
             if queue.len() >= WAITING_MAX {
                 return Err(not_done(format!(
                     "{WAITING_MAX} writes are already queued for this chat"
@@ -143,7 +144,8 @@ impl Writers {
     fn take(&self, chat: &ChatId) -> Option<Vec<AppendJob>> {
         let mut queues = self.0.lock();
         let queue = queues.get_mut(chat)?;
-        let (mut group, mut records, mut bytes) = (Vec::new(), 0, 0);
+        let mut group = Vec::with_capacity(queue.len().min(GROUP_RECORDS_MAX));
+        let (mut records, mut bytes) = (0, 0);
         while let Some(job) = queue.front() {
             records += job.append.messages.len();
             bytes += job.bytes();
@@ -194,26 +196,27 @@ type RecordIndex = (usize, usize);
 /// Writes a group. On error, the caller must fail the unfinished jobs.
 async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob]) -> Result<()> {
     let cx = &data_keys.cx;
-    let shard = cx.shard(&chat).clone();
+    let shard = cx.shard(&chat);
     let mut turns = 0;
     while turns < ATTEMPTS_MAX {
         if group.iter().all(|job| job.done.is_none()) {
             return Ok(());
         }
         let WritePlan { row, permitted, fresh } =
-            answer_repeats(data_keys, &shard, &chat, group).await?;
+            answer_repeats(data_keys, shard, &chat, group).await?;
         let Some(who) = fresh.first().map(|(j, _)| group[*j].append.who.clone()) else {
             return Ok(());
         };
-        if !permitted && reject_forbidden(&shard, &chat, group).await {
+        if !permitted && reject_forbidden(shard, &chat, group).await {
             continue;
         }
         let count = u32::try_from(fresh.len()).unwrap_or(u32::MAX);
+        let (open, next) = (row.open.as_ref().map(|open| (open.key_id, open.epoch)), row.next);
         let found = create_epoch::writable_key_from(
             data_keys,
-            &shard,
+            shard,
             &chat,
-            Some(row.clone()),
+            Some(row),
             Writing::New(count),
             &who,
             None,
@@ -230,8 +233,8 @@ async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob])
             Err(e) => return Err(e),
         };
         turns += 1;
-        let (epoch, first) = match row.open {
-            Some(open) if open.key_id == key.key_id => (open.epoch, row.next),
+        let (epoch, first) = match open {
+            Some((key_id, epoch)) if key_id == key.key_id => (epoch, next),
             _ => (shard.epoch_of(&key)?.0, shard.chat(&chat)?.next),
         };
         if reject_uncovered(&chat, epoch, group) {
@@ -337,17 +340,23 @@ async fn answer_repeats(
         let mut found: Vec<Vec<Option<IdempotencyRow>>> = Vec::with_capacity(group.len());
         for job in group.iter().map(|j| &j.append) {
             let device = job.who.device();
-            let rows =
-                job.messages.iter().map(|(key, _)| read::first_result(kv, chat, &device, key));
-            found.push(rows.collect::<Result<_, _>>()?);
+            let mut rows = Vec::with_capacity(job.messages.len());
+            for (key, _) in &job.messages {
+                rows.push(read::first_result(kv, chat, &device, key)?);
+            }
+            found.push(rows);
             permitted &= rights::refusal_in(kv, &row, &job.who.account(), job.action())?.is_none();
         }
-        let time = read::meta(kv)?.time_ms;
-        Ok((Some((row, time)), found))
+        for known in found.iter_mut().flatten().filter(|known| known.is_some()) {
+            let now_ms = read::meta(kv)?.time_ms.max(data_keys.cx.clock.wall());
+            known.take_if(|first| now_ms.saturating_sub(first.at_ms) >= IDEMPOTENCY_MS_MAX);
+        }
+        Ok((Some(row), found))
     })?;
-    let (row, time) = row.ok_or_else(|| no_chat(chat))?;
+    let row = row.ok_or_else(|| no_chat(chat))?;
     let mut fresh: Vec<RecordIndex> = Vec::new();
-    let mut seen = BTreeSet::new();
+    // The keys of one request are distinct, so only several requests can have duplicates.
+    let (mut seen, is_alone) = (BTreeSet::new(), group.len() == 1);
     for (j, (job, rows)) in group.iter_mut().zip(found).enumerate() {
         if job.done.is_none() {
             continue;
@@ -356,11 +365,6 @@ async fn answer_repeats(
             job.finish(Err(no_chat(chat)));
             continue;
         }
-        let live = |r: &IdempotencyRow| {
-            time.max(data_keys.cx.clock.wall()).saturating_sub(r.at_ms)
-                < quorate_home::IDEMPOTENCY_MS_MAX
-        };
-        let rows: Vec<_> = rows.into_iter().map(|r| r.filter(live)).collect();
         // Compare before writing anything, so that the request stays atomic.
         let known = repeated(data_keys, chat, job, &rows).await;
         if !known.as_ref().is_ok_and(|known| known.len() < rows.len()) {
@@ -380,7 +384,8 @@ async fn answer_repeats(
             continue;
         }
         for (m, ((key, _), known)) in job.append.messages.iter().zip(&rows).enumerate() {
-            if known.is_none() && seen.insert((job.append.who.device(), key.clone())) {
+            if known.is_none() && (is_alone || seen.insert((job.append.who.device(), key.clone())))
+            {
                 fresh.push((j, m));
             }
         }
@@ -587,5 +592,24 @@ pub async fn reseal_profile(
         (index, Reply::Done | Reply::RevisionMismatch { .. }) => Ok(index),
         (_, Reply::Conflict(_)) => Err(not_done(format!("the epoch of chat {chat} changed"))),
         (_, other) => Err(rejected("profile", other)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_keeps_its_order_and_must_have_distinct_keys() {
+        let accepted = |keys: [&str; 3]| {
+            let message = |key: &str| api::NewMessage {
+                idempotency_key: key.to_owned(),
+                content: Content::default(),
+            };
+            let checked = contents(api::Append { messages: keys.map(message).into() }).ok()?;
+            Some(checked.into_iter().map(|(key, _)| key).collect::<String>())
+        };
+        assert_eq!(accepted(["c", "a", "b"]).as_deref(), Some("cab"));
+        assert_eq!(accepted(["a", "b", "a"]), None);
     }
 }
