@@ -25,17 +25,21 @@ impl Exchange {
         others: &[PeerCustodian],
     ) -> Result<bool, KvError> {
         let chain = ChainId::Chat(chat);
-        if self.replica.view(|kv| quorate_custody::has_settlement(kv, &chat))? {
+        // The home sends each statement to all custodians, so the tips are usually equal.
+        let own = self.replica.view(|kv| quorate_custody::chat(kv, &chat))?;
+        let own = own.map(|summary| (summary.tip.number, summary.tip.hash));
+        let differs = reported.values().any(|tip| Some((tip.number, tip.hash)) != own);
+        if differs && self.replica.view(|kv| quorate_custody::has_settlement(kv, &chat))? {
             for other in others {
                 if !self.follow_settlement(other, chat, reported.get(&other.id)).await? {
                     reported.remove(&other.id);
                 }
             }
         }
-        let current = self.catch_up(chain, &reported, others).await?;
+        let current = !differs || self.catch_up(chain, &reported, others).await?;
         for other in others {
             let Some(tip) = reported.get(&other.id) else { continue };
-            let branch = self.branch_of(other, chat, tip).await?;
+            let branch = if differs { self.branch_of(other, chat, tip).await? } else { None };
             if self.budgets.lock().is_skipped(&other.id) {
                 continue;
             }
