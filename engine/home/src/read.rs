@@ -65,6 +65,12 @@ pub fn current_policy(kv: &dyn KvRead) -> KvResult<Option<(Policy, Margins)>> {
     meta(kv)?.policy.map_or(Ok(None), |id| policy(kv, &id))
 }
 
+/// Like [`current_policy`], but does not parse the policy.
+pub fn current_policy_id(kv: &dyn KvRead) -> KvResult<Option<(PolicyId, Margins)>> {
+    let Some(id) = meta(kv)?.policy else { return Ok(None) };
+    Ok(table::POLICY.get(kv, id)?.map(|row| (id, row.margins)))
+}
+
 pub fn policy(kv: &dyn KvRead, id: &PolicyId) -> KvResult<Option<(Policy, Margins)>> {
     let Some(row) = table::POLICY.get(kv, id)? else {
         return Ok(None);

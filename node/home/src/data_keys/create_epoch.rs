@@ -149,10 +149,10 @@ async fn open_next(
         resume(data_keys, shard, chat).await?;
         return Ok(None);
     }
-    let Some((policy, margins)) = shard.view(read::current_policy)? else {
+    let Some((policy_id, margins)) = shard.view(read::current_policy_id)? else {
         return Err(not_done("no policy is set yet"));
     };
-    let policy = Arc::new(policy);
+    let policy = cx.known_policy(shard, &policy_id)?;
     cx.wait_usable(&policy, chat).await?;
     let sessions = data_keys.sessions.ensure(cx, shard, &policy).await?;
     let target = EpochTarget {
