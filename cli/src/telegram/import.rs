@@ -533,6 +533,10 @@ impl Importer {
         let (has_files, known) = reading.await?;
         self.count_deleted(&chat, earlier + known).await?;
         let earlier = if has_files { first..earlier } else { 0..0 };
+        let profile_files = files::named(&self.survey.chats[index].fields.clone().into());
+        if earlier.is_empty() && profile_files.is_empty() {
+            return Ok(());
+        }
         self.blocking(move |this| this.update_files(index, &chat, earlier)).await
     }
 

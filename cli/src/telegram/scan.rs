@@ -7,7 +7,8 @@
 use super::encoding::{Decoder, Encoding};
 use std::io::{self, BufRead, BufReader, Read};
 
-const BUFFER_BYTES: usize = 64 << 10;
+/// Each chat is read by a scanner of its own, and most chats are short.
+const BUFFER_BYTES: usize = 8 << 10;
 const KEY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
