@@ -22,6 +22,18 @@ impl Fields {
     }
 }
 
+/// Like [`Fields`], without allocating. `N` must be the length of the result.
+pub(crate) fn join_fixed<const N: usize>(fields: &[&[u8]]) -> [u8; N] {
+    let (mut out, mut at) = ([0; N], 0);
+    for field in fields {
+        out[at..at + 4].copy_from_slice(&(field.len() as u32).to_le_bytes());
+        out[at + 4..at + 4 + field.len()].copy_from_slice(field);
+        at += 4 + field.len();
+    }
+    assert_eq!(at, N);
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -41,6 +53,7 @@ mod tests {
     #[test]
     fn frozen_vector() {
         let bytes = Fields::new("ab").add(&[]).add(&[7; 3]).finish();
+        assert_eq!(join_fixed::<17>(&[b"ab", &[], &[7; 3]])[..], bytes[..]);
         assert_eq!(hex::encode(bytes), "0200000061620000000003000000070707");
     }
 }

@@ -7,14 +7,16 @@
 
 pub mod record_keys;
 
-use super::{aead, fields::Fields, labels};
-use crate::crypto::subkeys::Subkeys;
-use crate::types::{ChatId, DeploymentId, KeyId, MessageId, Revision};
+use super::{aead, fields::join_fixed, labels};
+use crate::crypto::subkeys::{self, Subkeys};
+use crate::types::{ChatId, DataKey, DeploymentId, KeyId, MessageId, Revision, Secret};
 
 /// Format version of a sealed record; part of the associated data.
 pub const RECORD_VERSION: u8 = 1;
 /// Bytes of nonce and tag.
 pub const RECORD_OVERHEAD: usize = aead::OVERHEAD;
+/// Bytes of the associated data: eight fields, each after its length.
+const ASSOCIATED_LEN: usize = 8 * 4 + labels::RECORD.len() + 1 + 16 + 32 + 8 + 4 + 16 + 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum RecordKind {
@@ -45,16 +47,17 @@ pub struct RecordBinding {
 }
 
 impl RecordBinding {
-    fn associated_data(&self) -> Vec<u8> {
-        Fields::new(labels::RECORD)
-            .add(&[RECORD_VERSION])
-            .add(&self.deployment.0)
-            .add(&self.chat.0)
-            .add(&self.message.to_le_bytes())
-            .add(&self.revision.to_le_bytes())
-            .add(&self.key_id.0)
-            .add(&[self.kind.byte()])
-            .finish()
+    fn associated_data(&self) -> [u8; ASSOCIATED_LEN] {
+        join_fixed(&[
+            labels::RECORD.as_bytes(),
+            &[RECORD_VERSION],
+            &self.deployment.0,
+            &self.chat.0,
+            &self.message.to_le_bytes(),
+            &self.revision.to_le_bytes(),
+            &self.key_id.0,
+            &[self.kind.byte()],
+        ])
     }
 }
 
@@ -76,10 +79,29 @@ pub fn open(
     aead::open(keys.message.expose(), &binding.associated_data(), sealed).map_err(|_| OpenError)
 }
 
+/// The `message` subkey alone, which is all that a reader of records needs.
+#[derive(Debug)]
+pub struct MessageKey(Secret<32>);
+
+impl MessageKey {
+    pub fn derive(key: &DataKey) -> Self {
+        Self(subkeys::derive(labels::SUBKEY_MESSAGE, key.expose()))
+    }
+
+    /// Like [`open`], into `out`, which must be [`RECORD_OVERHEAD`] bytes shorter than `sealed`.
+    pub fn open_into(
+        &self,
+        binding: &RecordBinding,
+        sealed: &[u8],
+        out: &mut [u8],
+    ) -> Result<(), OpenError> {
+        aead::open_into(self.0.expose(), &binding.associated_data(), sealed, out).or(Err(OpenError))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{DataKey, Secret};
     use proptest::prelude::*;
 
     fn keys(byte: u8) -> Subkeys {
@@ -136,7 +158,12 @@ mod tests {
             prop_assert_eq!(sealed.len(), text.len() + RECORD_OVERHEAD);
             prop_assert_eq!(&**open(&keys(1), &b, &sealed).unwrap(), &text[..]);
             prop_assert!(open(&keys(2), &b, &sealed).is_err());
+            let key = MessageKey::derive(&DataKey(Secret::take(&mut [1; 32])));
+            let mut out = vec![0; text.len()];
+            key.open_into(&b, &sealed, &mut out).unwrap();
+            prop_assert_eq!(&out, &text);
             for other in variations(b, bit) {
+                prop_assert!(key.open_into(&other, &sealed, &mut out).is_err());
                 prop_assert_eq!(open(&keys(1), &other, &sealed).unwrap_err(), OpenError);
             }
         }
