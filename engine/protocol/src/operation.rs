@@ -35,7 +35,7 @@ pub trait Operation:
     type Body: RequestBody;
     /// The reply's JSON; [`Nothing`] for none.
     type Reply: Serialize + DeserializeOwned + ToSchema + Send + 'static;
-    /// The type in which a home has the reply. Its JSON is that of [`Self::Reply`].
+    /// The type in which a home has the reply. [`Self::encode_reply`] makes JSON of it.
     type Sent: Serialize + DeserializeOwned + Send + 'static;
 
     const METHOD: Method;
@@ -66,6 +66,11 @@ pub trait Operation:
     fn revision(reply: &Self::Sent) -> Option<Revision>;
     /// The value of the reply's `Location` header.
     fn location(reply: &Self::Sent) -> Option<String>;
+
+    /// Returns the body of the reply.
+    fn encode_reply(reply: Self::Sent) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(&reply)
+    }
 
     /// The path followed by the query string.
     fn uri(&self) -> String {
@@ -313,7 +318,7 @@ macro_rules! value_or {
 /// - `authorization`: the description of this header, if it is not an ordinary grant
 /// - `cookie`: `true` to accept a session cookie
 /// - `reply`: status, type and description
-/// - `sent`: a type with the same JSON, if a home passes on text that it need not parse
+/// - `sent`: the type of a reply that a home has as finished JSON, and how to take that out
 /// - `revision`, `location`: compute the headers `ETag` and `Location` from the reply
 macro_rules! operation {
     (
@@ -329,7 +334,7 @@ macro_rules! operation {
         $(authorization: $authorization:literal,)?
         $(cookie: $cookie:literal,)?
         reply: $status:literal $reply:ty, $reply_text:literal,
-        $(sent: $sent:ty,)?
+        $(sent: $sent:ty, $json:expr,)?
         $(revision: $revision:expr,)?
         $(location: $location:expr,)?
     ) => {
@@ -413,6 +418,10 @@ macro_rules! operation {
                 let location: fn(&Self::Sent) -> Option<String> = value_or!($($location)?; |_| None);
                 location(reply)
             }
+            $(fn encode_reply(reply: Self::Sent) -> serde_json::Result<Vec<u8>> {
+                let json: fn($sent) -> Vec<u8> = $json;
+                Ok(json(reply))
+            })?
         }
     };
 }

@@ -3,6 +3,7 @@
 use crate::error::{Result, not_done};
 use crate::shard::Clock;
 use parking_lot::Mutex;
+use quorate_core::crypto::message::MessageKey;
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
@@ -32,6 +33,11 @@ pub struct LeasedKey {
 impl LeasedKey {
     pub(super) fn opener(&self, deployment: DeploymentId) -> Opener {
         Opener::new(deployment, self.id, &self.key.key())
+    }
+
+    /// Derives the subkey for records, if this is the key `key_id`. Drop it soon.
+    pub fn message_key(&self, key_id: KeyId) -> Option<MessageKey> {
+        (self.id.key_id == key_id).then(|| MessageKey::derive(&self.key.key()))
     }
 
     /// Derives the subkeys. They are not in locked memory, so drop them soon.

@@ -1,17 +1,15 @@
 //! Appending, reading and editing messages.
 
 use crate::access::{self, Author};
-use crate::error::not_done;
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::write_records::{self, NewRecords};
 use crate::operations::{deletions, open_records, planted};
 use quorate_authz::grant::Grant;
-use quorate_home::marks;
+use quorate_core::types::MessageId;
 use quorate_protocol::api::{
-    AppendMessages, Appended, EditMessage, GetMessage, ListMessages, RawMessage, Written,
+    AppendMessages, Appended, EditMessage, GetMessage, JsonText, ListMessages, RawMessage, Written,
 };
 use quorate_protocol::peer::Reason;
-use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 
 impl LeaderOperation for AppendMessages {
@@ -73,7 +71,7 @@ impl LeaderOperation for GetMessage {
 
 impl LeaderOperation for ListMessages {
     /// The finished JSON, so that a forwarding node does not decode each message.
-    type Reply = Box<RawValue>;
+    type Reply = JsonText;
     const WRITES: bool = false;
     fn is_drill_read(&self) -> bool {
         true
@@ -92,15 +90,12 @@ impl LeaderOperation for ListMessages {
         leader.data_keys.fetch_for_deletions(chat, &who, Reason::Read);
         let keys = &leader.data_keys;
         keys.deleters.ask_for_wanted(chat, &who)?;
-        let mut page = match self.query.before {
-            Some(before) => open_records::last_page(keys, &who, chat, from..before, limit).await,
-            None => open_records::page(keys, &who, chat, from, limit).await,
+        let page = match self.query.before {
+            Some(before) => {
+                Box::pin(open_records::last_page(keys, &who, chat, from..before, limit)).await
+            }
+            None => open_records::page(keys, &who, chat, from..MessageId::MAX, limit).await,
         }?;
-        let ids = Vec::from_iter(page.messages.iter().map(|message| message.id));
-        let views = leader.shard.view(|kv| marks::views(kv, &chat, &ids))?;
-        page.messages
-            .iter_mut()
-            .for_each(|message| message.views = views.get(&message.id).copied());
-        Ok((leader.index, to_raw_value(&page).map_err(not_done)?))
+        Ok((leader.index, page.finish()))
     }
 }

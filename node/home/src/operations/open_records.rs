@@ -11,17 +11,17 @@ use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, no_chat, not_done, not_found};
 use crate::shard::blocking;
 use quorate_authz::grant::Grant;
+use quorate_core::crypto::message::{MessageKey, RECORD_OVERHEAD};
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
 use quorate_home::deletion::list::{Ciphertext, Opener};
 use quorate_home::deletion::read::{
     last_shown, page_for, record_for, short_page_for, small_record_for,
 };
 use quorate_home::rows::{RecordHeader, RecordRow};
-use quorate_home::{PAGE_BYTES_MAX, read};
+use quorate_home::{PAGE_BYTES_MAX, marks, read};
 use quorate_http::home_api::HomeError;
-use quorate_protocol::api::{Message, RawMessage};
+use quorate_protocol::api::{JsonText, Message, RawMessage};
 use quorate_protocol::peer::{KeyRef, Reason};
-use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -30,25 +30,60 @@ use std::sync::Arc;
 type Records = Vec<(MessageId, RecordRow)>;
 type LeasedKeys = BTreeMap<KeyId, LeasedKey>;
 type MissingKeys = BTreeMap<KeyId, EpochNo>;
-/// [`open`] or [`open_raw`].
-type Open<T> = fn(&Context, &mut Opener, &ChatId, MessageId, RecordRow) -> Result<T>;
+type Open<T> = fn(&Context, &LeasedKey, &ChatId, MessageId, RecordRow) -> Result<T>;
 
-/// A [`Page`](quorate_protocol::api::Page) whose contents are not parsed.
-#[derive(Serialize)]
+/// The most JSON that a page needs for a message, beyond the length of its ciphertext.
+const FIELDS_BYTES_MAX: usize = 320;
+const PAGE_START: &[u8] = br#"{"messages":["#;
+const NOT_AN_OBJECT: &str = "its content is not a JSON object";
+
+/// A [`Page`](quorate_protocol::api::Page) whose JSON is written up to its last message.
 pub struct RawPage {
-    pub messages: Vec<RawMessage>,
+    json: Vec<u8>,
     skipped: u64,
     next: Option<MessageId>,
 }
 
-/// Returns up to `limit` messages, starting at `from`. The caller must have run ReadIndex.
+impl RawPage {
+    fn append(&mut self, later: &Self) {
+        let messages = &later.json[PAGE_START.len()..];
+        if self.json.len() > PAGE_START.len() && !messages.is_empty() {
+            self.json.push(b',');
+        }
+        self.json.extend_from_slice(messages);
+        self.skipped += later.skipped;
+    }
+
+    pub fn finish(mut self) -> JsonText {
+        write_number(&mut self.json, r#"],"skipped":"#, Some(self.skipped));
+        write_number(&mut self.json, r#","next":"#, self.next);
+        self.json.push(b'}');
+        JsonText(self.json)
+    }
+}
+
+/// Opens the records that one data key encrypted.
+enum RecordKeys {
+    Own(MessageKey),
+    /// A deletion has replaced that key, and its successor has a list of record keys.
+    Listed(Opener),
+}
+
+impl RecordKeys {
+    fn new(cx: &Context, lease: &LeasedKey, key_id: KeyId) -> Self {
+        lease.message_key(key_id).map_or_else(|| Self::Listed(cx.opener(lease)), Self::Own)
+    }
+}
+
+/// Returns the first `limit` messages in `ids`. The caller must have run ReadIndex.
 pub async fn page(
     data_keys: &Arc<DataKeys>,
     who: &AuthorizedCaller,
     chat: ChatId,
-    from: MessageId,
+    ids: Range<MessageId>,
     limit: usize,
 ) -> Result<RawPage> {
+    let (from, end) = (ids.start, ids.end);
     let (mut keys, mut is_large) = (LeasedKeys::new(), false);
     // An attempt is repeated only with more keys, or with a turn for large reads.
     loop {
@@ -59,15 +94,13 @@ pub async fn page(
             let Some((mut records, next)) = loaded else { return Ok((Attempt::Large, keys)) };
             let skipped =
                 records.extract_if(.., |(_, row)| allowed.joined_after(row.epoch)).count();
+            records.retain(|(id, _)| *id < end);
             let missing = add_leased(&work, &allowed, &chat, &records, &mut keys)?;
             if !missing.is_empty() {
                 return Ok((Attempt::Missing(missing), keys));
             }
-            let messages = open_all(&work, &chat, records, &keys)?;
-            Result::<_>::Ok((
-                Attempt::Done(RawPage { messages, skipped: skipped as u64, next }),
-                keys,
-            ))
+            let json = open_all(&work, &chat, &records, &keys)?;
+            Result::<_>::Ok((Attempt::Done(RawPage { json, skipped: skipped as u64, next }), keys))
         });
         let (attempt, known) = attempt.await??;
         keys = known;
@@ -75,7 +108,7 @@ pub async fn page(
             Attempt::Done(page) => return Ok(page),
             Attempt::Large => is_large = true,
             Attempt::Missing(missing) => {
-                for (key_id, lease) in data_keys.keys(chat, missing, who).await {
+                for (key_id, lease) in Box::pin(data_keys.keys(chat, missing, who)).await {
                     keys.insert(key_id, lease?);
                 }
             }
@@ -109,12 +142,11 @@ pub async fn last_page(
     let epochs = headers.iter().map(|(_, header)| header.epoch);
     who.may_all(&chat, epochs.filter(|epoch| !who.joined_after(*epoch)))?;
     let mut all =
-        RawPage { messages: Vec::new(), skipped: 0, next: (end > ids.start).then_some(end) };
+        RawPage { json: PAGE_START.to_vec(), skipped: 0, next: (end > ids.start).then_some(end) };
     // A page ends early at large messages, even at those that the reader has hidden.
     while let Some(&(from, _)) = headers.last() {
-        let part = page(data_keys, who, chat, from, headers.len()).await?;
-        all.messages.extend(part.messages.into_iter().filter(|message| message.id < ids.end));
-        all.skipped += part.skipped;
+        let part = page(data_keys, who, chat, from..ids.end, headers.len()).await?;
+        all.append(&part);
         headers.retain(|(id, _)| *id > from && part.next.is_some_and(|next| *id >= next));
     }
     Ok(all)
@@ -151,10 +183,12 @@ pub async fn message(
     chat: ChatId,
     id: MessageId,
 ) -> Result<Message> {
-    read_one(data_keys, who, chat, id, open).await
+    let parse: Open<Message> =
+        |cx, lease, chat, id, row| open(cx, &mut cx.opener(lease), chat, id, row);
+    read_one(data_keys, who, chat, id, parse).await
 }
 
-/// Like [`message`], but leaves the content as text.
+/// Like [`message`], but returns finished JSON.
 pub async fn raw_message(
     data_keys: &Arc<DataKeys>,
     who: &AuthorizedCaller,
@@ -178,7 +212,7 @@ async fn read_one<T: Send + 'static>(
         && let Some(lease) = leased_key(cx, chat, &row)
     {
         who.may(&chat, row.epoch)?;
-        let message = open(cx, &mut cx.opener(&lease), &chat, id, row)?;
+        let message = open(cx, &lease, &chat, id, row)?;
         metrics::counter!("quorate_home_records_read_total").increment(1);
         return Ok(message);
     }
@@ -189,7 +223,7 @@ async fn read_one<T: Send + 'static>(
             cx.shard(&chat).view(|kv| page_for(kv, &chat, &account, ids.clone(), 1, read::headers));
         let (_, header) = header?.pop().ok_or_else(missing)?;
         let key = KeyRef { chat, key_id: header.key_id };
-        let lease = data_keys.key(key, header.epoch, Reason::Read, who).await?;
+        let lease = Box::pin(data_keys.key(key, header.epoch, Reason::Read, who)).await?;
         let is_large = header.bytes > SMALL_READ_BYTES_MAX;
         let own = cx.clone();
         let work = move || {
@@ -197,7 +231,7 @@ async fn read_one<T: Send + 'static>(
             let row = cx.shard(&chat).view(|kv| record_for(kv, &chat, &account, id))?;
             let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
             let has_same_key = (row.epoch, row.key_id) == (header.epoch, header.key_id);
-            has_same_key.then(|| open(cx, &mut cx.opener(&lease), &chat, id, row)).transpose()
+            has_same_key.then(|| open(cx, &lease, &chat, id, row)).transpose()
         };
         // Decrypting a small record is cheaper than taking a turn.
         let opened = match header.bytes < 16 << 10 {
@@ -305,22 +339,29 @@ fn leased_key(cx: &Context, chat: ChatId, row: &RecordRow) -> Option<LeasedKey> 
     own.or_else(|| cx.leases.get(&cx.current_key(chat, row.epoch).ok()?))
 }
 
+/// Returns the JSON of a page, up to its last message.
 fn open_all(
     cx: &Context,
     chat: &ChatId,
-    records: Records,
+    records: &[(MessageId, RecordRow)],
     keys: &LeasedKeys,
-) -> Result<Vec<RawMessage>> {
-    let mut openers: BTreeMap<_, _> =
-        keys.iter().map(|(id, lease)| (*id, cx.opener(lease))).collect();
-    let mut out = Vec::with_capacity(records.len());
+) -> Result<Vec<u8>> {
+    let ids = Vec::from_iter(records.iter().map(|(id, _)| *id));
+    let views = cx.shard(chat).view(|kv| marks::views(kv, chat, &ids))?;
+    let mut keys: BTreeMap<_, _> =
+        keys.iter().map(|(id, lease)| (*id, RecordKeys::new(cx, lease, *id))).collect();
+    let bytes: usize = records.iter().map(|(_, row)| row.sealed.len() + FIELDS_BYTES_MAX).sum();
+    let mut json = Vec::with_capacity(bytes + FIELDS_BYTES_MAX);
+    json.extend_from_slice(PAGE_START);
     for (id, row) in records {
-        let key =
-            openers.get_mut(&row.key_id).ok_or_else(|| not_done("a record's key is missing"))?;
-        out.push(open_raw(cx, key, chat, id, row)?);
+        let key = keys.get_mut(&row.key_id).ok_or_else(|| not_done("a record's key is missing"))?;
+        if json.len() > PAGE_START.len() {
+            json.push(b',');
+        }
+        write_message(cx, key, chat, *id, row, views.get(id).copied(), &mut json)?;
     }
-    metrics::counter!("quorate_home_records_read_total").increment(out.len() as u64);
-    Ok(out)
+    metrics::counter!("quorate_home_records_read_total").increment(records.len() as u64);
+    Ok(json)
 }
 
 /// Decrypts a record and parses its content.
@@ -331,41 +372,87 @@ pub fn open(
     id: MessageId,
     row: RecordRow,
 ) -> Result<Message> {
-    open_raw(cx, opener, chat, id, row)?.parse().map_err(|e| corrupt(chat, id, e.to_string()))
+    let place = row.binding(cx.config.deployment, *chat, id);
+    let key = cx.record_key(opener, Ciphertext::record(id, &row))?;
+    let plain = key.open(&place, &row.sealed).map_err(|e| corrupt(chat, id, e.to_string()))?;
+    let content =
+        serde_json::from_slice(&plain).map_err(|_| corrupt(chat, id, NOT_AN_OBJECT.to_owned()))?;
+    let RecordRow { revision, sent_ms, edited_ms, account, device, epoch, .. } = row;
+    let device = device.to_string();
+    Ok(Message { id, revision, sent_ms, edited_ms, account, device, epoch, views: None, content })
 }
 
 fn open_raw(
     cx: &Context,
-    opener: &mut Opener,
+    lease: &LeasedKey,
     chat: &ChatId,
     id: MessageId,
     row: RecordRow,
 ) -> Result<RawMessage> {
-    let place = row.binding(cx.config.deployment, *chat, id);
-    let key = cx.record_key(opener, Ciphertext::record(id, &row))?;
-    let mut plain = key.open(&place, &row.sealed).map_err(|e| corrupt(chat, id, e.to_string()))?;
-    let content = json_object(std::mem::take(&mut *plain))
-        .ok_or_else(|| corrupt(chat, id, "its content is not a JSON object".to_owned()))?;
-    let RecordRow { revision, sent_ms, edited_ms, account, device, epoch, .. } = row;
-    Ok(RawMessage {
-        id,
-        revision,
-        sent_ms,
-        edited_ms,
-        account,
-        device,
-        epoch,
-        views: None,
-        content,
-    })
+    let mut json = Vec::with_capacity(row.sealed.len() + FIELDS_BYTES_MAX);
+    let mut keys = RecordKeys::new(cx, lease, row.key_id);
+    write_message(cx, &mut keys, chat, id, &row, None, &mut json)?;
+    Ok(RawMessage { revision: row.revision, json: JsonText(json) })
 }
 
-/// Checks the syntax without building a value.
+/// Appends the JSON of a [`Message`], and decrypts the content into its place.
+fn write_message(
+    cx: &Context,
+    keys: &mut RecordKeys,
+    chat: &ChatId,
+    id: MessageId,
+    row: &RecordRow,
+    views: Option<u64>,
+    json: &mut Vec<u8>,
+) -> Result<()> {
+    write_number(json, r#"{"id":"#, Some(id));
+    write_number(json, r#","revision":"#, Some(row.revision.into()));
+    write_number(json, r#","sent_ms":"#, Some(row.sent_ms));
+    write_number(json, r#","edited_ms":"#, row.edited_ms);
+    write_id(json, r#","account":"#, row.account.0);
+    write_id(json, r#","device":"#, row.device.0);
+    write_number(json, r#","epoch":"#, Some(row.epoch.into()));
+    if views.is_some() {
+        write_number(json, r#","views":"#, views);
+    }
+    json.extend_from_slice(br#","content":"#);
+    let (start, place) = (json.len(), row.binding(cx.config.deployment, *chat, id));
+    json.resize(start + row.sealed.len().saturating_sub(RECORD_OVERHEAD), 0);
+    let content = &mut json[start..];
+    let opened = match keys {
+        RecordKeys::Own(key) => key.open_into(&place, &row.sealed, content),
+        RecordKeys::Listed(opener) => {
+            let key = cx.record_key(opener, Ciphertext::record(id, row))?;
+            key.open(&place, &row.sealed).map(|plain| content.copy_from_slice(&plain))
+        }
+    };
+    opened.map_err(|e| corrupt(chat, id, e.to_string()))?;
+    if !is_json_object(&json[start..]) {
+        return Err(corrupt(chat, id, NOT_AN_OBJECT.to_owned()));
+    }
+    json.push(b'}');
+    Ok(())
+}
+
+fn write_number(json: &mut Vec<u8>, name: &str, number: Option<u64>) {
+    json.extend_from_slice(name.as_bytes());
+    serde_json::to_writer(json, &number).expect("writing a number to memory cannot fail");
+}
+
+fn write_id(json: &mut Vec<u8>, name: &str, id: [u8; 32]) {
+    let digit = |n: u8| if n < 10 { b'0' + n } else { b'a' + (n - 10) };
+    let hex = id.map(|byte| [digit(byte >> 4), digit(byte & 15)]);
+    json.extend_from_slice(name.as_bytes());
+    json.push(b'"');
+    json.extend_from_slice(hex.as_flattened());
+    json.push(b'"');
+}
+
+/// Checks the syntax without building a value, so that content cannot change the JSON around it.
 ///
 /// A home writes only valid content. But anybody who once had the key could have made this record.
-fn json_object(plain: Vec<u8>) -> Option<Box<RawValue>> {
-    let json = RawValue::from_string(String::from_utf8(plain).ok()?).ok()?;
-    json.get().starts_with('{').then_some(json)
+fn is_json_object(plain: &[u8]) -> bool {
+    serde_json::from_slice::<&RawValue>(plain).is_ok_and(|json| json.get().starts_with('{'))
 }
 
 fn corrupt(chat: &ChatId, id: MessageId, detail: String) -> OperationError {

@@ -57,7 +57,8 @@ impl Home {
         chat: ChatId,
         id: MessageId,
     ) -> HomeResult<Message> {
-        self.perform(caller, GetMessage { chat, id }).await.map(as_received)
+        let At { shard, index, value } = self.perform(caller, GetMessage { chat, id }).await?;
+        Ok(as_received(At { shard, index, value: value.json }))
     }
     pub async fn page(
         &self,

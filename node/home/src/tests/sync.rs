@@ -239,7 +239,10 @@ async fn pages_go_backwards_over_large_messages_and_show_views() {
     let page = async |from, before, limit| {
         let query = PageQuery { from, before: Some(before), limit: PageLimit(limit) };
         let page = w.homes[1].perform(caller(), ListMessages { chat, query }).await.unwrap();
-        let page: Page = super::calls::as_received(page).value;
+        let text = page.value.0;
+        let page: Page = serde_json::from_slice(&text).unwrap();
+        let is_same = serde_json::to_vec(&page).unwrap() == text;
+        assert!(is_same, "the home writes the JSON that `Page` has");
         assert!(page.messages.iter().all(|m| m.views == (m.id == 5).then_some(7)));
         (Vec::from_iter(page.messages.iter().map(|m| m.id)), page.next)
     };

@@ -15,11 +15,12 @@ use crate::middleware::{Limits, wrap_uncached};
 use crate::problem::HttpResult;
 use crate::problem::responses::{EDIT, READ, UPLOAD, WRITE};
 use crate::routes::BoxedReply;
+use axum::Router;
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on, post};
-use axum::{Json, Router};
 use quorate_protocol::api::LEADER_HEADER;
 use quorate_protocol::api::planes::Register;
 use quorate_protocol::api::sync::SYNC_PATH;
@@ -130,7 +131,13 @@ fn reply<O: Operation>(headers: &HeaderMap, done: At<O::Sent>) -> Response {
     };
     let mut reply = match status {
         StatusCode::NOT_MODIFIED | StatusCode::NO_CONTENT => (status, position, ()).into_response(),
-        _ => (status, position, Json(done.value)).into_response(),
+        _ => {
+            let Ok(json) = O::encode_reply(done.value) else {
+                return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+            };
+            let kind = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
+            (status, position, kind, Body::from(json)).into_response()
+        }
     };
     if let Some(revision) = revision {
         reply.headers_mut().insert(header::ETAG, input::etag(revision));

@@ -24,7 +24,6 @@ use quorate_protocol::operation::PageLimit;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::Value;
-use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -210,21 +209,22 @@ impl Perform<GetMessage> for FakeHome {
             let messages = chats.get(&chat).ok_or_else(|| missing(format!("chat {chat}")))?;
             let found = messages.get(message as usize);
             let found = found.ok_or_else(|| missing(format!("message {message}")))?;
-            Ok(serde_json::from_str(&serde_json::to_string(found).unwrap()).unwrap())
+            let json = JsonText(serde_json::to_vec(found).unwrap());
+            Ok(RawMessage { revision: found.revision, json })
         })
         .await
     }
 }
 
 impl Perform<ListMessages> for FakeHome {
-    async fn perform(&self, caller: Caller, o: ListMessages) -> HomeResult<Box<RawValue>> {
+    async fn perform(&self, caller: Caller, o: ListMessages) -> HomeResult<JsonText> {
         let (chat, from, limit) = (o.chat, o.query.from.unwrap_or(1), o.query.limit.0);
         self.run(caller, move |chats, _| {
             let messages = chats.get(&chat).ok_or_else(|| missing(format!("chat {chat}")))?;
             let rest = messages.get(from as usize..).unwrap_or_default();
             let next = (rest.len() > limit).then(|| from + limit as u64);
             let messages = rest.iter().take(limit).cloned().collect();
-            Ok(to_raw_value(&Page { messages, skipped: 0, next }).unwrap())
+            Ok(JsonText(serde_json::to_vec(&Page { messages, skipped: 0, next }).unwrap()))
         })
         .await
     }

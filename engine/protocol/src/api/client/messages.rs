@@ -9,8 +9,8 @@ use crate::api::registry;
 use crate::api::schema;
 use crate::code::ErrorCode;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
-use quorate_core::types::{AccountId, ChatId, DeviceId, MessageId};
-use serde::{Deserialize, Serialize};
+use quorate_core::types::{AccountId, ChatId, MessageId};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
@@ -101,29 +101,29 @@ pub struct Message {
     pub content: Content,
 }
 
-/// A [`Message`] whose content stays the JSON text that was stored.
+/// A [`Message`] as finished JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RawMessage {
-    pub id: u64,
     pub revision: u32,
-    pub sent_ms: u64,
-    pub edited_ms: Option<u64>,
-    pub account: AccountId,
-    pub device: DeviceId,
-    pub epoch: u32,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub views: Option<u64>,
-    /// Its type guarantees one well-formed value, so it cannot change the JSON around it.
-    pub content: Box<RawValue>,
+    pub json: JsonText,
 }
 
-impl RawMessage {
-    /// Parses the content.
-    pub fn parse(self) -> serde_json::Result<Message> {
-        let Self { id, revision, sent_ms, edited_ms, account, device, epoch, views, content } =
-            self;
-        let (device, content) = (device.to_string(), serde_json::from_str(content.get())?);
-        Ok(Message { id, revision, sent_ms, edited_ms, account, device, epoch, views, content })
+/// The text of one JSON value. It becomes the body of a reply without a copy.
+#[derive(Clone, Debug)]
+pub struct JsonText(pub Vec<u8>);
+
+impl Serialize for JsonText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let value: &RawValue =
+            serde_json::from_slice(&self.0).map_err(<S::Error as serde::ser::Error>::custom)?;
+        value.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for JsonText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = Box::<RawValue>::deserialize(deserializer)?;
+        Ok(Self(Box::<str>::from(value).into_string().into_bytes()))
     }
 }
 
@@ -204,7 +204,7 @@ operation! {
     grant: Read, |o| vec![o.chat],
     cookie: true,
     reply: 200 Page, "A page of messages",
-    sent: Box<RawValue>,
+    sent: JsonText, |page| page.0,
 }
 
 operation! {
@@ -219,7 +219,7 @@ operation! {
     grant: Read, |o| vec![o.chat],
     cookie: true,
     reply: 200 Message, "The message",
-    sent: RawMessage,
+    sent: RawMessage, |message| message.json.0,
     revision: |message| Some(message.revision),
 }
 
