@@ -183,15 +183,13 @@ impl Directory {
         self.devices.lock().get(&(account, device)).copied()
     }
 
-    /// Returns the key of a previously confirmed device that now needs a new lookup.
-    ///
-    /// The key can verify a signature, but does not prove that the device is still live.
-    pub fn known_key(&self, cx: &Context, who: &Subject) -> Option<[u8; 32]> {
-        let public = self.device_key(who.account, who.device)?;
+    /// Returns the cached standing, unless it needs a new lookup.
+    pub fn fresh_standing(&self, cx: &Context, who: &Subject) -> Option<Standing> {
         let slot = self.slots.get(*who);
         // A locked entry means a lookup in progress, perhaps for another chat of the same grant.
-        let fresh = slot.try_lock().is_ok_and(|entry| entry.is_fresh(cx, cx.clock.mono()));
-        (!fresh).then_some(public)
+        let entry = slot.try_lock().ok()?;
+        let standing = entry.cached.as_ref()?.standing;
+        entry.is_fresh(cx, cx.clock.mono()).then_some(standing)
     }
 
     /// Invalidates the cache for an account or chat.

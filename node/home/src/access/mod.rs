@@ -262,14 +262,16 @@ async fn admit_under(
         require_chat(&grant, chat)?;
     }
     let who = Subject { account: claims.account, device: *grant.device(), chat };
-    if let Some(public) = access.directory.known_key(cx, &who)
-        && access.grants.verify(&grant, &public).is_ok()
-    {
+    let fresh = access.directory.fresh_standing(cx, &who);
+    if fresh.is_none() && has_known_signer(access, &grant) {
         meanwhile(&grant);
     }
     // Readers often go on to the grant's other chats, so look those up too.
     let look_up = || cx.unless_cut_off(Box::pin(access.directory.standing(cx, who, &claims.chats)));
-    let mut standing = look_up().await?;
+    let mut standing = match fresh {
+        Some(standing) if !cx.shards.iter().all(|shard| shard.group.is_cut_off()) => standing,
+        _ => look_up().await?,
+    };
     access.grants.verify(&grant, &standing.public).map_err(denied)?;
     let writes = action == GrantAction::Write;
     // No feed reports a join, and custodians can learn of one from each other.
