@@ -257,9 +257,12 @@ pub fn records(
     ids: Range<MessageId>,
     limit: usize,
 ) -> KvResult<Vec<(MessageId, RecordRow)>> {
-    let mut found = Vec::new();
-    for ids in uncleared(kv, chat, ids)? {
-        found.extend(scan_ids(kv, table::RECORD, chat, ids, limit - found.len())?);
+    let [profile, messages] = uncleared(kv, chat, ids)?;
+    let profile = scan_ids(kv, table::RECORD, chat, profile, limit)?.pop();
+    let limit = limit - usize::from(profile.is_some());
+    let mut found = scan_ids(kv, table::RECORD, chat, messages, limit)?;
+    if let Some(profile) = profile {
+        found.insert(0, profile);
     }
     Ok(found)
 }
@@ -307,7 +310,12 @@ fn scan_ids<T: RowFormat<Owned = T>>(
         return Ok(Vec::new());
     }
     let found = table.between((chat, ids.start), (chat, ids.end)).raw(kv, limit)?;
-    found.into_iter().map(|row| table.decode(row).map(|((_, id), row)| (id, row))).collect()
+    let mut rows = Vec::with_capacity(found.len());
+    for row in found {
+        let ((_, id), row) = table.decode(row)?;
+        rows.push((id, row));
+    }
+    Ok(rows)
 }
 
 /// Returns the key that opens an epoch's records, unless the epoch has ended.

@@ -125,7 +125,12 @@ pub(super) fn bounded_page<T>(
         let own = account.map_or(Ok(None), |account| hidden_range(kv, chat, account, ids.start))?;
         let hidden = own.into_iter().chain(withheld_range(kv, chat, ids.start)?).min();
         let end = hidden.map_or(ids.end, |(first, _)| first.min(ids.end));
-        page.extend(read(kv, chat, ids.start..end, limit - page.len())?);
+        let found = read(kv, chat, ids.start..end, limit - page.len())?;
+        if page.is_empty() {
+            page = found;
+        } else {
+            page.extend(found);
+        }
         let Some((_, last)) = hidden else { break };
         ids.start = last + 1;
         ranges += 1;
