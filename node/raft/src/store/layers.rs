@@ -1,12 +1,92 @@
 //! Merges changes in memory with the rows below them, for transactions and redb's buffer.
 
 use quorate_core::types::kv::{KvError, Row};
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// Rows set (`Some`) and removed (`None`), by key.
-pub(super) type Rows = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+/// Sorts like its bytes. Most comparisons end at `head`, and need not follow the pointer.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SortKey<'a> {
+    /// The first 16 bytes, padded with zeros.
+    head: u128,
+    bytes: Cow<'a, [u8]>,
+}
+
+impl<'a> SortKey<'a> {
+    fn new(bytes: Cow<'a, [u8]>) -> Self {
+        let head = bytes.first_chunk::<16>().copied().unwrap_or_else(|| {
+            let mut head = [0; 16];
+            head[..bytes.len()].copy_from_slice(&bytes);
+            head
+        });
+        Self { head: u128::from_be_bytes(head), bytes }
+    }
+}
+
+type RowMap<'a> = BTreeMap<SortKey<'a>, Option<Vec<u8>>>;
+
+/// Rows set (`Some`) and removed (`None`), in order of key.
+#[derive(Clone, Debug, Default)]
+pub struct Rows(RowMap<'static>);
+
+impl Rows {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the earlier change of `key`, if there was one.
+    pub fn insert(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) -> Option<Option<Vec<u8>>> {
+        self.0.insert(SortKey::new(Cow::Owned(key)), value)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &Option<Vec<u8>>)> {
+        self.0.iter().map(|(key, value)| (&*key.bytes, value))
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.keys().map(|key| &*key.bytes)
+    }
+
+    pub(super) fn into_pairs(self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
+        self.0.into_iter().map(|(key, value)| (key.bytes.into_owned(), value))
+    }
+
+    pub(super) fn get<'a>(&'a self, key: &'a [u8]) -> Option<&'a Option<Vec<u8>>> {
+        let map: &'a RowMap<'a> = &self.0;
+        map.get(&SortKey::new(Cow::Borrowed(key)))
+    }
+
+    /// The span must not be empty, or `BTreeMap::range` may panic.
+    fn range<'a>(
+        &'a self,
+        span: Span<'a>,
+    ) -> impl DoubleEndedIterator<Item = (&'a [u8], &'a Option<Vec<u8>>)> {
+        let map: &'a RowMap<'a> = &self.0;
+        let from = Bound::Included(SortKey::new(Cow::Borrowed(span.from)));
+        let to = span.to.map(|to| SortKey::new(Cow::Borrowed(to)));
+        let range =
+            map.range::<SortKey<'a>, _>((from, to.map_or(Bound::Unbounded, Bound::Excluded)));
+        range.map(|(key, value)| (&*key.bytes, value))
+    }
+}
+
+impl Extend<(Vec<u8>, Option<Vec<u8>>)> for Rows {
+    fn extend<I: IntoIterator<Item = (Vec<u8>, Option<Vec<u8>>)>>(&mut self, rows: I) {
+        for (key, value) in rows {
+            self.insert(key, value);
+        }
+    }
+}
+
+impl FromIterator<(Vec<u8>, Option<Vec<u8>>)> for Rows {
+    fn from_iter<I: IntoIterator<Item = (Vec<u8>, Option<Vec<u8>>)>>(rows: I) -> Self {
+        let mut all = Self::default();
+        all.extend(rows);
+        all
+    }
+}
 
 /// A range scan.
 #[derive(Clone, Copy)]
@@ -23,7 +103,6 @@ impl Span<'_> {
         self.limit == 0 || self.to.is_some_and(|to| self.from >= to)
     }
 
-    /// The span must not be empty, or `BTreeMap::range` may panic.
     pub(super) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         (Bound::Included(self.from), self.to.map_or(Bound::Unbounded, Bound::Excluded))
     }
@@ -39,7 +118,7 @@ pub(super) fn merged(
         return Ok(Vec::new());
     }
     let page = under(span)?;
-    let mut range = over.range::<[u8], _>(span.bounds());
+    let mut range = over.range(span);
     let mut over = || match span.reverse {
         false => range.next(),
         true => range.next_back(),
@@ -56,8 +135,8 @@ pub(super) fn merged(
             (None, None) => break,
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
-            (Some((lower, _)), Some((upper, _))) if span.reverse => upper.cmp(lower),
-            (Some((lower, _)), Some((upper, _))) => lower.cmp(upper),
+            (Some((lower, _)), Some((upper, _))) if span.reverse => upper.cmp(lower.as_slice()),
+            (Some((lower, _)), Some((upper, _))) => lower.as_slice().cmp(upper),
         };
         let lower = page.next_if(|_| order.is_le());
         let last = lower.as_ref().filter(|_| more && page.peek().is_none());
@@ -69,7 +148,7 @@ pub(super) fn merged(
         out.extend(lower.filter(|_| order.is_lt()));
         if order.is_ge() {
             if let Some((k, Some(v))) = upper {
-                out.push((k.clone(), v.clone()));
+                out.push((k.to_vec(), v.clone()));
             }
             upper = over();
         }
@@ -89,4 +168,25 @@ pub(super) fn merged(
         }
     }
     Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_sort_like_their_bytes_on_both_sides_of_the_head() {
+        let mut keys: Vec<Vec<u8>> = Vec::new();
+        for zeros in [0, 1, 14, 15, 16, 17] {
+            for end in [vec![], vec![0], vec![1], vec![1, 0], vec![255]] {
+                keys.push([vec![0u8; zeros], end].concat());
+            }
+        }
+        for a in &keys {
+            for b in &keys {
+                let (left, right) = (Cow::Borrowed(a.as_slice()), Cow::Owned(b.clone()));
+                assert_eq!(SortKey::new(left).cmp(&SortKey::new(right)), a.cmp(b), "{a:?} {b:?}");
+            }
+        }
+    }
 }

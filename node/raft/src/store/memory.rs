@@ -15,7 +15,7 @@ pub struct Image {
 
 impl Image {
     pub fn change(&mut self, changes: Changes) {
-        for (k, v) in changes.rows {
+        for (k, v) in changes.rows.into_pairs() {
             match v {
                 Some(v) => self.rows.0.insert(k, v),
                 None => self.rows.0.remove(&k),

@@ -27,12 +27,12 @@ mod txn;
 #[cfg(test)]
 mod tests;
 
+pub use self::layers::Rows;
 pub use self::txn::Txn;
 pub use quorate_net::config::StoreKind;
 
 use crate::wal::disk::create_dir_durably;
 use quorate_core::types::kv::{KvError, KvRead, Row};
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -97,8 +97,7 @@ pub fn walk<E: From<KvError>>(
 /// The changes of one commit.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
-    /// `None` removes the row.
-    pub rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    pub rows: Rows,
     /// `None` keeps the current metadata.
     pub meta: Option<Vec<u8>>,
 }

@@ -25,14 +25,14 @@ type RowTable<'txn> = Table<'txn, &'static [u8], &'static [u8]>;
 pub(super) fn write(table: &mut RowTable<'_>, changes: &Rows) -> Result<(), Error> {
     // Rows of one sequence, with consecutive numbers.
     let mut run: Vec<(&[u8], &[u8])> = Vec::new();
-    for (key, value) in changes {
+    for (key, value) in changes.iter() {
         if run.last().is_some_and(|(last, _)| !follows(last, key)) {
             insert_run(table, &run)?;
             run.clear();
         }
         match value {
-            Some(value) => run.push((key.as_slice(), value.as_slice())),
-            None => drop(table.remove(key.as_slice())?),
+            Some(value) => run.push((key, value.as_slice())),
+            None => drop(table.remove(key)?),
         }
     }
     insert_run(table, &run)
@@ -96,6 +96,8 @@ mod tests {
     use redb::backends::InMemoryBackend;
     use redb::{Database, ReadableTableMetadata, TableDefinition};
 
+    type Batch = std::collections::BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
     const ROWS: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("rows");
 
     fn key(chat: u8, number: u64) -> Vec<u8> {
@@ -103,18 +105,19 @@ mod tests {
     }
 
     /// Writes each batch, compares the table with a map, and returns the number of its leaves.
-    fn leaves_after(batches: Vec<Rows>) -> u64 {
+    fn leaves_after(batches: Vec<Batch>) -> u64 {
         let mut db = Database::builder().create_with_backend(InMemoryBackend::new()).unwrap();
-        let (mut model, mut leaves) = (Rows::new(), 0);
+        let (mut model, mut leaves) = (Batch::new(), 0);
         for batches in batches.chunks(100) {
             let txn = db.begin_write().unwrap();
             let mut table = txn.open_table(ROWS).unwrap();
             for batch in batches {
-                write(&mut table, batch).unwrap();
+                let changes: Rows = batch.clone().into_iter().collect();
+                write(&mut table, &changes).unwrap();
                 model.extend(batch.clone());
             }
             model.retain(|_, value| value.is_some());
-            let mut stored = Rows::new();
+            let mut stored = Batch::new();
             for row in table.iter().unwrap() {
                 let (key, value) = row.unwrap();
                 stored.insert(key.value().to_vec(), Some(value.value().to_vec()));
@@ -131,7 +134,7 @@ mod tests {
     #[test]
     fn sequences_fill_their_pages_however_many_rows_come_together() {
         for together in [1, 10, 320] {
-            let batch = |n: u64| -> Rows {
+            let batch = |n: u64| -> Batch {
                 let numbers = n * together + 1..=(n + 1) * together;
                 let keys = numbers.flat_map(|number| [1, 2, 3].map(|chat| key(chat, number)));
                 keys.map(|key| (key, Some(vec![7; 442]))).collect()
@@ -144,10 +147,10 @@ mod tests {
 
     #[test]
     fn packing_keeps_replaced_removed_large_and_foreign_rows_right() {
-        let rows = |numbers: std::ops::Range<u64>, bytes: usize| -> Rows {
+        let rows = |numbers: std::ops::Range<u64>, bytes: usize| -> Batch {
             numbers.map(|n| (key(1, n), Some(vec![n as u8; bytes]))).collect()
         };
-        let foreign = |n: u64| Rows::from([([key(1, n), vec![0]].concat(), Some(vec![1]))]);
+        let foreign = |n: u64| Batch::from([([key(1, n), vec![0]].concat(), Some(vec![1]))]);
         let mut with_removals = rows(120..200, 300);
         with_removals.extend([100, 129, 199].map(|n| (key(1, n), None)));
         leaves_after(vec![

@@ -101,7 +101,7 @@ struct WriteBuffer {
 
 impl WriteBuffer {
     fn add(&mut self, changes: Changes) {
-        for (k, v) in changes.rows {
+        for (k, v) in changes.rows.into_pairs() {
             let (key, value) = (k.len(), v.as_ref().map_or(0, Vec::len));
             self.filter.insert(hash(&k));
             self.bytes += match self.rows.insert(k, v) {

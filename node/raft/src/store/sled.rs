@@ -100,7 +100,7 @@ impl Database {
 
     fn apply(&self, changes: Changes) -> sled::Result<()> {
         let mut batch = sled::Batch::default();
-        for (k, v) in changes.rows {
+        for (k, v) in changes.rows.into_pairs() {
             match v {
                 Some(v) => batch.insert(row_key(&k), v),
                 None => batch.remove(row_key(&k)),
@@ -254,7 +254,7 @@ impl Store for SledStore {
         match &mut *place {
             Place::Disk(disk) => disk.apply(changes).map_err(self.err("committing"))?,
             Place::Memory(memory, since) => {
-                since.rows.extend(changes.rows.clone());
+                since.rows.extend(changes.rows.clone().into_pairs());
                 since.meta = changes.meta.clone().or(since.meta.take());
                 memory.commit(changes, false)?;
             }

@@ -199,7 +199,7 @@ fn recent_changes_move_into_the_tree_unseen() {
             let value = (!gone).then(|| vec![round as u8; 4 << 10]);
             changes.rows.insert(key, value);
         }
-        for (k, v) in &changes.rows {
+        for (k, v) in changes.rows.iter() {
             match v {
                 Some(v) => model.put(k, v).unwrap(),
                 None => model.delete(k).unwrap(),

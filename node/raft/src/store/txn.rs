@@ -16,7 +16,7 @@ pub struct Txn<'a> {
 impl<'a> Txn<'a> {
     /// `base` must not change during the transaction.
     pub fn new(base: &'a dyn View) -> Self {
-        Self { base, rows: Rows::new() }
+        Self { base, rows: Rows::default() }
     }
 
     pub fn into_changes(self, meta: Option<Vec<u8>>) -> Changes {

@@ -71,9 +71,10 @@ pub enum ChangedRows {
 }
 
 impl ChangedRows {
-    pub fn of<'a>(sorted_keys: impl IntoIterator<Item = &'a Vec<u8>>) -> Self {
+    pub fn of(sorted_keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let mut rows = Vec::new();
-        for (table, rest) in sorted_keys.into_iter().filter_map(|key| key.split_first()) {
+        for key in sorted_keys {
+            let Some((table, rest)) = key.as_ref().split_first() else { continue };
             let (mut id, len) = ([0; 32], rest.len().min(32));
             id[..len].copy_from_slice(&rest[..len]);
             let second = rest[len..].first_chunk::<32>().copied().unwrap_or_default();
@@ -103,11 +104,12 @@ impl ChangedKeys {
     }
 
     /// Notes the changes of the entries up to `index`. Call it before reads can see them.
-    pub fn note<'a>(&self, index: u64, keys: impl IntoIterator<Item = &'a Vec<u8>>) {
+    pub fn note(&self, index: u64, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) {
         let mut collecting = self.0.lock();
         let Some(CollectedKeys { indexes, bytes }) = &mut *collecting else { return };
         for key in keys {
-            if indexes.insert(key.clone(), index).is_none() {
+            let key = key.as_ref();
+            if indexes.insert(key.to_vec(), index).is_none() {
                 *bytes += key.len() + KEY_OVERHEAD_BYTES;
             }
         }
