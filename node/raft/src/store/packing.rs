@@ -6,6 +6,9 @@
 //!
 //! So whenever a sequence reaches a multiple of [`PACK_EVERY`], its latest rows are removed and
 //! inserted again through the cursor. That changes only the layout of the file, and never a row.
+//!
+//! Other small rows also take the cursor if enough of them fall between the same two stored rows, as
+//! keys with a time do. That needs one search for all of them.
 
 use super::layers::Rows;
 use redb::{Error, ReadableTable, Table};
@@ -18,6 +21,10 @@ const OVERLAP_ROWS: u64 = 16;
 const EARLIER_BYTES_MAX: usize = 256 << 10;
 /// A key that ends with a larger number ends with a time, a hash or a text.
 const NUMBER_MAX: u64 = 1 << 40;
+/// Fewer rows are cheaper to insert one by one than through the cursor.
+const GAP_ROWS_MIN: usize = 16;
+/// Larger values do not share a page.
+const SMALL_BYTES_MAX: usize = 2_048;
 
 type RowTable<'txn> = Table<'txn, &'static [u8], &'static [u8]>;
 
@@ -25,9 +32,10 @@ type RowTable<'txn> = Table<'txn, &'static [u8], &'static [u8]>;
 pub(super) fn write(table: &mut RowTable<'_>, changes: &Rows) -> Result<(), Error> {
     // Rows of one sequence, with consecutive numbers.
     let mut run: Vec<(&[u8], &[u8])> = Vec::new();
+    let mut small = Vec::new();
     for (key, value) in changes.iter() {
         if run.last().is_some_and(|(last, _)| !follows(last, key)) {
-            insert_run(table, &run)?;
+            insert_run(table, &run, &mut small)?;
             run.clear();
         }
         match value {
@@ -35,7 +43,8 @@ pub(super) fn write(table: &mut RowTable<'_>, changes: &Rows) -> Result<(), Erro
             None => drop(table.remove(key)?),
         }
     }
-    insert_run(table, &run)
+    insert_run(table, &run, &mut small)?;
+    insert_sorted(table, &small)
 }
 
 /// Splits a key into its sequence and its number.
@@ -49,13 +58,51 @@ fn follows(previous: &[u8], key: &[u8]) -> bool {
     numbered(previous).is_some_and(|(sequence, n)| numbered(key) == Some((sequence, n + 1)))
 }
 
-fn insert_run(table: &mut RowTable<'_>, run: &[(&[u8], &[u8])]) -> Result<(), Error> {
+/// Packs the run if that is due. Otherwise inserts its large rows, and adds the others to `small`.
+fn insert_run<'a>(
+    table: &mut RowTable<'_>,
+    run: &[(&'a [u8], &'a [u8])],
+    small: &mut Vec<(&'a [u8], &'a [u8])>,
+) -> Result<(), Error> {
     if !pack(table, run)? {
         for &(key, value) in run {
-            table.insert(key, value)?;
+            if value.len() <= SMALL_BYTES_MAX {
+                small.push((key, value));
+            } else {
+                table.insert(key, value)?;
+            }
         }
     }
     Ok(())
+}
+
+fn insert_sorted(table: &mut RowTable<'_>, mut rows: &[(&[u8], &[u8])]) -> Result<(), Error> {
+    while let Some(&(first, _)) = rows.first() {
+        let gap = rows_in_gap(table, rows)?;
+        let (now, later) = rows.split_at(gap.unwrap_or(GAP_ROWS_MIN.min(rows.len())));
+        if gap.is_some() {
+            let mut cursor = table.lower_bound_mut(Bound::Included(first))?;
+            for &(key, value) in now {
+                cursor.insert_before(key, value)?;
+            }
+            cursor.close()?;
+        } else {
+            for &(key, value) in now {
+                table.insert(key, value)?;
+            }
+        }
+        rows = later;
+    }
+    Ok(())
+}
+
+/// Counts the leading rows that come before the next stored key, if there are enough for the cursor.
+fn rows_in_gap(table: &RowTable<'_>, rows: &[(&[u8], &[u8])]) -> Result<Option<usize>, Error> {
+    let Some(&[(first, _), .., (last, _)]) = rows.get(..GAP_ROWS_MIN) else { return Ok(None) };
+    let Some(stored) = table.range::<&[u8]>(first..)?.next() else { return Ok(Some(rows.len())) };
+    let (stored, _) = stored?;
+    let next: &[u8] = stored.value();
+    Ok((last < next).then(|| rows.partition_point(|&(key, _)| key < next)))
 }
 
 /// Inserts the run together with the rows before it. Returns false if it changed nothing.
@@ -166,5 +213,21 @@ mod tests {
             rows(330..380, 9_000),
             rows(380..390, 400),
         ]);
+    }
+
+    #[test]
+    fn rows_between_two_stored_ones_fill_their_pages_and_can_be_replaced() {
+        let rows = |times: std::ops::Range<u64>, step: usize, byte: u8| -> Batch {
+            let keys =
+                times.step_by(step).flat_map(|t| [1, 2, 3].map(|c| key(c, u64::MAX / 2 + t)));
+            keys.map(|key| (key, Some(vec![byte; 442]))).collect()
+        };
+        // As above, 240 pages are needed.
+        let leaves = leaves_after((0..4).map(|n| rows(n * 160..(n + 1) * 160, 1, 7)).collect());
+        assert!(leaves <= 280, "{leaves} leaves");
+        // The stored rows leave gaps of one row less than the cursor needs, just enough, and more.
+        for step in [GAP_ROWS_MIN, GAP_ROWS_MIN + 1, 50] {
+            leaves_after(vec![rows(0..200, step, 1), rows(1..150, 1, 2), rows(140..220, 1, 3)]);
+        }
     }
 }
