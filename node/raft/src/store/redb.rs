@@ -11,7 +11,7 @@
 //!
 //! `docs/dependencies.md` has the power cut tests that led to this choice.
 
-use super::filters::{Fence, Fences, KeyFilter, hash};
+use super::filters::{Fence, Fences, KeyFilter, PrefixFences, hash};
 use super::free_pages::{Allocation, PAGE_BYTES, PageSet};
 use super::layers::{Rows, Span, merged};
 use super::lookups::LookupCache;
@@ -88,6 +88,7 @@ struct Tree {
     meta: ReadOnlyTable<&'static str, &'static [u8]>,
     lookups: LookupCache,
     fences: Fences,
+    prefixes: PrefixFences,
 }
 
 /// Changes that are not in the tree yet.
@@ -452,21 +453,28 @@ impl Tree {
             meta: txn.open_table(META).map_err(backend(path, "reading"))?,
             lookups: LookupCache::new(),
             fences: Fences::new(),
+            prefixes: PrefixFences::new(),
         })
     }
 
     fn fence(&self, table: u8) -> Result<Fence, KvError> {
         let next = table.checked_add(1);
         let to = next.as_ref().map(std::slice::from_ref);
-        let end = |reverse| {
-            let found = self.search(Span { from: &[table], to, limit: 1, reverse });
-            found.map(|mut rows| rows.pop().map(|(key, _)| key))
-        };
+        let end = |reverse| self.first_key(Span { from: &[table], to, limit: 1, reverse });
         Ok(end(false)?.zip(end(true)?))
     }
 
+    /// Returns the first key in the span's direction, without copying its value.
+    fn first_key(&self, span: Span<'_>) -> Result<Option<Vec<u8>>, KvError> {
+        let mut range = self.rows.range::<&[u8]>(span.bounds()).map_err(kv)?;
+        let row = if span.reverse { range.next_back() } else { range.next() };
+        Ok(row.transpose().map_err(kv)?.map(|(key, _)| key.value().to_vec()))
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        if self.fences.exclude_key(key, |table| self.fence(table)) {
+        if self.fences.exclude_key(key, |table| self.fence(table))
+            || self.prefixes.exclude_key(key, |span| self.first_key(span))?
+        {
             return Ok(None);
         }
         self.lookups.get(key, || Ok(self.rows.get(key).map_err(kv)?.map(|v| v.value().to_vec())))
