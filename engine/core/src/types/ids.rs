@@ -1,5 +1,6 @@
 //! Identifiers. Each is its own type; bytes print as lowercase hex.
 
+use crate::types::codec::serialize_array;
 use crate::types::table::KeyPart;
 use rand_core::CryptoRng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -60,7 +61,7 @@ macro_rules! byte_ids {
         }
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-                if s.is_human_readable() { s.collect_str(self) } else { self.0.serialize(s) }
+                if s.is_human_readable() { s.collect_str(self) } else { serialize_array(&self.0, s) }
             }
         }
         impl<'de> Deserialize<'de> for $name {
@@ -251,6 +252,15 @@ mod tests {
         assert!((0..48).map(|bit| at(1 << bit)).is_sorted());
         assert_ne!(at(7), at(7));
         assert!(at(0x0123_4567_89ab).to_string().starts_with("0123456789ab"));
+    }
+
+    #[test]
+    fn an_id_is_encoded_as_its_bytes_alone() {
+        use crate::types::codec::{decode, encode};
+        let bytes = std::array::from_fn(|index| index as u8);
+        let encoded = encode(1, &(7u8, ChatId(bytes), 9u8));
+        assert_eq!(encoded, [&[1, 7][..], &bytes, &[9]].concat());
+        assert_eq!(decode("id", 1, &encoded), Ok((7u8, ChatId(bytes), 9u8)));
     }
 
     #[test]

@@ -1,15 +1,30 @@
-//! Binary encoding: a version byte, then bincode 2 (little-endian, varint) with a size limit.
+//! Binary encoding: a version byte, then the value (little-endian, varint) with a size limit.
 //!
-//! bincode is unmaintained (RUSTSEC-2025-0141). Only this module uses it and test vectors freeze
-//! the format, so replacing it changes one file.
+//! `docs/format.md` describes the bytes. They are those of bincode 2, and tests compare the two.
 
+mod reader;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use reader::Reader;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::borrow::Cow;
+use std::fmt::Display;
+use writer::Writer;
+pub(crate) use writer::serialize_array;
 
 /// Maximum size of a raft command or peer message. Network frames have the same limit.
 pub const DECODE_BYTES_MAX: usize = 16 << 20;
 /// Most rows and small messages fit, so their buffer never grows.
 const ENCODE_BYTES_TYPICAL: usize = 256;
+
+// The first byte of an integer above 250 says how wide it is.
+const MARK_U16: u8 = 0xfb;
+const MARK_U32: u8 = 0xfc;
+const MARK_U64: u8 = 0xfd;
+const MARK_U128: u8 = 0xfe;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
@@ -19,8 +34,33 @@ pub enum CodecError {
     Malformed { what: &'static str, reason: String },
 }
 
-fn config() -> impl bincode::config::Config {
-    bincode::config::standard().with_limit::<DECODE_BYTES_MAX>()
+/// Why the reader or the writer stopped. It is one pointer, so that results fit in registers.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Failure(Box<Cow<'static, str>>);
+
+impl Failure {
+    #[cold]
+    fn new(reason: &'static str) -> Self {
+        Self(Box::new(reason.into()))
+    }
+
+    #[cold]
+    fn formatted(reason: &dyn Display) -> Self {
+        Self(Box::new(reason.to_string().into()))
+    }
+}
+
+impl serde::ser::Error for Failure {
+    fn custom<T: Display>(reason: T) -> Self {
+        Self::formatted(&reason)
+    }
+}
+
+impl serde::de::Error for Failure {
+    fn custom<T: Display>(reason: T) -> Self {
+        Self::formatted(&reason)
+    }
 }
 
 /// Encodes `value` behind the version byte `version`.
@@ -37,7 +77,8 @@ pub fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 pub fn encode_into<T: Serialize>(out: &mut Vec<u8>, version: u8, value: &T) {
     out.push(version);
     // Encoding has no limit to hit: only decoding sees hostile lengths.
-    bincode::serde::encode_into_std_write(value, out, bincode::config::standard())
+    value
+        .serialize(&mut Writer::new(out))
         .expect("serializing this crate's types into memory cannot fail");
 }
 
@@ -47,54 +88,28 @@ pub fn decode<T: DeserializeOwned>(
     version: u8,
     bytes: &[u8],
 ) -> Result<T, CodecError> {
-    let malformed = |reason: String| CodecError::Malformed { what, reason };
-    let (&got, body) = bytes.split_first().ok_or_else(|| malformed("empty".into()))?;
+    let mut reader = open(what, version, bytes)?;
+    match T::deserialize(&mut reader) {
+        Ok(value) if reader.rest.is_empty() => Ok(value),
+        Ok(_) => Err(malformed(what, &format_args!("{} bytes left over", reader.rest.len()))),
+        Err(failure) => Err(malformed(what, &failure)),
+    }
+}
+
+/// Checks the version and the size, and returns a reader of the bytes after the version.
+fn open<'a>(what: &'static str, version: u8, bytes: &'a [u8]) -> Result<Reader<'a>, CodecError> {
+    let (&got, body) = bytes.split_first().ok_or_else(|| malformed(what, &"empty"))?;
     if got != version {
         return Err(CodecError::Version { what, got, expected: version });
     }
     if body.len() > DECODE_BYTES_MAX {
-        return Err(malformed(format!("{} bytes, the limit is {DECODE_BYTES_MAX}", body.len())));
+        let reason = format!("{} bytes, the limit is {DECODE_BYTES_MAX}", body.len());
+        return Err(malformed(what, &reason));
     }
-    let (value, used) =
-        bincode::serde::decode_from_slice(body, config()).map_err(|e| malformed(e.to_string()))?;
-    if used != body.len() {
-        return Err(malformed(format!("{} bytes left over", body.len() - used)));
-    }
-    Ok(value)
+    Ok(Reader::new(body))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn frozen_vector() {
-        let v: (u64, String, Vec<u8>, Option<u32>) = (300, "ch".into(), vec![1, 2, 3], Some(7));
-        assert_eq!(hex::encode(encode(1, &v)), "01fb2c01026368030102030107");
-        assert_eq!(
-            decode::<(u64, String, Vec<u8>, Option<u32>)>("t", 1, &encode(1, &v)).unwrap(),
-            v
-        );
-    }
-
-    #[test]
-    fn hostile_lengths_are_errors_not_allocations() {
-        // Varint marker 0xfd: a u64 length of 2^62 follows.
-        let mut bytes = vec![1, 0xfd];
-        bytes.extend_from_slice(&(1u64 << 62).to_le_bytes());
-        assert!(matches!(decode::<Vec<u8>>("t", 1, &bytes), Err(CodecError::Malformed { .. })));
-        assert!(matches!(decode::<String>("t", 1, &bytes), Err(CodecError::Malformed { .. })));
-    }
-
-    #[test]
-    fn version_truncation_and_leftovers_are_named() {
-        let bytes = encode(1, &(7u32, 9u32));
-        assert!(matches!(
-            decode::<(u32, u32)>("t", 2, &bytes),
-            Err(CodecError::Version { got: 1, expected: 2, .. })
-        ));
-        assert!(decode::<(u32, u32)>("t", 1, &bytes[..2]).is_err());
-        assert!(decode::<u32>("t", 1, &bytes).is_err());
-        assert!(decode::<u32>("t", 1, &[]).is_err());
-    }
+#[cold]
+fn malformed(what: &'static str, reason: &dyn Display) -> CodecError {
+    CodecError::Malformed { what, reason: reason.to_string() }
 }
