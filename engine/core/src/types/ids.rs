@@ -21,13 +21,57 @@ pub enum IdError {
 /// Writes `bytes` as lowercase hex without allocating.
 pub fn write_hex(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     let mut buffer = [0; 64];
-    bytes.chunks(buffer.len() / 2).try_for_each(|chunk| {
-        let text = &mut buffer[..2 * chunk.len()];
-        for (pair, byte) in text.as_chunks_mut::<2>().0.iter_mut().zip(chunk) {
-            *pair = [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]);
+    bytes.chunks(buffer.len() / 2).try_for_each(|chunk| f.write_str(to_hex(chunk, &mut buffer)))
+}
+
+/// Returns `bytes` as lowercase hex in `buffer`, which must be at least twice as long.
+fn to_hex<'a>(bytes: &[u8], buffer: &'a mut [u8]) -> &'a str {
+    let text = &mut buffer[..2 * bytes.len()];
+    // Arithmetic instead of a table lets the compiler use vector instructions.
+    let digit = |value: u8| value.wrapping_add(if value < 10 { b'0' } else { b'a' - 10 });
+    for (pair, byte) in text.as_chunks_mut::<2>().0.iter_mut().zip(bytes) {
+        *pair = [digit(byte >> 4), digit(byte & 15)];
+    }
+    str::from_utf8(text).expect("hex digits are ASCII")
+}
+
+/// Parses hex in either case. No branch depends on a digit, because a CPU cannot predict those.
+fn from_hex<const N: usize>(what: &'static str, text: &str) -> Result<[u8; N], IdError> {
+    /// The value of each hex digit, and 0xff for every other byte.
+    static VALUES: [u8; 256] = {
+        let (mut values, mut value) = ([0xff; 256], 0);
+        while value < 16 {
+            values[b"0123456789abcdef"[value] as usize] = value as u8;
+            values[b"0123456789ABCDEF"[value] as usize] = value as u8;
+            value += 1;
         }
-        f.write_str(std::str::from_utf8(text).map_err(|_| fmt::Error)?)
-    })
+        values
+    };
+    let (mut bytes, mut all_bits) = ([0; N], 0);
+    for (byte, &[high, low]) in bytes.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
+        let (high, low) = (VALUES[usize::from(high)], VALUES[usize::from(low)]);
+        all_bits |= high | low;
+        *byte = (high << 4) | low;
+    }
+    if text.len() != 2 * N || all_bits > 15 {
+        return Err(IdError::Hex { what, chars: 2 * N, got: text.chars().take(80).collect() });
+    }
+    Ok(bytes)
+}
+
+/// Parses the id of the named type without copying its text.
+struct HexVisitor<const N: usize>(&'static str);
+
+impl<const N: usize> serde::de::Visitor<'_> for HexVisitor<N> {
+    type Value = Result<[u8; N], IdError>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Self::Value, E> {
+        Ok(from_hex(self.0, text))
+    }
 }
 
 macro_rules! byte_ids {
@@ -52,23 +96,23 @@ macro_rules! byte_ids {
         impl FromStr for $name {
             type Err = IdError;
             fn from_str(s: &str) -> Result<Self, IdError> {
-                let mut out = [0u8; $len];
-                hex::decode_to_slice(s, &mut out).map_err(|_| IdError::Hex {
-                    what: stringify!($name), chars: $len * 2, got: s.chars().take(80).collect(),
-                })?;
-                Ok(Self(out))
+                from_hex(stringify!($name), s).map(Self)
             }
         }
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-                if s.is_human_readable() { s.collect_str(self) } else { serialize_array(&self.0, s) }
+                if s.is_human_readable() {
+                    s.serialize_str(to_hex(&self.0, &mut [0; 2 * $len]))
+                } else {
+                    serialize_array(&self.0, s)
+                }
             }
         }
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
                 if d.is_human_readable() {
-                    let s = <std::borrow::Cow<'de, str>>::deserialize(d)?;
-                    s.parse().map_err(serde::de::Error::custom)
+                    let parsed = d.deserialize_str(HexVisitor(stringify!($name)))?;
+                    parsed.map(Self).map_err(serde::de::Error::custom)
                 } else {
                     <[u8; $len]>::deserialize(d).map(Self)
                 }
@@ -252,6 +296,22 @@ mod tests {
         assert!((0..48).map(|bit| at(1 << bit)).is_sorted());
         assert_ne!(at(7), at(7));
         assert!(at(0x0123_4567_89ab).to_string().starts_with("0123456789ab"));
+    }
+
+    #[test]
+    fn hex_agrees_with_the_hex_crate_for_every_byte_and_character() {
+        for byte in 0..=u8::MAX {
+            let id = KeyId([byte; 16]);
+            let json = serde_json::to_string(&id).unwrap();
+            assert_eq!(json, format!("\"{}\"", hex::encode(id.0)));
+            assert_eq!(serde_json::from_str::<KeyId>(&json).unwrap(), id);
+            for (before, after) in [(0, 31), (31, 0), (30, 0), (32, 0)] {
+                let text =
+                    format!("{}{}{}", "a".repeat(before), char::from(byte), "0".repeat(after));
+                let expected = hex::decode(&text).ok().and_then(|bytes| bytes.try_into().ok());
+                assert_eq!(text.parse::<KeyId>().ok(), expected.map(KeyId), "{text:?}");
+            }
+        }
     }
 
     #[test]
