@@ -6,21 +6,27 @@ use crate::places::{Places, Pool, Pools, SMALL_BYTES_MAX};
 use crate::problem::{self, Failure, HttpResult, RETRY_MS};
 use axum::Router;
 use axum::body::HttpBody;
-use axum::extract::{MatchedPath, Request, State};
-use axum::http::{Extensions, HeaderValue, Method, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::extract::{MatchedPath, Request};
+use axum::http::{Extensions, HeaderName, HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
+use axum::routing::Route;
+use axum::routing::future::RouteFuture;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use metrics::{Counter, Histogram};
 use parking_lot::Mutex;
 use quorate_core::types::{Outcome, RequestId};
 use quorate_net::limits::{ExtraPlace, Origin};
 use quorate_protocol::api::REQUEST_HEADER;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
+use tower::Service;
+use tower::layer::layer_fn;
 
 struct PlaneState {
     name: &'static str,
@@ -71,7 +77,7 @@ fn add_layer(name: &'static str, limits: Limits, forbids_caching: bool, router: 
     router
         .fallback(unknown_route)
         .method_not_allowed_fallback(wrong_method)
-        .layer(from_fn_with_state(state, handle))
+        .layer(layer_fn(move |route: Route| Middleware { plane: state.clone(), route }))
 }
 
 /// Returns the id of a request inside a [`wrap`]ped router.
@@ -113,30 +119,59 @@ async fn wrong_method(request: Request) -> Failure {
     problem::METHOD_NOT_ALLOWED.because(format!("{} {}", request.method(), request.uri().path()))
 }
 
-async fn handle(State(plane): State<Arc<PlaneState>>, request: Request, next: Next) -> Response {
-    let started = Instant::now();
-    let connection = request.extensions().get::<Arc<Connection>>().cloned();
-    let exchange = connection.clone().map(Connection::begin);
-    let places = Places::new(plane.pools.clone(), connection, request.headers());
-    let method = method_label(request.method());
-    let route = request.extensions().get::<MatchedPath>().cloned();
-    let given = request.headers().get(REQUEST_HEADER).map(|id| id.to_str().ok()?.parse().ok());
-    let id = given.flatten().unwrap_or_else(|| RequestId(rand::random()));
-    let reply = if given == Some(None) {
-        let detail = format!("the header {REQUEST_HEADER} must be 32 hex characters");
-        Err(problem::REQUEST_ID_INVALID.because(detail))
-    } else {
-        run_within_limits(&plane, id, &places, request, next).await
-    };
-    let mut reply = finish(reply.into_response(), id);
-    if plane.forbids_caching {
-        reply.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+/// The middleware around one route.
+///
+/// `axum::middleware::from_fn` would clone and box the route again for each request.
+#[derive(Clone)]
+struct Middleware {
+    plane: Arc<PlaneState>,
+    route: Route,
+}
+
+impl Service<Request> for Middleware {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
-    let route = route.as_ref().map_or("unmatched", MatchedPath::as_str);
-    plane.count(route, method, reply.status().as_u16(), started.elapsed());
-    match exchange {
-        Some(exchange) => reply.map(|body| exchange.reply(body, places.take())),
-        None => reply,
+
+    fn call(&mut self, mut request: Request) -> Self::Future {
+        let (plane, started) = (self.plane.clone(), Instant::now());
+        let connection = request.extensions().get::<Arc<Connection>>().cloned();
+        let exchange = connection.clone().map(Connection::begin);
+        let places = Places::new(plane.pools.clone(), connection, request.headers());
+        let method = method_label(request.method());
+        // An interrupted read has no effect, but an interrupted write may have been proposed.
+        let outcome = if request.method().is_safe() { Outcome::NotDone } else { Outcome::Unknown };
+        let route = request.extensions().get::<MatchedPath>().cloned();
+        let given = request.headers().get(const { HeaderName::from_static(REQUEST_HEADER) });
+        let given: Option<Option<RequestId>> = given.map(|id| id.to_str().ok()?.parse().ok());
+        let id = given.flatten().unwrap_or_else(|| RequestId(rand::random()));
+        request.extensions_mut().insert(id);
+        request.extensions_mut().insert(places.clone());
+        // The handler does not start before this future is polled.
+        let handler = self.route.call(request);
+        Box::pin(async move {
+            let reply = if given == Some(None) {
+                let detail = format!("the header {REQUEST_HEADER} must be 32 hex characters");
+                Err(problem::REQUEST_ID_INVALID.because(detail))
+            } else {
+                run_within_limits(&plane, id, &places, outcome, handler).await
+            };
+            let mut reply = finish(reply.into_response(), id);
+            if plane.forbids_caching {
+                let no_store = const { HeaderValue::from_static("no-store") };
+                reply.headers_mut().insert(header::CACHE_CONTROL, no_store);
+            }
+            let route = route.as_ref().map_or("unmatched", MatchedPath::as_str);
+            plane.count(route, method, reply.status().as_u16(), started.elapsed());
+            Ok(match exchange {
+                Some(exchange) => reply.map(|body| exchange.reply(body, places.take())),
+                None => reply,
+            })
+        })
     }
 }
 
@@ -150,17 +185,13 @@ async fn run_within_limits(
     plane: &PlaneState,
     id: RequestId,
     places: &Arc<Places>,
-    mut request: Request,
-    next: Next,
+    outcome: Outcome,
+    handler: RouteFuture<Infallible>,
 ) -> HttpResult<Response> {
     let request_ms_max = plane.limits.request_ms_max;
     places.acquire(Pool::Anonymous).await?;
-    // An interrupted read has no effect, but an interrupted write may have been proposed.
-    let outcome = if request.method().is_safe() { Outcome::NotDone } else { Outcome::Unknown };
-    request.extensions_mut().insert(id);
-    request.extensions_mut().insert(places.clone());
     let work = async {
-        let reply = next.run(request).await;
+        let Ok(reply) = handler.await;
         if reply.body().size_hint().lower() > SMALL_BYTES_MAX {
             places.acquire_for_large_reply().await.map_err(|full| full.outcome(outcome))?;
         }
@@ -191,13 +222,12 @@ async fn run_within_limits(
 }
 
 fn finish(mut reply: Response, id: RequestId) -> Response {
-    let id = id.to_string();
     if let Some(failure) = reply.extensions_mut().remove::<Failure>() {
         let allowed = reply.headers_mut().remove(header::ALLOW);
-        reply = failure.into_reply(&id);
+        reply = failure.into_reply(&id.to_string());
         reply.headers_mut().extend(allowed.map(|methods| (header::ALLOW, methods)));
     }
-    let value = HeaderValue::from_str(&id).expect("hex is a valid header value");
-    reply.headers_mut().insert(REQUEST_HEADER, value);
+    let value = HeaderValue::try_from(id.to_string()).expect("hex is a valid header value");
+    reply.headers_mut().insert(const { HeaderName::from_static(REQUEST_HEADER) }, value);
     reply
 }

@@ -17,10 +17,12 @@ use crate::problem::responses::{EDIT, READ, UPLOAD, WRITE};
 use crate::routes::BoxedReply;
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::Request;
+use axum::handler::Handler;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on, post};
+use futures::future::{FutureExt, Map};
 use quorate_protocol::api::LEADER_HEADER;
 use quorate_protocol::api::planes::Register;
 use quorate_protocol::api::sync::SYNC_PATH;
@@ -75,8 +77,8 @@ impl<H: HomeApi> ClientPlane<H> {
     /// Takes a function pointer, so that axum's layers are compiled once for the whole plane.
     fn route(self, method: Method, path: &str, handle: fn(Arc<H>, Request) -> BoxedReply) -> Self {
         let method = MethodFilter::try_from(method).expect("an ordinary method");
-        let handler = move |State(home): State<Arc<H>>, request: Request| handle(home, request);
-        Self { routes: self.routes.route(path, on(method, handler)), document: self.document }
+        let handler = on::<_, (), Arc<H>>(method, OperationHandler(handle));
+        Self { routes: self.routes.route(path, handler), document: self.document }
     }
 
     pub fn document(&self) -> &utoipa::openapi::OpenApi {
@@ -96,6 +98,19 @@ impl<H: HomeApi> ClientPlane<H> {
         let serve = get(move || std::future::ready(reply.clone()));
         let routes = self.routes.route("/v1/openapi.json", serve);
         wrap_uncached("client", limits, routes.with_state(home))
+    }
+}
+
+/// Passes a request to an operation. A closure as handler would box the future a second time.
+#[derive(Clone)]
+struct OperationHandler<S>(fn(S, Request) -> BoxedReply);
+
+impl<S: Clone + 'static> Handler<(), S> for OperationHandler<S> {
+    type Future = Map<BoxedReply, fn(HttpResult<Response>) -> Response>;
+
+    fn call(self, request: Request, state: S) -> Self::Future {
+        let convert: fn(HttpResult<Response>) -> Response = IntoResponse::into_response;
+        FutureExt::map((self.0)(state, request), convert)
     }
 }
 
