@@ -3,11 +3,12 @@
 //! Only requests and replies count as progress, so HTTP/2 pings keep nothing open. Each reply has
 //! its own clock, so a client cannot cover a stalled reply with other requests.
 
+use crate::places::HeldPlaces;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
-use quorate_net::limits::{Activity, Admission, Place};
+use quorate_net::limits::{Activity, Admission};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -87,7 +88,7 @@ impl Connection {
         let id = clock.last_id;
         clock.exchanges.insert(id, Progress { preparing: true, unsent: 0, moved: Instant::now() });
         drop(clock);
-        Exchange { connection: self, id, places: Vec::new() }
+        Exchange { connection: self, id, places: HeldPlaces::default() }
     }
 }
 
@@ -95,14 +96,14 @@ impl Connection {
 pub(crate) struct Exchange {
     connection: Arc<Connection>,
     id: u64,
-    places: Vec<Place>,
+    places: HeldPlaces,
 }
 
 impl Exchange {
     /// Starts the reply's clock, and keeps `places` for as long as the reply is in memory.
-    pub(crate) fn reply(mut self, body: Body, places: Vec<Place>) -> Body {
+    pub(crate) fn reply(mut self, body: Body, places: HeldPlaces) -> Body {
         self.places = places;
-        for place in &self.places {
+        for place in self.places.iter().flatten() {
             // Only closing the connection makes hyper drop a reply that the client does not read.
             place.on_revoke(self.connection.admission.revoked.clone());
         }

@@ -81,6 +81,9 @@ pub(crate) enum Pool {
 
 const POOLS: usize = Pool::Downloads as usize + 1;
 
+/// The place in each pool, in the order of [`Pool`].
+pub(crate) type HeldPlaces = [Option<Place>; POOLS];
+
 /// The pools of one plane with their names, in the order of [`Pool`].
 pub(crate) struct Pools([(&'static str, Arc<FairPool>); POOLS]);
 
@@ -121,7 +124,7 @@ pub(crate) struct Places {
     /// `None` if the router is called without a listener.
     connection: Option<Arc<Connection>>,
     owner: Mutex<Owner>,
-    held: Mutex<[Option<Place>; POOLS]>,
+    held: Mutex<HeldPlaces>,
     /// Cancelled when another caller takes one of the places.
     pub(crate) revoked: CancellationToken,
 }
@@ -197,8 +200,8 @@ impl Places {
         self.connection.as_ref().map(|connection| connection.admission.place.enlarge_pool())
     }
 
-    pub(crate) fn take(&self) -> Vec<Place> {
-        self.held.lock().iter_mut().filter_map(Option::take).collect()
+    pub(crate) fn take(&self) -> HeldPlaces {
+        std::mem::take(&mut *self.held.lock())
     }
 }
 

@@ -73,7 +73,7 @@ impl Default for ServeLimits {
 }
 
 /// The verified leaf certificate of the client, as a request extension.
-type Leaf = Option<Arc<CertificateDer<'static>>>;
+type Leaf = Arc<CertificateDer<'static>>;
 
 /// Returns the caller's identity and DER certificate, if it has this role in this deployment.
 pub(crate) fn client_certificate(
@@ -81,7 +81,7 @@ pub(crate) fn client_certificate(
     role: CertRole,
     deployment: DeploymentId,
 ) -> Option<(CertIdentity, &[u8])> {
-    let leaf: &[u8] = extensions.get::<Leaf>()?.as_ref()?;
+    let leaf: &[u8] = extensions.get::<Leaf>()?;
     let identity = CertIdentity::of_certificate(leaf).ok()?;
     (identity.role == role && identity.deployment == deployment).then_some((identity, leaf))
 }
@@ -190,13 +190,15 @@ async fn serve_connection(
 async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send>(
     stream: S,
     http2: bool,
-    leaf: Leaf,
+    leaf: Option<Leaf>,
     connection: Arc<Connection>,
     server: &Server,
 ) -> hyper::Result<()> {
     let router = server.router.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(leaf.clone());
+        if let Some(leaf) = &leaf {
+            request.extensions_mut().insert(leaf.clone());
+        }
         request.extensions_mut().insert(connection.clone());
         router.clone().call(request)
     });

@@ -19,7 +19,8 @@ const DETAIL_BYTES_MAX: usize = 2_048;
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Failure {
-    pub(crate) problem: Problem,
+    /// Boxed, because each result of a handler has room for this error.
+    pub(crate) problem: Box<Problem>,
     headers: HeaderMap,
 }
 
@@ -46,7 +47,7 @@ impl ProblemKind {
             quorum: None,
             epochs: None,
         };
-        Failure { problem, headers: HeaderMap::new() }
+        Failure { problem: Box::new(problem), headers: HeaderMap::new() }
     }
 }
 
