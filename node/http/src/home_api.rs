@@ -2,6 +2,8 @@
 //!
 //! `node/home` implements [`Perform`] and [`HomeApi`], and forwards requests to the shard leader.
 
+use crate::input::short_header;
+use axum::http::{HeaderName, HeaderValue};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::grant::{GrantRefusal, GrantSecret};
@@ -45,8 +47,10 @@ pub struct At<T> {
 }
 
 impl<T> At<T> {
-    pub(crate) fn position_header(&self) -> Option<[(&'static str, String); 1]> {
-        (self.index != 0).then(|| [(POSITION_HEADER, format!("{}:{}", self.shard, self.index))])
+    pub(crate) fn position_header(&self) -> Option<[(HeaderName, HeaderValue); 1]> {
+        let name = const { HeaderName::from_static(POSITION_HEADER) };
+        let Self { shard, index, .. } = self;
+        (*index != 0).then(|| [(name, short_header(format_args!("{shard}:{index}")))])
     }
 }
 

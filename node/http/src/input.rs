@@ -10,14 +10,22 @@ use futures::StreamExt;
 use quorate_core::types::Revision;
 use quorate_protocol::operation::{self, Operation, RequestBody};
 use serde::de::DeserializeOwned;
+use std::io::Write;
 use std::time::Duration;
 
 /// Longest time that a request body may take to arrive.
 const BODY_MS_MAX: u64 = 15_000;
 
 pub(crate) fn etag(revision: Revision) -> HeaderValue {
-    HeaderValue::from_str(&format!("\"{revision}\""))
-        .expect("digits and quotes are a valid header value")
+    short_header(format_args!("\"{revision}\""))
+}
+
+/// Formats a header value with one allocation. Panics unless it is up to 32 printable characters.
+pub(crate) fn short_header(text: std::fmt::Arguments<'_>) -> HeaderValue {
+    let mut buffer = std::io::Cursor::new([0u8; 32]);
+    buffer.write_fmt(text).expect("the value is short");
+    let bytes = &buffer.get_ref()[..buffer.position() as usize];
+    HeaderValue::from_bytes(bytes).expect("the value is printable")
 }
 
 pub(crate) fn header_text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
@@ -155,6 +163,14 @@ pub(crate) fn is_cached(headers: &HeaderMap, own: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_largest_revision_and_position_fit_their_headers() {
+        assert_eq!(etag(Revision::MAX), "\"4294967295\"");
+        let at = crate::home_api::At { shard: u32::MAX, index: u64::MAX, value: () };
+        let [(_, position)] = at.position_header().unwrap();
+        assert_eq!(position, "4294967295:18446744073709551615");
+    }
 
     #[tokio::test]
     async fn a_body_that_stalls_is_a_timeout_and_nothing_was_done() {

@@ -12,23 +12,27 @@ pub(crate) mod session;
 use crate::home_api::{At, HomeApi, Perform};
 use crate::input;
 use crate::middleware::{Limits, wrap_uncached};
-use crate::problem::HttpResult;
 use crate::problem::responses::{EDIT, READ, UPLOAD, WRITE};
+use crate::problem::{self, HttpResult};
 use crate::routes::BoxedReply;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::handler::Handler;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on, post};
 use futures::future::{FutureExt, Map};
+use quorate_core::types::Outcome;
 use quorate_protocol::api::LEADER_HEADER;
 use quorate_protocol::api::planes::Register;
 use quorate_protocol::api::sync::SYNC_PATH;
 use quorate_protocol::operation::{Operation, RequestBody};
 use session::{Authentication, Credential, open_session};
 use std::sync::Arc;
+
+/// Room for the headers of an operation's reply, with those that the middleware adds.
+const REPLY_HEADERS: usize = 8;
 
 /// The routes of a home's client plane, with the OpenAPI document that describes them.
 pub struct ClientPlane<H> {
@@ -127,38 +131,58 @@ async fn handle<H: Perform<O> + HomeApi, O: Operation>(
     let credential = Credential::of(&parts, &*home, accepted).await?;
     let operation = input::operation::<O>(&mut parts, body).await?;
     let done = home.perform(credential.caller.clone(), operation).await?;
-    let mut reply = reply::<O>(&parts.headers, done);
+    let mut reply = reply::<O>(&parts.headers, done)?;
     // Strangers need not learn which node is the best one to attack.
     if let Some(leads) = home.is_sole_leader().filter(|_| O::NEEDS_GRANT) {
         let value = HeaderValue::from_static(if leads { "true" } else { "false" });
-        reply.headers_mut().insert(LEADER_HEADER, value);
+        reply.headers_mut().insert(const { HeaderName::from_static(LEADER_HEADER) }, value);
     }
     Ok(credential.protect(reply))
 }
 
-fn reply<O: Operation>(headers: &HeaderMap, done: At<O::Sent>) -> Response {
-    let (revision, location) = (O::revision(&done.value), O::location(&done.value));
-    let position = done.position_header();
-    let known = revision.is_some_and(|r| input::is_cached(headers, &format!("\"{r}\"")));
-    let status = match known && O::METHOD == Method::GET {
+fn reply<O: Operation>(asked: &HeaderMap, done: At<O::Sent>) -> HttpResult<Response> {
+    let (etag, location) = (O::revision(&done.value).map(input::etag), O::location(&done.value));
+    let tag = etag.as_ref().and_then(|tag| tag.to_str().ok());
+    let status = match O::METHOD == Method::GET && tag.is_some_and(|t| input::is_cached(asked, t)) {
         true => StatusCode::NOT_MODIFIED,
         false => StatusCode::from_u16(O::STATUS).expect("operations have valid statuses"),
     };
-    let mut reply = match status {
-        StatusCode::NOT_MODIFIED | StatusCode::NO_CONTENT => (status, position, ()).into_response(),
-        _ => {
-            let Ok(json) = O::encode_reply(done.value) else {
-                return StatusCode::INTERNAL_SERVER_ERROR.into_response();
-            };
-            let kind = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
-            (status, position, kind, Body::from(json)).into_response()
-        }
+    let position = done.position_header();
+    let json = match status {
+        StatusCode::NOT_MODIFIED | StatusCode::NO_CONTENT => None,
+        _ => Some(O::encode_reply(done.value).map_err(unwritable)?),
     };
-    if let Some(revision) = revision {
-        reply.headers_mut().insert(header::ETAG, input::etag(revision));
+    Ok(assemble(status, position, etag, location, json))
+}
+
+fn unwritable(error: serde_json::Error) -> problem::Failure {
+    problem::INTERNAL.because(format!("cannot write the reply: {error}")).outcome(Outcome::Unknown)
+}
+
+/// Holds the part of [`reply`] that need not be compiled for each operation.
+fn assemble(
+    status: StatusCode,
+    position: Option<[(HeaderName, HeaderValue); 1]>,
+    etag: Option<HeaderValue>,
+    location: Option<String>,
+    json: Option<Vec<u8>>,
+) -> Response {
+    let mut headers = HeaderMap::with_capacity(REPLY_HEADERS);
+    if json.is_some() {
+        let json = const { HeaderValue::from_static("application/json") };
+        headers.insert(header::CONTENT_TYPE, json);
     }
-    if let Some(location) = location.and_then(|l| HeaderValue::from_str(&l).ok()) {
-        reply.headers_mut().insert(header::LOCATION, location);
+    if let Some([(name, position)]) = position {
+        headers.insert(name, position);
     }
+    if let Some(etag) = etag {
+        headers.insert(header::ETAG, etag);
+    }
+    if let Some(location) = location.and_then(|l| HeaderValue::try_from(l).ok()) {
+        headers.insert(header::LOCATION, location);
+    }
+    let mut reply = Response::new(json.map_or_else(Body::empty, Body::from));
+    *reply.status_mut() = status;
+    *reply.headers_mut() = headers;
     reply
 }
