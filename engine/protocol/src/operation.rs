@@ -14,7 +14,7 @@ use quorate_core::types::{
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
-use std::fmt::{Debug, Display};
+use std::fmt::{Debug, Display, Write as _};
 use std::str::FromStr;
 use utoipa::openapi::path::{Parameter, ParameterIn};
 use utoipa::{IntoParams, ToSchema};
@@ -80,6 +80,20 @@ pub trait Operation:
             _ => self.path(),
         }
     }
+}
+
+/// Replaces each segment `{name}` of an absolute path with the value of that name.
+pub fn fill_path(template: &str, values: &[(&str, &dyn Display)]) -> String {
+    let mut path = String::with_capacity(128);
+    for segment in template.split('/').skip(1) {
+        path.push('/');
+        let name = segment.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
+        match values.iter().find(|(known, _)| Some(*known) == name) {
+            Some((_, value)) => write!(path, "{value}").expect("a string takes any text"),
+            None => path.push_str(segment),
+        }
+    }
+    path
 }
 
 /// The grant that an operation needs.
@@ -387,11 +401,9 @@ macro_rules! operation {
                 })
             }
             fn path(&self) -> String {
-                let path = $path.to_owned();
-                $( let path = path.replace(
-                    concat!("{", stringify!($param), "}"), &self.$param.to_string(),
-                ); )*
-                path
+                $crate::operation::fill_path($path, &[
+                    $( (stringify!($param), &self.$param as &dyn std::fmt::Display), )*
+                ])
             }
             fn query(&self) -> Option<&Self::Query> {
                 value_or!($({ let query: &$query = &self.query; Some(query) })?; None)

@@ -400,7 +400,11 @@ impl Client {
             let sending = Box::pin(self.transport.send_limited(node, http, self.reply_bytes_max));
             let reply = match last {
                 true => self.in_time(node, sending).await,
-                false => self.in_time(node, self.with_failover(node, request, sending)).await,
+                false => {
+                    // Pinned here, or the timeout would hold a second copy of it.
+                    let sending = std::pin::pin!(self.with_failover(node, request, sending));
+                    self.in_time(node, sending).await
+                }
             };
             if reply.as_ref().is_ok_and(|reply| !reply.status.is_server_error()) {
                 self.choice.answered(&self.transport, node);

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, IF_MATCH, RANGE};
+use hyper::header::{
+    ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, IF_MATCH, RANGE,
+};
 use hyper::{Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -240,31 +242,29 @@ impl Transport {
         request_id: &str,
         grant: Option<&str>,
     ) -> Result<Request<Full<Bytes>>, String> {
-        let mut request = Request::builder()
-            .method(&call.method)
-            .uri(&call.uri)
-            .header(HOST, &self.nodes[node].authority)
-            .header(
-                ACCEPT,
-                const { HeaderValue::from_static("application/json, application/problem+json") },
-            )
-            .header(REQUEST_HEADER, request_id);
+        let value = |text: &str| HeaderValue::from_str(text).map_err(|e| e.to_string());
+        let mut request = Request::new(Full::new(call.body.clone().unwrap_or_default()));
+        *request.method_mut() = call.method.clone();
+        *request.uri_mut() = call.uri.parse::<Uri>().map_err(|e| e.to_string())?;
+        let headers = request.headers_mut();
+        headers.insert(HOST, value(self.name(node))?);
+        headers.insert(const { HeaderName::from_static(REQUEST_HEADER) }, value(request_id)?);
         if let Some(grant) = grant {
             let bearer = HeaderValue::from_maybe_shared(Bytes::from(["Bearer ", grant].concat()));
             let mut bearer = bearer.map_err(|e| e.to_string())?;
             bearer.set_sensitive(true);
-            request = request.header(AUTHORIZATION, bearer);
+            headers.insert(AUTHORIZATION, bearer);
         }
         if call.body.is_some() {
-            request = request.header(CONTENT_TYPE, call.media_type);
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static(call.media_type));
         }
         if let Some((from, to)) = call.range {
-            request = request.header(RANGE, format!("bytes={from}-{}", to.saturating_sub(1)));
+            headers.insert(RANGE, value(&format!("bytes={from}-{}", to.saturating_sub(1)))?);
         }
         if let Some(revision) = call.if_match {
-            request = request.header(IF_MATCH, format!("\"{revision}\""));
+            headers.insert(IF_MATCH, value(&format!("\"{revision}\""))?);
         }
-        request.body(Full::new(call.body.clone().unwrap_or_default())).map_err(|e| e.to_string())
+        Ok(request)
     }
 
     /// Sends `request` to `node` and reads the whole reply. Dropping the future closes the connection.
@@ -357,7 +357,8 @@ impl Transport {
         bytes_max: usize,
     ) -> Result<Reply, SendError> {
         let status = response.status();
-        let leads = response.headers().get(LEADER_HEADER).map(|value| value == "true");
+        let leads = response.headers().get(const { HeaderName::from_static(LEADER_HEADER) });
+        let leads = leads.map(|value| value == "true");
         let body = Limited::new(response.into_body(), bytes_max).collect().await;
         let body = body.map_err(|e| match e.is::<LengthLimitError>() {
             true => SendError::TooLarge,
