@@ -126,7 +126,7 @@ async fn until_replaced<T>(
 
 /// Returns the caller of internal operations, which has no grant.
 pub(crate) fn internal_caller() -> Caller {
-    Caller { grant: String::new(), request: RequestId::default() }
+    Caller { grant: "".into(), request: RequestId::default() }
 }
 
 impl Home {

@@ -6,7 +6,7 @@ use crate::input::short_header;
 use axum::http::{HeaderName, HeaderValue};
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use quorate_authz::grant::{GrantRefusal, GrantSecret};
+use quorate_authz::grant::{GrantHash, GrantRefusal, GrantSecret};
 use quorate_authz::membership::ChatRefusal;
 use quorate_authz::service::ServiceRefusal;
 use quorate_core::types::{BlobId, ChatId, MessageId, Outcome, RequestId, Revision};
@@ -17,15 +17,58 @@ use quorate_protocol::api::sync::{SyncCursor, SyncEvent};
 use quorate_protocol::api::{POSITION_HEADER, QuorumProblem};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::operation::Operation;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+/// An unverified grant or service token, with the hash that each check of it looks up.
+///
+/// Only the text is serialised, so a node never believes a hash from another node.
+#[derive(Clone)]
+pub struct GrantText {
+    text: Arc<str>,
+    hash: GrantHash,
+}
+
+impl GrantText {
+    pub fn grant_hash(&self) -> &GrantHash {
+        &self.hash
+    }
+}
+
+impl From<&str> for GrantText {
+    fn from(text: &str) -> Self {
+        Self { text: text.into(), hash: GrantHash::of(text) }
+    }
+}
+
+impl Deref for GrantText {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.text
+    }
+}
+
+impl Serialize for GrantText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.text)
+    }
+}
+
+impl<'de> Deserialize<'de> for GrantText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(String::deserialize(deserializer)?.as_str().into())
+    }
+}
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Caller {
     /// The unverified grant or service token. The node that runs the operation verifies it.
     ///
     /// It never contains the grant's secret, which the receiving node checks and drops.
-    pub grant: String,
+    pub grant: GrantText,
     /// Echoed in the reply and recorded in custodians' logs.
     pub request: RequestId,
 }

@@ -11,8 +11,8 @@ use crate::error::{OperationError, Result};
 use crate::shard::Shard;
 use directory::{Directory, Subject};
 use quorate_authz::grant::{
-    Grant, GrantAction, GrantContext, GrantHash, GrantRefusal, GrantSecret, KnownGrants,
-    decide_grant, decide_key,
+    Grant, GrantAction, GrantContext, GrantRefusal, GrantSecret, KnownGrants, decide_grant,
+    decide_key,
 };
 use quorate_authz::membership::{ChatAction, ChatRefusal};
 use quorate_authz::service::{ServiceContext, ServiceRefusal, ServiceToken, decide_service};
@@ -192,8 +192,7 @@ pub async fn admit_reader(
 
 /// Caching a grant saves only the signature check. All other checks run on every request.
 pub fn parse_grant(access: &Access, caller: &Caller) -> Result<Arc<Grant>> {
-    let hash = GrantHash::of(&caller.grant);
-    access.grants.read(&caller.grant, &hash).map_err(denied)
+    access.grants.read(&caller.grant, caller.grant.grant_hash()).map_err(denied)
 }
 
 /// Checks that the caller knows the grant's secret, which custodians never see.

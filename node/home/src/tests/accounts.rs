@@ -182,7 +182,7 @@ impl Person {
     /// A caller under a grant that this person's device signs.
     pub fn shows(self, claims: Claims) -> Caller {
         let grant = Grant::sign(self.device(), &self.key(), claims).unwrap();
-        Caller { grant: grant.compact().to_owned(), request: RequestId([1; 16]) }
+        Caller { grant: grant.compact().into(), request: RequestId([1; 16]) }
     }
     pub fn calls(self, chats: &[ChatId]) -> Caller {
         self.shows(self.claims(chats))

@@ -125,7 +125,7 @@ async fn each_refusal_of_a_grant_beside_the_one_that_is_accepted() {
     // Boris's key under Anna's name.
     let forger = SigningKey::from_seed(&Secret::from_slice(&[BORIS.0; 32]).unwrap());
     let forged = Grant::sign(ANNA.device(), &forger, ANNA.claims(&[chat])).unwrap();
-    let forged = Caller { grant: forged.compact().to_owned(), request: RequestId([1; 16]) };
+    let forged = Caller { grant: forged.compact().into(), request: RequestId([1; 16]) };
     let refused = w.home().message(forged, chat, 1).await;
     assert_eq!(why(refused), GrantRefusal::Signature);
     let stranger = w.home().message(Person(9).calls(&[chat]), chat, 1).await;
@@ -563,7 +563,7 @@ async fn keys_are_asked_for_while_their_reader_is_being_let_in() {
     assert!(read.is_err() && in_turn && asked == 0, "{asked} {read:?}");
     let forger = SigningKey::from_seed(&Secret::from_slice(&[BORIS.0; 32]).unwrap());
     let forged = Grant::sign(ANNA.device(), &forger, ANNA.claims(&[chat])).unwrap();
-    let forged = Caller { grant: forged.compact().to_owned(), request: RequestId([1; 16]) };
+    let forged = Caller { grant: forged.compact().into(), request: RequestId([1; 16]) };
     let (read, in_turn, asked) = cold(forged).await;
     assert_eq!(why(read), GrantRefusal::Signature);
     assert!(in_turn && asked == 0, "{asked}");

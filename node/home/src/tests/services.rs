@@ -41,7 +41,7 @@ fn token(n: u8, account: AccountId, chat: ChatId) -> Caller {
         expires_s: now_s + 600,
     };
     Caller {
-        grant: ServiceToken::sign(&key(n), claims).unwrap().compact().to_owned(),
+        grant: ServiceToken::sign(&key(n), claims).unwrap().compact().into(),
         request: RequestId([2; 16]),
     }
 }
@@ -141,7 +141,7 @@ async fn it_writes_only_for_whom_and_where_it_may() {
     let stranger = say(token(3, BORIS.account(), chat), chat).await;
     assert_eq!(refused(stranger), ServiceRefusal::NotMember);
     let mut bent = token(1, anna, chat);
-    bent.grant.push('A');
+    bent.grant = format!("{}A", &*bent.grant).as_str().into();
     assert_eq!(refused(say(bent, chat).await), ServiceRefusal::Malformed);
 
     // Every node lists the credential, and revocation reaches every shard.
@@ -172,7 +172,7 @@ async fn a_browsers_session_is_known_at_every_node_of_the_home() {
     {
         assert_eq!(w.home().session(bad).await, None);
     }
-    let again = Caller { grant, request: RequestId([3; 16]) };
+    let again = Caller { grant: grant.as_str().into(), request: RequestId([3; 16]) };
     w.home().list_chats(again, None, 9, false).await.unwrap();
     let mut over = ANNA.claims(&[]);
     over.expires_s = wall() / 1000;

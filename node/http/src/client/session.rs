@@ -74,12 +74,13 @@ impl Credential {
             && !parts.headers.contains_key(header::AUTHORIZATION);
         let token = if may_be_cookie { cookie(&parts.headers)? } else { None };
         let by_cookie = token.is_some();
-        let caller = |grant| Caller { grant, request: request_id(&parts.extensions) };
+        let caller =
+            |grant: &str| Caller { grant: grant.into(), request: request_id(&parts.extensions) };
         let caller = match token {
-            _ if accepted == Authentication::None => caller(String::new()),
+            _ if accepted == Authentication::None => caller(""),
             None => {
                 let (grant, secret) = split_token(bearer_token(&parts.headers)?);
-                let caller = caller(grant.to_owned());
+                let caller = caller(grant);
                 home.check_secret(&caller, secret)?;
                 caller
             }
@@ -88,7 +89,7 @@ impl Credential {
                 same_site(&parts.headers)?;
                 let detail = "the session has expired, or the node that created it is unreachable";
                 let grant = home.session(token).await;
-                caller(grant.ok_or_else(|| problem::SESSION_UNKNOWN.because(detail))?)
+                caller(&grant.ok_or_else(|| problem::SESSION_UNKNOWN.because(detail))?)
             }
         };
         if accepted != Authentication::None {
