@@ -19,7 +19,6 @@ use quorate_protocol::code::StatementCode;
 use quorate_protocol::operation::Operation;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
-use std::ops::Deref;
 use std::sync::Arc;
 
 /// An unverified grant or service token, with the hash that each check of it looks up.
@@ -32,6 +31,10 @@ pub struct GrantText {
 }
 
 impl GrantText {
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
     pub fn grant_hash(&self) -> &GrantHash {
         &self.hash
     }
@@ -40,14 +43,6 @@ impl GrantText {
 impl From<&str> for GrantText {
     fn from(text: &str) -> Self {
         Self { text: text.into(), hash: GrantHash::of(text) }
-    }
-}
-
-impl Deref for GrantText {
-    type Target = str;
-
-    fn deref(&self) -> &str {
-        &self.text
     }
 }
 

@@ -192,7 +192,7 @@ pub async fn admit_reader(
 
 /// Caching a grant saves only the signature check. All other checks run on every request.
 pub fn parse_grant(access: &Access, caller: &Caller) -> Result<Arc<Grant>> {
-    access.grants.read(&caller.grant, caller.grant.grant_hash()).map_err(denied)
+    access.grants.read(caller.grant.as_str(), caller.grant.grant_hash()).map_err(denied)
 }
 
 /// Checks that the caller knows the grant's secret, which custodians never see.
@@ -365,7 +365,7 @@ async fn admit_service(
     caller: &Caller,
     chat: &ChatId,
 ) -> Result<Author> {
-    let token = ServiceToken::parse(&caller.grant).map_err(service_refused)?;
+    let token = ServiceToken::parse(caller.grant.as_str()).map_err(service_refused)?;
     cx.require_checked_clock().await?;
     // A revocation must take effect as soon as it is confirmed.
     shard.read_index().await?;
@@ -375,7 +375,7 @@ async fn admit_service(
 
 /// Verifies a service token against this node's state, without regard to membership.
 pub fn identify_service(cx: &Context, shard: &Shard, caller: &Caller) -> Result<ServiceId> {
-    let token = ServiceToken::parse(&caller.grant).map_err(service_refused)?;
+    let token = ServiceToken::parse(caller.grant.as_str()).map_err(service_refused)?;
     let any_chat = token.claims().chats.first().copied().unwrap_or(ChatId([0; 32]));
     check_service(cx, shard, &token, &any_chat, true)
 }

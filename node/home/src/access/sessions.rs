@@ -104,7 +104,7 @@ mod tests {
     use crate::tests::accounts::{ANNA, BORIS};
 
     fn granted(who: crate::tests::accounts::Person) -> Arc<Grant> {
-        Arc::new(Grant::parse(&who.calls(&[]).grant).unwrap())
+        Arc::new(Grant::parse(who.calls(&[]).grant.as_str()).unwrap())
     }
 
     #[test]

@@ -141,7 +141,7 @@ async fn it_writes_only_for_whom_and_where_it_may() {
     let stranger = say(token(3, BORIS.account(), chat), chat).await;
     assert_eq!(refused(stranger), ServiceRefusal::NotMember);
     let mut bent = token(1, anna, chat);
-    bent.grant = format!("{}A", &*bent.grant).as_str().into();
+    bent.grant = format!("{}A", bent.grant.as_str()).as_str().into();
     assert_eq!(refused(say(bent, chat).await), ServiceRefusal::Malformed);
 
     // Every node lists the credential, and revocation reaches every shard.

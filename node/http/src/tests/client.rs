@@ -197,7 +197,7 @@ async fn a_grant_stands_once_behind_bearer() {
     let good = bench.call_with("GET", "/v1/chats", "", &headers).await;
     assert_eq!(good.status, 200);
     let shown = bench.home.callers.lock().unwrap().pop().unwrap();
-    assert_eq!(&*shown.grant, "g".repeat(8_192));
+    assert_eq!(shown.grant.as_str(), "g".repeat(8_192));
     assert!(!format!("{shown:?}").contains("ggg"), "{shown:?}");
 }
 

@@ -62,7 +62,7 @@ impl FakeHome {
         + 'static,
     ) -> BoxFuture<'_, HomeResult<T>> {
         async move {
-            let device = caller.grant.clone();
+            let device = caller.grant.as_str().to_owned();
             self.callers.lock().unwrap().push(caller);
             let delay = *self.delay_ms.lock().unwrap();
             tokio::time::sleep(Duration::from_millis(delay)).await;
@@ -402,7 +402,7 @@ impl HomeApi for FakeHome {
     }
 
     async fn identify(&self, caller: &Caller, _: Option<ChatId>) -> Result<[u8; 32], HomeError> {
-        Ok(blake3::hash(caller.grant.as_bytes()).into())
+        Ok(blake3::hash(caller.grant.as_str().as_bytes()).into())
     }
     async fn open_session(&self, caller: Caller) -> Result<Session, HomeError> {
         self.run(caller, |_, _| Ok(())).await?;

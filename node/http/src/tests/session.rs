@@ -40,7 +40,7 @@ async fn a_cookie_reads_messages_and_does_nothing_else() {
         assert_eq!(read.header("cache-control"), "no-store");
         assert_eq!(read.header("cross-origin-resource-policy"), "same-origin");
         let caller = bench.home.callers.lock().unwrap().pop().unwrap();
-        assert_eq!(&*caller.grant, "phone", "the grant behind it decides");
+        assert_eq!(caller.grant.as_str(), "phone", "the grant behind it decides");
         let by_grant = bench.call("GET", &path, "").await;
         assert_eq!(by_grant.header("cache-control"), "no-store");
         assert_eq!(by_grant.header("cross-origin-resource-policy"), "");
