@@ -3,12 +3,11 @@
 //! Only requests and replies count as progress, so HTTP/2 pings keep nothing open. Each reply has
 //! its own clock, so a client cannot cover a stalled reply with other requests.
 
-use crate::places::HeldPlaces;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
-use quorate_net::limits::{Activity, Admission};
+use quorate_net::limits::{Activity, Admission, Place};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,6 +17,12 @@ use tokio::time::Instant;
 
 /// A reply makes progress when this much of it has been sent.
 pub(crate) const PIECE_BYTES: usize = 64 << 10;
+
+/// The number of pools that a plane has.
+pub(crate) const POOLS: usize = 8;
+
+/// The place that a request holds in each pool.
+pub(crate) type HeldPlaces = [Option<Place>; POOLS];
 
 /// The progress of one request and its reply.
 struct Progress {

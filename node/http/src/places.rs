@@ -3,13 +3,13 @@
 //! A request begins in the pool for anonymous callers. It moves to another pool once its credential
 //! is verified, so anonymous callers cannot displace it.
 
-use crate::connection::Connection;
+use crate::connection::{Connection, HeldPlaces, POOLS};
 use crate::problem::{self, HttpResult, RETRY_MS};
 use axum::http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
 use quorate_net::config;
 use quorate_net::limits::{
-    Activity, CONNECTIONS_MAX, ExtraPlace, FairPool, Origin, Owner, Place, PoolLimits, Principal,
+    Activity, CONNECTIONS_MAX, ExtraPlace, FairPool, Origin, Owner, PoolLimits, Principal,
     SYNC_STREAMS_MAX,
 };
 use std::net::{IpAddr, Ipv4Addr};
@@ -79,10 +79,7 @@ pub(crate) enum Pool {
     Downloads,
 }
 
-const POOLS: usize = Pool::Downloads as usize + 1;
-
-/// The place in each pool, in the order of [`Pool`].
-pub(crate) type HeldPlaces = [Option<Place>; POOLS];
+const _: () = assert!(Pool::Downloads as usize + 1 == POOLS);
 
 /// The pools of one plane with their names, in the order of [`Pool`].
 pub(crate) struct Pools([(&'static str, Arc<FairPool>); POOLS]);
