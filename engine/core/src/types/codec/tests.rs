@@ -96,9 +96,9 @@ proptest! {
     #[test]
     fn values_and_damaged_bytes_are_treated_as_bincode_treats_them(
         number in prop_oneof![
-            (any::<u128>(), 0..128).prop_map(|(number, shift)| number >> shift),
+            (any::<u128>(), 0..128u32).prop_map(|(number, shift)| number >> shift),
             249..253u128,
-            (1..8, 0..2u128).prop_map(|(power, less)| (1u128 << (16 * power)) - less),
+            (1..8u32, 0..2u128).prop_map(|(power, less)| (1u128 << (16 * power)) - less),
         ],
         (hash, text, character, map) in any::<([u8; 32], String, char, BTreeMap<u8, [u8; 3]>)>(),
         (position, byte) in any::<(prop::sample::Index, u8)>(),

@@ -40,11 +40,11 @@ async fn only_a_change_of_its_table_wakes_a_worker_also_during_a_step() {
     let table = Table::<(), Nothing>::new(7, "watched").id;
     let mut script = Script::start(workers.add("a").woken_by(changes.tables(&[table], 0)));
     assert!(script.begins_within(SOON).await);
-    changes.report(ChangedRows::of(&[vec![6], vec![7, 1]]));
+    changes.report(ChangedRows::of([vec![6], vec![7, 1]]));
     script.end(Some(Ok(Next::Idle))).await;
     assert!(script.begins_within(SOON).await);
     script.end(Some(Ok(Next::Idle))).await;
-    changes.report(ChangedRows::of(&[vec![6, 7], vec![8]]));
+    changes.report(ChangedRows::of([vec![6, 7], vec![8]]));
     assert!(!script.begins_within(Duration::from_millis(100)).await);
     changes.report(ChangedRows::All);
     assert!(script.begins_within(SOON).await);
