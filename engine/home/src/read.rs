@@ -309,13 +309,10 @@ fn scan_ids<T: RowFormat<Owned = T>>(
     if ids.is_empty() || limit == 0 {
         return Ok(Vec::new());
     }
-    let found = table.between((chat, ids.start), (chat, ids.end)).raw(kv, limit)?;
-    let mut rows = Vec::with_capacity(found.len());
-    for row in found {
-        let ((_, id), row) = table.decode(row)?;
-        rows.push((id, row));
-    }
-    Ok(rows)
+    let scan = table.between((chat, ids.start), (chat, ids.end));
+    scan.decode_with(kv, limit, |key, value| {
+        Ok((table.decode_key(key)?.1, table.decode_row(value)?))
+    })
 }
 
 /// Returns the key that opens an epoch's records, unless the epoch has ended.

@@ -13,6 +13,9 @@ pub struct KvError(pub String);
 /// One row: key and value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
+/// Receives the key and value of each row of a scan. An error ends the scan.
+pub type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), KvError>;
+
 /// Reading replicated state.
 pub trait KvRead {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError>;
@@ -25,6 +28,18 @@ pub trait KvRead {
         limit: usize,
         reverse: bool,
     ) -> Result<Vec<Row>, KvError>;
+
+    /// Like [`Self::scan`], but lends the rows, so that a store need not copy them.
+    fn scan_with(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        reverse: bool,
+        visit: RowVisitor<'_>,
+    ) -> Result<(), KvError> {
+        self.scan(from, to, limit, reverse)?.iter().try_for_each(|(key, value)| visit(key, value))
+    }
 }
 
 /// Reading and writing replicated state inside one transaction.

@@ -58,6 +58,11 @@ impl Rows {
         map.get(&SortKey::new(Cow::Borrowed(key)))
     }
 
+    /// Whether a row in the span is set or removed.
+    pub(super) fn touches(&self, span: Span<'_>) -> bool {
+        !span.is_empty() && self.range(span).next().is_some()
+    }
+
     /// The span must not be empty, or `BTreeMap::range` may panic.
     fn range<'a>(
         &'a self,
@@ -99,7 +104,7 @@ pub(super) struct Span<'a> {
 }
 
 impl Span<'_> {
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.limit == 0 || self.to.is_some_and(|to| self.from >= to)
     }
 

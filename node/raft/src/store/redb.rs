@@ -20,7 +20,7 @@ use super::sparse_file::{TrackedFile, WrittenPages, punch};
 use super::{Changes, RowSource, Store, StoreError, Usage, View, allocated_bytes, backend};
 use crate::space::Space;
 use parking_lot::{Mutex, RwLock};
-use quorate_core::types::kv::{KvError, KvRead, Row};
+use quorate_core::types::kv::{KvError, KvRead, Row, RowVisitor};
 use redb::backends::FileBackend;
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 use std::fs::File;
@@ -438,13 +438,6 @@ impl Store for RedbStore {
     }
 }
 
-fn to_row(
-    r: Result<(redb::AccessGuard<'_, &[u8]>, redb::AccessGuard<'_, &[u8]>), redb::StorageError>,
-) -> Result<Row, KvError> {
-    let (k, v) = r.map_err(kv)?;
-    Ok((k.value().to_vec(), v.value().to_vec()))
-}
-
 impl Tree {
     fn of(db: &impl ReadableDatabase, path: &Path) -> Result<Self, StoreError> {
         let txn = db.begin_read().map_err(backend(path, "reading"))?;
@@ -481,18 +474,25 @@ impl Tree {
     }
 
     fn span(&self, span: Span<'_>) -> Result<Vec<Row>, KvError> {
-        if self.fences.exclude_span(span, |table| self.fence(table)) {
-            return Ok(Vec::new());
-        }
-        self.search(span)
+        let mut rows = Vec::new();
+        self.lend(span, &mut |key, value| {
+            rows.push((key.to_vec(), value.to_vec()));
+            Ok(())
+        })?;
+        Ok(rows)
     }
 
-    fn search(&self, span: Span<'_>) -> Result<Vec<Row>, KvError> {
-        let range = self.rows.range::<&[u8]>(span.bounds()).map_err(kv)?;
-        match span.reverse {
-            true => range.rev().take(span.limit).map(to_row).collect(),
-            false => range.take(span.limit).map(to_row).collect(),
+    fn lend(&self, span: Span<'_>, visit: RowVisitor<'_>) -> Result<(), KvError> {
+        if span.is_empty() || self.fences.exclude_span(span, |table| self.fence(table)) {
+            return Ok(());
         }
+        let mut range = self.rows.range::<&[u8]>(span.bounds()).map_err(kv)?;
+        for _ in 0..span.limit {
+            let row = if span.reverse { range.next_back() } else { range.next() };
+            let Some((key, value)) = row.transpose().map_err(kv)? else { break };
+            visit(key.value(), value.value())?;
+        }
+        Ok(())
     }
 }
 
@@ -523,6 +523,21 @@ impl<T: Deref<Target = Tree>, R: Deref<Target = WriteBuffer>> KvRead for Layered
         reverse: bool,
     ) -> Result<Vec<Row>, KvError> {
         self.span(Span { from, to: Some(to), limit, reverse })
+    }
+
+    fn scan_with(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+        reverse: bool,
+        visit: RowVisitor<'_>,
+    ) -> Result<(), KvError> {
+        let span = Span { from, to: Some(to), limit, reverse };
+        if self.recent.rows.touches(span) || self.moving.rows.touches(span) {
+            return self.span(span)?.iter().try_for_each(|(key, value)| visit(key, value));
+        }
+        self.tree.lend(span, visit)
     }
 }
 

@@ -86,6 +86,19 @@ fn rows(view: &dyn View) -> MemKv {
     out
 }
 
+/// Checks that the view lends the rows that a scan of the model returns.
+fn assert_lends(view: &dyn View, model: &MemKv, steps: &[Step]) {
+    for step in steps {
+        let Step::Scan(from, to, limit, reverse) = step else { continue };
+        let mut lent = Vec::new();
+        let ended = view.scan_with(from, to, *limit, *reverse, &mut |key, value| {
+            lent.push((key.to_vec(), value.to_vec()));
+            Ok(())
+        });
+        assert_eq!(ended.map(|()| lent), model.scan(from, to, *limit, *reverse));
+    }
+}
+
 fn run(kv: &mut dyn Kv, model: &mut MemKv, steps: &[Step]) -> Result<(), TestCaseError> {
     for s in steps {
         match s {
@@ -128,6 +141,7 @@ proptest! {
             for (n, (steps, sync)) in batches.iter().enumerate() {
                 let base = store.view().unwrap();
                 let before = model.clone();
+                assert_lends(&*base, &before, steps);
                 let mut txn = Txn::new(&*base);
                 run(&mut txn, &mut model, steps)?;
                 let meta = vec![n as u8];

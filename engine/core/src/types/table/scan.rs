@@ -3,6 +3,9 @@
 use super::{AsKey, Key, RowFormat, StartsWith, Table, prefix_end};
 use crate::types::kv::{KvError, KvRead, Row};
 
+/// A scan that finds a row makes room for up to this many at once.
+const RESERVED_ROWS_MAX: usize = 64;
+
 /// A range of a table's keys, and a direction. Each bound can only narrow the range.
 #[must_use = "a scan reads nothing until it is given a store"]
 pub struct Scan<K, R> {
@@ -83,19 +86,41 @@ impl<K: Key, R: RowFormat> Scan<K, R> {
         kv.scan(&self.start, &self.end, limit, self.reverse)
     }
 
+    /// Reads up to `limit` rows, and passes each stored key and value to `decode`.
+    pub fn decode_with<T>(
+        &self,
+        kv: &dyn KvRead,
+        limit: usize,
+        decode: impl Fn(&[u8], &[u8]) -> Result<T, KvError>,
+    ) -> Result<Vec<T>, KvError> {
+        let mut decoded: Vec<T> = Vec::new();
+        if self.start < self.end {
+            kv.scan_with(&self.start, &self.end, limit, self.reverse, &mut |key, value| {
+                if decoded.is_empty() {
+                    decoded.reserve_exact(limit.min(RESERVED_ROWS_MAX));
+                }
+                decoded.push(decode(key, value)?);
+                Ok(())
+            })?;
+        }
+        Ok(decoded)
+    }
+
     /// Reads up to `limit` rows with their keys.
     pub fn rows(&self, kv: &dyn KvRead, limit: usize) -> Result<Vec<(K, R::Owned)>, KvError> {
-        decode_all(self.raw(kv, limit)?, |row| self.table.decode(row))
+        self.decode_with(kv, limit, |key, value| {
+            Ok((self.table.decode_key(key)?, self.table.decode_row(value)?))
+        })
     }
 
     /// Reads up to `limit` keys.
     pub fn keys(&self, kv: &dyn KvRead, limit: usize) -> Result<Vec<K>, KvError> {
-        decode_all(self.raw(kv, limit)?, |(key, _)| self.table.decode_key(&key))
+        self.decode_with(kv, limit, |key, _| self.table.decode_key(key))
     }
 
     /// Reads up to `limit` rows without their keys.
     pub fn values(&self, kv: &dyn KvRead, limit: usize) -> Result<Vec<R::Owned>, KvError> {
-        decode_all(self.raw(kv, limit)?, |(_, value)| self.table.decode_row(value))
+        self.decode_with(kv, limit, |_, value| self.table.decode_row(value))
     }
 
     /// Reads the first row, or the last one after [`Self::reverse`].
@@ -120,7 +145,12 @@ impl<K: Key, R: RowFormat> Scan<K, R> {
             Some((last, _)) => self.start = [last, &[0][..]].concat(),
             None => {}
         }
-        decode_all(page, |row| self.table.decode(row))
+        // A plain loop, because `collect` would compile far more code for each table.
+        let mut decoded = Vec::with_capacity(page.len());
+        for row in page {
+            decoded.push(self.table.decode(row)?);
+        }
+        Ok(decoded)
     }
 
     /// Reads until `select` has accepted `limit` rows, or the range ends.
@@ -142,16 +172,4 @@ impl<K: Key, R: RowFormat> Scan<K, R> {
         }
         Ok(found)
     }
-}
-
-/// A plain loop, because `collect` would compile far more code for each table.
-fn decode_all<T>(
-    rows: Vec<Row>,
-    decode: impl Fn(Row) -> Result<T, KvError>,
-) -> Result<Vec<T>, KvError> {
-    let mut decoded = Vec::with_capacity(rows.len());
-    for row in rows {
-        decoded.push(decode(row)?);
-    }
-    Ok(decoded)
 }
