@@ -86,6 +86,16 @@ pub fn short_page_for(
 /// Hidden ranges that one walk over a chat's messages passes.
 pub(crate) const WALKED_RANGES_MAX: usize = 64;
 
+/// The result of [`last_records`]. Both lists begin with the newest message.
+#[derive(Debug)]
+pub struct LastRecords {
+    pub headers: Vec<(MessageId, RecordHeader)>,
+    /// The records of those headers, except the large ones.
+    pub small: Vec<(MessageId, rows::RecordRow)>,
+    /// The id before which the walk has not looked.
+    pub end: MessageId,
+}
+
 /// Walks backwards over the messages in `ids` that `account`, or any account, gets.
 ///
 /// Returns up to `limit` headers, the newest first, and the id before which it has not looked. That
@@ -97,6 +107,18 @@ pub fn last_shown(
     ids: Range<MessageId>,
     limit: usize,
 ) -> KvResult<(Vec<(MessageId, RecordHeader)>, MessageId)> {
+    last_records(kv, chat, account, ids, limit).map(|last| (last.headers, last.end))
+}
+
+/// Like [`last_shown`], but keeps the small records, which the walk must load anyway.
+pub fn last_records(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: Option<&AccountId>,
+    ids: Range<MessageId>,
+    limit: usize,
+) -> KvResult<LastRecords> {
+    let mut kept = Vec::new();
     let first_kept = read::cleared(kv, chat)?.map_or(1, |row| row.next);
     let floor = ids.start.max(first_kept).max(first_shown(kv, chat)?);
     let (mut found, mut end, mut ranges) = (Vec::new(), ids.end, 0);
@@ -109,6 +131,7 @@ pub fn last_shown(
             table::RECORD.between((chat, large.map_or(start, |(id, _)| id + 1)), (chat, end));
         let small = small.reverse().rows(kv, limit - found.len())?;
         found.extend(small.iter().map(|((_, id), row)| (*id, RecordHeader::from(row))));
+        kept.extend(small.into_iter().map(|((_, id), row)| (id, row)));
         found.extend(large.filter(|_| found.len() < limit));
         end = match found.last() {
             Some((id, _)) if found.len() == limit || large.is_some() => *id,
@@ -118,7 +141,7 @@ pub fn last_shown(
             }
         };
     }
-    Ok((found, if end > floor { end } else { ids.start }))
+    Ok(LastRecords { headers: found, small: kept, end: if end > floor { end } else { ids.start } })
 }
 
 /// The end of a collection window, with its chat and epoch.

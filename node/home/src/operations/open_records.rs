@@ -15,7 +15,7 @@ use quorate_core::crypto::message::{MessageKey, RECORD_OVERHEAD};
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
 use quorate_home::deletion::list::{Ciphertext, Opener};
 use quorate_home::deletion::read::{
-    last_shown, page_for, record_for, short_page_for, small_record_for,
+    LastRecords, last_records, page_for, record_for, short_page_for, small_record_for,
 };
 use quorate_home::rows::{RecordHeader, RecordRow};
 use quorate_home::{PAGE_BYTES_MAX, marks, read};
@@ -91,16 +91,9 @@ pub async fn page(
         let attempt = in_turn(data_keys, who.account(), is_large, move |turn| {
             let turn = is_large.then_some(turn);
             let loaded = load(&work, &chat, &allowed.account(), from, limit, turn)?;
-            let Some((mut records, next)) = loaded else { return Ok((Attempt::Large, keys)) };
-            let skipped =
-                records.extract_if(.., |(_, row)| allowed.joined_after(row.epoch)).count();
-            records.retain(|(id, _)| *id < end);
-            let missing = add_leased(&work, &allowed, &chat, &records, &mut keys)?;
-            if !missing.is_empty() {
-                return Ok((Attempt::Missing(missing), keys));
-            }
-            let json = open_all(&work, &chat, &records, &keys)?;
-            Result::<_>::Ok((Attempt::Done(RawPage { json, skipped: skipped as u64, next }), keys))
+            let Some((records, next)) = loaded else { return Ok((Attempt::Large, keys)) };
+            let attempt = open_page(&work, &allowed, &chat, records, end, next, &mut keys)?;
+            Result::<_>::Ok((attempt, keys))
         });
         let (attempt, known) = attempt.await??;
         keys = known;
@@ -124,12 +117,27 @@ pub async fn last_page(
     ids: Range<MessageId>,
     limit: usize,
 ) -> Result<RawPage> {
-    let (shard, account, range) = (data_keys.cx.shard(&chat).clone(), who.account(), ids.clone());
+    let (cx, allowed, account) = (data_keys.cx.clone(), who.clone(), who.account());
+    let (first, before) = (ids.start, ids.end);
     let walk = move |_: &Turn| {
+        let shard = cx.shard(&chat);
         shard.chat(&chat)?;
-        shard.view(|kv| last_shown(kv, &chat, Some(&account), range.clone(), limit))
+        let LastRecords { headers, mut small, end } =
+            shard.view(|kv| last_records(kv, &chat, Some(&account), first..before, limit))?;
+        let bytes: usize = small.iter().map(|(_, row)| row.sealed.len()).sum();
+        if small.len() < headers.len() || bytes > SMALL_READ_BYTES_MAX {
+            return Ok((Attempt::Large, headers, end));
+        }
+        small.reverse();
+        let (next, mut keys) = ((end > first).then_some(end), LeasedKeys::new());
+        let attempt = open_page(&cx, &allowed, &chat, small, before, next, &mut keys)?;
+        Result::<_>::Ok((attempt, headers, end))
     };
-    let (mut headers, mut end) = in_turn(data_keys, account, false, walk).await??;
+    let (attempt, mut headers, mut end) = in_turn(data_keys, account, false, walk).await??;
+    if let Attempt::Done(page) = attempt {
+        return Ok(page);
+    }
+    // The page is large or needs keys from custodians, so it is read again, forwards.
     let mut bytes = 0;
     let is_too_much = |(_, header): &(MessageId, RecordHeader)| {
         bytes += header.bytes;
@@ -309,6 +317,26 @@ pub fn load(
         None => end,
     };
     Ok(Some((records, (at < chat_end).then_some(at))))
+}
+
+/// Opens the records before `end`, unless one of their keys is neither in `keys` nor leased.
+fn open_page(
+    cx: &Context,
+    who: &AuthorizedCaller,
+    chat: &ChatId,
+    mut records: Records,
+    end: MessageId,
+    next: Option<MessageId>,
+    keys: &mut LeasedKeys,
+) -> Result<Attempt> {
+    let skipped = records.extract_if(.., |(_, row)| who.joined_after(row.epoch)).count();
+    records.retain(|(id, _)| *id < end);
+    let missing = add_leased(cx, who, chat, &records, keys)?;
+    if !missing.is_empty() {
+        return Ok(Attempt::Missing(missing));
+    }
+    let json = open_all(cx, chat, &records, keys)?;
+    Ok(Attempt::Done(RawPage { json, skipped: skipped as u64, next }))
 }
 
 /// Checks that the grant covers the records, and adds their leased keys. Returns the other keys.
