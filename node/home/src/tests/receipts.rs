@@ -18,10 +18,13 @@ async fn replies_that_come_after_a_read_has_failed_leave_their_receipts() {
     let held = CancellationToken::new();
     w.net.all().for_each(|custodian| custodian.faults().holds_releases = Some(held.clone()));
     w.drop_leases();
-    let (releases_before, receipts_before) = (w.net.releases(), receipts());
+    let releases = || Vec::from_iter(w.net.all().map(|custodian| custodian.releases()));
+    let (releases_before, receipts_before) = (releases(), receipts());
     assert!(w.home().page(caller(), chat, 1, 10).await.is_err());
-    let asked = w.net.releases() - releases_before;
-    assert!(asked > w.net.all().count() as u64, "no attempt was given up");
+    let asked =
+        Vec::from_iter(releases().iter().zip(releases_before).map(|(n, before)| n - before));
+    assert!(asked.iter().any(|attempts| *attempts > 1), "no attempt was given up: {asked:?}");
+    let asked: u64 = asked.iter().sum();
     held.cancel();
     until("every release has its receipt", 60_000, || receipts() - receipts_before >= asked).await;
 }
