@@ -24,6 +24,8 @@ use quorate_protocol::api::{JsonText, Message, RawMessage};
 use quorate_protocol::peer::{KeyRef, Reason};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::io::Write;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -437,8 +439,8 @@ fn write_message(
     write_number(json, r#","revision":"#, Some(row.revision.into()));
     write_number(json, r#","sent_ms":"#, Some(row.sent_ms));
     write_number(json, r#","edited_ms":"#, row.edited_ms);
-    write_id(json, r#","account":"#, row.account.0);
-    write_id(json, r#","device":"#, row.device.0);
+    write_id(json, r#","account":"#, row.account);
+    write_id(json, r#","device":"#, row.device);
     write_number(json, r#","epoch":"#, Some(row.epoch.into()));
     if views.is_some() {
         write_number(json, r#","views":"#, views);
@@ -467,13 +469,8 @@ fn write_number(json: &mut Vec<u8>, name: &str, number: Option<u64>) {
     serde_json::to_writer(json, &number).expect("writing a number to memory cannot fail");
 }
 
-fn write_id(json: &mut Vec<u8>, name: &str, id: [u8; 32]) {
-    let digit = |n: u8| if n < 10 { b'0' + n } else { b'a' + (n - 10) };
-    let hex = id.map(|byte| [digit(byte >> 4), digit(byte & 15)]);
-    json.extend_from_slice(name.as_bytes());
-    json.push(b'"');
-    json.extend_from_slice(hex.as_flattened());
-    json.push(b'"');
+fn write_id(json: &mut Vec<u8>, name: &str, id: impl Display) {
+    write!(json, "{name}\"{id}\"").expect("writing an id to memory cannot fail");
 }
 
 /// Checks the syntax without building a value, so that content cannot change the JSON around it.
