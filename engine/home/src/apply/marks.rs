@@ -36,7 +36,8 @@ pub(super) fn set(cx: &mut Context<'_>, all: &[NewMark]) -> KvResult<Reply> {
 
 /// Stores a mark without any check, and counts no view.
 pub(super) fn put(cx: &mut Context<'_>, new: &NewMark) -> KvResult<()> {
-    if !table::MARKED_BY.contains(cx.kv, (new.chat, new.account))? {
+    // Both rows exist or neither does. The mark's page is needed anyway.
+    if !table::MARK.contains(cx.kv, (new.account, new.chat))? {
         table::MARKED_BY.insert(cx.kv, (new.chat, new.account))?;
     }
     table::MARK.put(cx.kv, (new.account, new.chat), &new.id)
