@@ -360,7 +360,7 @@ pub fn first_result(
     device: &DeviceId,
     idempotency: &str,
 ) -> KvResult<Option<IdempotencyRow>> {
-    let row = table::IDEMPOTENCY.get(kv, (chat, device, idempotency))?;
+    let row = table::IDEMPOTENCY.get(kv, (idempotency, chat, device))?;
     Ok(row.filter(|row| !forgotten(row.at_ms)))
 }
 

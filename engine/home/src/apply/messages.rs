@@ -34,7 +34,8 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
     let Some(mut chat) = cx.chat(&c.key.chat)? else {
         return Ok(Reply::NotFound);
     };
-    let key_of = |r: &NewRecord| table::IDEMPOTENCY.key((c.key.chat, r.device, &r.idempotency));
+    let key_of =
+        |r: &NewRecord| table::IDEMPOTENCY.key((r.idempotency.as_str(), c.key.chat, r.device));
     let keys: Vec<_> = c.records.iter().map(key_of).collect();
     let mut found = Vec::new();
     for (key, record) in keys.iter().zip(&c.records) {
@@ -113,7 +114,7 @@ pub(super) fn edit_after(
     let Some(mut chat) = cx.chat(&c.key.chat)? else {
         return Ok(Reply::NotFound);
     };
-    let key = table::IDEMPOTENCY.key((c.key.chat, c.record.device, &c.record.idempotency));
+    let key = table::IDEMPOTENCY.key((c.record.idempotency.as_str(), c.key.chat, c.record.device));
     if let Some(result) = repeat(cx, &key, &c.record, &c.key.key_id)? {
         note_duplicate(cx, &c.key, &result)?;
         return Ok(Reply::Written(vec![result]));

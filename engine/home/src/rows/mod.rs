@@ -13,7 +13,7 @@ use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::table::Key;
+use quorate_core::types::table::{AsKey, Key, KeyPart};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyEpoch, KeyId,
     MessageId, PolicyId, Revision, SessionId, StatementHash, WallMs,
@@ -375,6 +375,36 @@ pub struct OutboxRow {
     pub sealed: Vec<u8>,
     pub expires_ms: Option<WallMs>,
     pub exemption: Option<quorate_authz::envelope::Envelope>,
+}
+
+/// An idempotency key that other parts of a row's key can follow.
+///
+/// Its bytes end with [`Self::END`], so a key sorts after its own extensions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IdempotencyKey(pub String);
+
+impl IdempotencyKey {
+    /// No UTF-8 text contains this byte.
+    pub const END: u8 = 0xff;
+}
+
+impl AsKey<IdempotencyKey> for &str {
+    fn write_key(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(self.as_bytes());
+        out.push(IdempotencyKey::END);
+    }
+}
+
+impl KeyPart for IdempotencyKey {
+    fn write(&self, out: &mut Vec<u8>) {
+        <&str as AsKey<Self>>::write_key(&self.0.as_str(), out);
+    }
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let all = *bytes;
+        let end = all.iter().position(|byte| *byte == Self::END)?;
+        *bytes = &all[end + 1..];
+        String::from_utf8(all[..end].to_vec()).ok().map(Self)
+    }
 }
 
 /// The original result for an idempotency key.

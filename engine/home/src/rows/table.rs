@@ -5,9 +5,9 @@
 
 use super::rules::{Backup, Expiry, LogIndex, Owner, Properties, Rules};
 use super::{
-    ChatEvent, ChatRow, ClearedRow, EpochRow, IdempotencyRow, Incarnation, KeyList, KeySplitRow,
-    Meta, OutboxRow, PolicyRow, PrecedenceRow, ProofRow, ReceiptKey, RecordHeader, RecordRow,
-    RegisterMarks, RestoreRow, ServiceRow, TakedownRow,
+    ChatEvent, ChatRow, ClearedRow, EpochRow, IdempotencyKey, IdempotencyRow, Incarnation, KeyList,
+    KeySplitRow, Meta, OutboxRow, PolicyRow, PrecedenceRow, ProofRow, ReceiptKey, RecordHeader,
+    RecordRow, RegisterMarks, RestoreRow, ServiceRow, TakedownRow,
 };
 use crate::command::RetiredKeyId;
 use crate::deletion::rows::{
@@ -268,10 +268,10 @@ quorate_core::tables! {
     pub LARGE_RECORD: Table<(ChatId, MessageId), RecordHeader> = Table::new(0x2d, "large-record"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
-    /// The first result of each write.
-    pub IDEMPOTENCY: Table<(ChatId, DeviceId, String), IdempotencyRow> =
+    /// The first result of each write. The SDKs' keys sort by time, so new rows share a page.
+    pub IDEMPOTENCY: Table<(IdempotencyKey, ChatId, DeviceId), IdempotencyRow> =
         Table::new(0x09, "idempotency"), {
-        owner: Owner::chat(),
+        owner: Owner::shard("it is not ordered by chat, and expires within a week"),
         backup: Backup::included(),
         expiry: Expiry::custom("`sweep::idempotency`, after `IDEMPOTENCY_MS_MAX`"),
     };

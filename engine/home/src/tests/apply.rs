@@ -2,7 +2,7 @@
 
 use super::fixtures::*;
 use crate::command::*;
-use crate::rows::LeafState;
+use crate::rows::{LeafState, table};
 use crate::{EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, HomeMachine, IDEMPOTENCY_MS_MAX, read};
 use quorate_core::policy::Margins;
 use quorate_core::types::kv::MemKv;
@@ -268,7 +268,23 @@ fn a_repetition_gets_the_first_result_whatever_happened_since() {
     shard.apply(later, Command::Sweep);
     assert!(!read::has_expired_results(&shard.kv, later).unwrap());
     assert_eq!(read::first_result(&shard.kv, &key.chat, &DeviceId([1; 32]), "x").unwrap(), None);
-    assert!(shard.kv.0.keys().all(|k| !crate::rows::table::IDEMPOTENCY_TIME.holds(k)));
+    assert!(shard.kv.0.keys().all(|k| !table::IDEMPOTENCY_TIME.holds(k)));
+}
+
+#[test]
+fn results_are_stored_in_order_of_idempotency_key_and_apart_for_each_chat() {
+    let (mut shard, one) = ready();
+    let chat = shard.chat("b");
+    let other = shard.open(22, chat, 2);
+    let writes =
+        [(other, 0, "1"), (one, 1, "2"), (other, 1, "3\0"), (one, 2, "4"), (other, 2, "4")];
+    for (key, id, idempotency) in writes {
+        let reply = shard.apply(30, write(key, id, vec![record(id, idempotency, 1)]));
+        assert_eq!(written(reply), vec![(id, 0, 30, Repeat::First)]);
+    }
+    let stored = table::IDEMPOTENCY.all().keys(&shard.kv, 9).unwrap();
+    let stored = Vec::from_iter(stored.iter().map(|(key, _, _)| key.0.as_str()));
+    assert_eq!(stored, ["1", "2", "3\0", "4", "4", "profile"]);
 }
 
 #[test]
