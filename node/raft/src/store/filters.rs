@@ -4,17 +4,11 @@
 //! newer than all stored ones.
 
 use super::layers::Span;
-use parking_lot::Mutex;
 use quorate_core::types::kv::KvError;
 use std::sync::OnceLock;
 
 /// With the 8,000 rows of a full write buffer, one absent key in 16 passes the filter.
 const FILTER_WORDS: usize = 2_048;
-/// A table's number and two ids, such as chat and device.
-const PREFIX_BYTES: usize = 65;
-const PREFIX_SLOTS: usize = 256;
-/// Finding a prefix's last key costs more than a lookup, so this many lookups come first.
-const LOOKUPS_BEFORE_FENCE: u8 = 2;
 
 /// Hashes a key quickly. A collision only costs a search, so it need not resist attacks.
 pub(super) fn hash(key: &[u8]) -> usize {
@@ -88,56 +82,6 @@ impl Fences {
     }
 }
 
-#[derive(Default)]
-struct PrefixSlot {
-    prefix: Vec<u8>,
-    lookups: u8,
-    /// `None` until it is read. Empty if no key has the prefix.
-    last_key: Option<Vec<u8>>,
-}
-
-/// The last keys of busy prefixes, in a view that never changes.
-///
-/// A device's idempotency keys usually grow, so a new one lies behind the last stored one.
-pub(super) struct PrefixFences(Vec<Mutex<PrefixSlot>>);
-
-impl PrefixFences {
-    pub(super) fn new() -> Self {
-        Self((0..PREFIX_SLOTS).map(|_| Mutex::default()).collect())
-    }
-
-    /// Whether `key` is certainly absent. `read` returns the last key in a span.
-    pub(super) fn exclude_key(
-        &self,
-        key: &[u8],
-        read: impl FnOnce(Span<'_>) -> Result<Option<Vec<u8>>, KvError>,
-    ) -> Result<bool, KvError> {
-        if key.len() <= PREFIX_BYTES {
-            return Ok(false);
-        }
-        let prefix = &key[..PREFIX_BYTES];
-        let Some(mut slot) = self.0[hash(prefix) % PREFIX_SLOTS].try_lock() else {
-            return Ok(false);
-        };
-        if slot.prefix != prefix {
-            prefix.clone_into(&mut slot.prefix);
-            slot.lookups = 0;
-            slot.last_key = None;
-        }
-        if slot.lookups < LOOKUPS_BEFORE_FENCE {
-            slot.lookups += 1;
-            return Ok(false);
-        }
-        if slot.last_key.is_none() {
-            let raised = prefix.iter().rposition(|byte| *byte < u8::MAX);
-            let to = raised.map(|at| [&prefix[..at], &[prefix[at] + 1][..]].concat());
-            let span = Span { from: prefix, to: to.as_deref(), limit: 1, reverse: true };
-            slot.last_key = Some(read(span)?.unwrap_or_default());
-        }
-        Ok(slot.last_key.as_deref().is_some_and(|last| last < key))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,28 +110,5 @@ mod tests {
             }
         }
         assert!(excluded > 1_000, "{excluded}");
-    }
-
-    #[test]
-    fn prefix_fences_exclude_only_keys_behind_the_last_of_their_prefix() {
-        let key =
-            |fill: u8, id: u8, end: u8| [vec![fill; PREFIX_BYTES - 1], vec![id, end]].concat();
-        // More prefixes than slots. Those with an even id have no row.
-        let prefixes = || [0, 7, 255].into_iter().flat_map(|f| (0..=255u8).map(move |id| (f, id)));
-        let stored = prefixes().filter(|(_, id)| id % 2 == 1);
-        let rows: Vec<Vec<u8>> = stored.map(|(fill, id)| key(fill, id, id % 8)).collect();
-        let fences = PrefixFences::new();
-        for (fill, id) in prefixes() {
-            for end in 0..9 {
-                let excluded = fences.exclude_key(&key(fill, id, end), |span| {
-                    assert_eq!(end, LOOKUPS_BEFORE_FENCE);
-                    let mut all = rows.iter().map(Vec::as_slice);
-                    let last = all.rfind(|&k| span.from <= k && span.to.is_none_or(|to| k < to));
-                    Ok(last.map(<[u8]>::to_vec))
-                });
-                let is_behind = id % 2 != 1 || end > id % 8;
-                assert_eq!(excluded.unwrap(), is_behind && end >= LOOKUPS_BEFORE_FENCE);
-            }
-        }
     }
 }

@@ -11,7 +11,7 @@
 //!
 //! `docs/dependencies.md` has the power cut tests that led to this choice.
 
-use super::filters::{Fence, Fences, KeyFilter, PrefixFences, hash};
+use super::filters::{Fence, Fences, KeyFilter, hash};
 use super::free_pages::{Allocation, PAGE_BYTES, PageSet};
 use super::layers::{Rows, Span, merged};
 use super::lookups::LookupCache;
@@ -88,7 +88,6 @@ struct Tree {
     meta: ReadOnlyTable<&'static str, &'static [u8]>,
     lookups: LookupCache,
     fences: Fences,
-    prefixes: PrefixFences,
 }
 
 /// Changes that are not in the tree yet.
@@ -446,7 +445,6 @@ impl Tree {
             meta: txn.open_table(META).map_err(backend(path, "reading"))?,
             lookups: LookupCache::new(),
             fences: Fences::new(),
-            prefixes: PrefixFences::new(),
         })
     }
 
@@ -465,9 +463,7 @@ impl Tree {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        if self.fences.exclude_key(key, |table| self.fence(table))
-            || self.prefixes.exclude_key(key, |span| self.first_key(span))?
-        {
+        if self.fences.exclude_key(key, |table| self.fence(table)) {
             return Ok(None);
         }
         self.lookups.get(key, || Ok(self.rows.get(key).map_err(kv)?.map(|v| v.value().to_vec())))
