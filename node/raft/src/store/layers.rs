@@ -113,10 +113,20 @@ impl Span<'_> {
     }
 }
 
+/// Estimates of a scan's work. Moving one buffered byte into the tree is at least one unit.
+const REMOVAL_WORK: usize = 4;
+/// For reading a row that a removal hides. Its size adds to this.
+const HIDDEN_ROW_WORK: usize = 32;
+const COPIED_BYTES_PER_WORK: usize = 32;
+const NEXT_PAGE_WORK: usize = 400;
+
 /// Scans `span` with `over` shadowing `under`, which is read one page at a time.
+///
+/// Adds the work that the removals in `over` caused to `wasted`.
 pub(super) fn merged(
     over: &Rows,
     span: Span<'_>,
+    wasted: &mut usize,
     mut under: impl FnMut(Span<'_>) -> Result<Vec<Row>, KvError>,
 ) -> Result<Vec<Row>, KvError> {
     if span.is_empty() {
@@ -149,11 +159,15 @@ pub(super) fn merged(
             false => [key, &[0][..]].concat(),
             true => key.clone(),
         });
+        let lower_bytes = lower.as_ref().map(|(_, value)| value.len());
         // For equal keys, the upper layer wins.
         out.extend(lower.filter(|_| order.is_lt()));
         if order.is_ge() {
             if let Some((k, Some(v))) = upper {
                 out.push((k.to_vec(), v.clone()));
+            } else {
+                *wasted += REMOVAL_WORK;
+                *wasted += lower_bytes.map_or(0, |n| HIDDEN_ROW_WORK + n / COPIED_BYTES_PER_WORK);
             }
             upper = over();
         }
@@ -168,6 +182,7 @@ pub(super) fn merged(
                 true => Vec::new(),
                 false => under(rest)?,
             };
+            *wasted += NEXT_PAGE_WORK;
             more = rows.len() == span.limit;
             page = rows.into_iter().peekable();
         }

@@ -39,6 +39,8 @@ const VERSION: u8 = 1;
 
 /// Minimum and maximum size of the write buffer, which is 1/32 of the cache.
 const RECENT_BYTES: (usize, usize) = (256 << 10, 1 << 20);
+/// Scans may waste this much work, however small the buffer is.
+const WASTED_WORK_MIN: usize = 256 << 10;
 const REPAIR_CACHE_BYTES: usize = 16 << 20;
 /// While a buffer is moving, the next may grow to this multiple before commits block.
 const WAITING_MAX: usize = 4;
@@ -97,9 +99,18 @@ struct WriteBuffer {
     filter: KeyFilter,
     meta: Option<Vec<u8>>,
     bytes: usize,
+    /// The work that scans have spent on passing its removals. See [`merged`].
+    wasted: Arc<AtomicUsize>,
 }
 
 impl WriteBuffer {
+    /// Whether scans have lost about as much time as it takes to move the buffer.
+    ///
+    /// A scan of a queue passes all removals that are still buffered, again and again.
+    fn slows_scans(&self) -> bool {
+        self.wasted.load(Ordering::Relaxed) >= self.bytes.max(WASTED_WORK_MIN)
+    }
+
     fn add(&mut self, changes: Changes) {
         for (k, v) in changes.rows.into_pairs() {
             let (key, value) = (k.len(), v.as_ref().map_or(0, Vec::len));
@@ -359,21 +370,21 @@ impl Store for RedbStore {
     }
 
     fn commit(&self, changes: Changes, durable: bool) -> Result<(), StoreError> {
-        let recent_bytes = {
+        let (recent_bytes, slows_scans) = {
             let mut now = self.shared.now.write();
             // Copies the buffer only if a view still holds it.
             let recent = Arc::make_mut(&mut now.recent);
             recent.add(changes);
-            recent.bytes
+            (recent.bytes, recent.slows_scans())
         };
         if durable {
             // Writes most pages while buffers can still move into the tree.
             self.shared.file.sync_data().map_err(self.shared.err("syncing"))?;
             return self.shared.flush(true);
         }
-        match recent_bytes < self.shared.recent_bytes_max {
-            true => Ok(()),
-            false => self.move_soon(recent_bytes),
+        match slows_scans || recent_bytes >= self.shared.recent_bytes_max {
+            true => self.move_soon(recent_bytes),
+            false => Ok(()),
         }
     }
 
@@ -494,7 +505,14 @@ impl Tree {
 
 impl<T: Deref<Target = Tree>, R: Deref<Target = WriteBuffer>> Layered<T, R> {
     fn span(&self, span: Span<'_>) -> Result<Vec<Row>, KvError> {
-        merged(&self.recent.rows, span, |s| merged(&self.moving.rows, s, |s| self.tree.span(s)))
+        let mut wasted = 0;
+        let rows = merged(&self.recent.rows, span, &mut wasted, |s| {
+            merged(&self.moving.rows, s, &mut 0, |s| self.tree.span(s))
+        });
+        if wasted > 0 {
+            self.recent.wasted.fetch_add(wasted, Ordering::Relaxed);
+        }
+        rows
     }
 }
 
@@ -554,5 +572,31 @@ where
     fn rows_after(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, KvError> {
         let from = after.map_or(Vec::new(), |a| [a, &[0][..]].concat());
         self.span(Span { from: &from, to: None, limit, reverse: false })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scans_that_keep_passing_removed_rows_make_the_buffer_move_early() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RedbStore::open(&dir.path().join("s.redb"), 64 << 20).unwrap();
+        let change_all = |value: Option<Vec<u8>>| {
+            let rows = (0..200u8).map(|n| (vec![1, n], value.clone())).collect();
+            Changes { rows, meta: None }
+        };
+        store.commit(change_all(Some(vec![7])), true).unwrap();
+        store.commit(change_all(None), false).unwrap();
+        for (scans, stays) in [(1, true), (4, false)] {
+            for _ in 0..scans {
+                let first = store.view().unwrap().scan(&[1], &[2], 1, false).unwrap();
+                assert!(first.is_empty());
+            }
+            store.commit(Changes::default(), false).unwrap();
+            join(store.mover.lock().take());
+            assert_eq!(store.shared.now.read().recent.bytes > 0, stays);
+        }
     }
 }

@@ -40,7 +40,9 @@ impl KvRead for Txn<'_> {
         reverse: bool,
     ) -> Result<Vec<Row>, KvError> {
         let span = Span { from, to: Some(to), limit, reverse };
-        merged(&self.rows, span, |s| self.base.scan(s.from, s.to.unwrap_or(to), limit, reverse))
+        merged(&self.rows, span, &mut 0, |s| {
+            self.base.scan(s.from, s.to.unwrap_or(to), limit, reverse)
+        })
     }
 }
 
