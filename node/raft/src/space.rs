@@ -45,6 +45,14 @@ impl Space {
         tenth.clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX).min(self.total_bytes / 3)
     }
 
+    /// The bytes of rows that a store may buffer, so that their pages fit into the reserve.
+    ///
+    /// A row may need a page that is several times its size. The reserve is at least a tenth of
+    /// a disk of up to 5 GiB.
+    pub(crate) fn buffered_bytes_max(self) -> u64 {
+        self.total_bytes / 256
+    }
+
     /// Whether only the reserve is left.
     pub fn is_low(self) -> bool {
         !self.has(self.reserve_bytes(), RESERVE_INODES)

@@ -480,7 +480,7 @@ pub struct Limits {
     /// The size of the cache of verified grants. Default: 40 MiB at a home, 8 MiB at a custodian.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grant_cache_bytes_max: Option<usize>,
-    /// The size of the state store's cache, for all shards together.
+    /// The state store's cache, for all shards together. Up to half of it buffers writes.
     pub store_cache_bytes_max: usize,
     /// Concurrent requests of each home; custodian only.
     pub home_requests_max: usize,
@@ -514,7 +514,7 @@ impl Default for Limits {
             directory_entries_max: 65_536,
             search_cache_bytes_max: 128 << 20,
             grant_cache_bytes_max: None,
-            store_cache_bytes_max: 32 << 20,
+            store_cache_bytes_max: 128 << 20,
             home_requests_max: 2_048,
             home_storage_bytes_max: None,
             cert_warn_days: 14,

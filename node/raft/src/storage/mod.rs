@@ -106,7 +106,7 @@ pub struct StorageOptions {
     pub groups: usize,
 }
 
-pub const STORE_CACHE_BYTES: usize = 32 << 20;
+pub const STORE_CACHE_BYTES: usize = 128 << 20;
 const STORE_CACHE_BYTES_MIN: usize = 4 << 20;
 
 /// An open data directory.

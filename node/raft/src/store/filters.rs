@@ -7,8 +7,8 @@ use super::layers::Span;
 use quorate_core::types::kv::KvError;
 use std::sync::OnceLock;
 
-/// With the 8,000 rows of a full write buffer, one absent key in 16 passes the filter.
-const FILTER_WORDS: usize = 2_048;
+/// With the 100,000 rows of a write buffer of 32 MiB, one absent key in 11 passes the filter.
+const FILTER_WORDS: usize = 16_384;
 
 /// Hashes a key quickly. A collision only costs a search, so it need not resist attacks.
 pub(super) fn hash(key: &[u8]) -> usize {

@@ -1,8 +1,9 @@
 //! The default store: redb, a copy-on-write B-tree in one file.
 //!
 //! A restart begins at the last durable commit, so other commits need not reach the tree at once.
-//! Up to 1 MiB of them is buffered in memory, where rewriting a hot row is cheap. A thread then
-//! moves the buffer into the tree while a new one fills.
+//! They are buffered in memory, where rewriting a hot row is cheap. A thread then moves the buffer
+//! into the tree while a new one fills. A move copies each page that it changes once, so a larger
+//! buffer costs less for each row.
 //!
 //! ```text
 //!  commit ──▶ recent rows ──(enough of them, or durable)──▶ moving rows ──▶ redb
@@ -37,13 +38,14 @@ const META_KEY: &str = "state";
 const VERSION_KEY: &str = "format";
 const VERSION: u8 = 1;
 
-/// Minimum and maximum size of the write buffer, which is 1/32 of the cache.
-const RECENT_BYTES: (usize, usize) = (256 << 10, 1 << 20);
+const RECENT_BYTES_MIN: usize = 256 << 10;
+/// The size of redb's cache that even the smallest disk allows.
+const SMALL_DISK_CACHE_BYTES: u64 = 32 << 20;
 /// Scans may waste this much work, however small the buffer is.
 const WASTED_WORK_MIN: usize = 256 << 10;
 const REPAIR_CACHE_BYTES: usize = 16 << 20;
 /// While a buffer is moving, the next may grow to this multiple before commits block.
-const WAITING_MAX: usize = 4;
+const WAITING_MAX: usize = 2;
 /// Approximate overhead of a buffered row.
 const ROW_BYTES: usize = 96;
 /// Free pages stay for new rows, up to this many bytes or a sixteenth of the file's blocks.
@@ -181,6 +183,16 @@ impl RedbStore {
     }
 }
 
+/// Returns the size of a write buffer, and that of redb's cache. Two buffers can exist at once.
+fn divide_cache(cache_bytes: usize, disk: Option<Space>) -> (usize, usize) {
+    let fitting = disk.map_or(u64::MAX, Space::buffered_bytes_max);
+    let buffer_bytes = (fitting.min(cache_bytes as u64 / 4) as usize).max(RECENT_BYTES_MIN);
+    // Half of redb's cache may be unwritten pages, which must fit into the reserve, too.
+    let pages_bytes_max = fitting.saturating_mul(16).max(SMALL_DISK_CACHE_BYTES);
+    let pages_bytes = cache_bytes.saturating_sub(2 * buffer_bytes) as u64;
+    (buffer_bytes, pages_bytes.min(pages_bytes_max) as usize)
+}
+
 fn join(mover: Option<JoinHandle<()>>) {
     if let Some(mover) = mover {
         // If it panicked, its rows are still in memory and in the log.
@@ -208,8 +220,9 @@ impl Backend {
         };
         let written = WrittenPages::default();
         let file = FileBackend::new(open()?).map_err(backend(path, "opening"))?;
+        let (recent_bytes_max, page_cache_bytes) = divide_cache(cache_bytes, Space::of(path));
         let db = Database::builder()
-            .set_cache_size(cache_bytes)
+            .set_cache_size(page_cache_bytes)
             .create_with_backend(TrackedFile(file, written.clone()))
             .map_err(backend(path, "opening"))?;
         check_format(&db, path)?;
@@ -219,7 +232,7 @@ impl Backend {
             file: open()?,
             written,
             path: path.to_owned(),
-            recent_bytes_max: (cache_bytes / 32).clamp(RECENT_BYTES.0, RECENT_BYTES.1),
+            recent_bytes_max,
             moved_bytes: AtomicUsize::new(0),
             writing: Mutex::new(Ok(())),
             now: RwLock::new(Layers::only(tree)),
@@ -351,7 +364,7 @@ impl Store for RedbStore {
     }
 
     fn is_congested(&self) -> bool {
-        self.shared.now.read().recent.bytes >= WAITING_MAX / 2 * self.shared.recent_bytes_max
+        self.shared.now.read().recent.bytes >= self.shared.recent_bytes_max / 2 * (1 + WAITING_MAX)
     }
 
     fn view(&self) -> Result<Arc<dyn View>, StoreError> {
@@ -391,7 +404,8 @@ impl Store for RedbStore {
     fn reclaim(&self, is_urgent: bool) -> Result<Usage, StoreError> {
         let (shared, _only) = (&self.shared, self.reclaiming.lock());
         let file = shared.file.metadata().map_err(shared.err("measuring"))?;
-        if file.len() <= SPARE_BYTES && !is_urgent {
+        let buffered_bytes = shared.now.read().recent.bytes as u64;
+        if file.len() + buffered_bytes <= SPARE_BYTES && !is_urgent {
             let bytes = allocated_bytes(&file);
             return Ok(Usage { allocated_bytes: bytes, live_bytes: bytes, returned_bytes: 0 });
         }
@@ -520,7 +534,8 @@ impl<T: Deref<Target = Tree>, R: Deref<Target = WriteBuffer>> KvRead for Layered
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
         let hash = hash(key);
         for changes in [&self.recent, &self.moving] {
-            if changes.filter.may_contain(hash)
+            if !changes.rows.is_empty()
+                && changes.filter.may_contain(hash)
                 && let Some(value) = changes.rows.get(key)
             {
                 return Ok(value.clone());
@@ -578,6 +593,20 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn buffers_grow_with_the_cache_unless_the_disk_is_small() {
+        for (cache_mib, disk_mib, kib) in [
+            (128usize, 1u64 << 20, (32usize << 10, 64usize << 10)),
+            (1_024, 1 << 20, (256 << 10, 512 << 10)),
+            (128, 1_024, (4 << 10, 64 << 10)),
+            (128, 256, (1 << 10, 32 << 10)),
+            (1, 20, (256, 512)),
+        ] {
+            let disk = Space { total_bytes: disk_mib << 20, free_bytes: 0, free_inodes: None };
+            assert_eq!(divide_cache(cache_mib << 20, Some(disk)), (kib.0 << 10, kib.1 << 10));
+        }
+    }
 
     #[test]
     fn scans_that_keep_passing_removed_rows_make_the_buffer_move_early() {
