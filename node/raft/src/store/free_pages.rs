@@ -43,6 +43,10 @@ impl PageSet {
         self.0.get((page / 64) as usize).is_some_and(|word| word & (1 << (page % 64)) != 0)
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.iter().map(|word| u64::from(word.count_ones())).sum::<u64>() * PAGE_BYTES
+    }
+
     /// Returns the first page of the set at or after `page`.
     pub(super) fn next_from(&self, page: u64) -> Option<u64> {
         (page..self.0.len() as u64 * 64).find(|page| self.contains(*page))

@@ -411,7 +411,7 @@ impl Store for RedbStore {
         }
         // A commit lists pages as free only if an earlier one has stopped using them.
         self.commit(Changes::default(), true)?;
-        *shared.written.lock() = PageSet::default();
+        let written_bytes = std::mem::take::<PageSet>(&mut shared.written.lock()).bytes();
         shared.flush(true)?;
         let allocation = {
             let writing = shared.writing.lock();
@@ -425,7 +425,8 @@ impl Store for RedbStore {
         let spare = match (is_urgent, is_quiet) {
             (true, _) => SPARE_BYTES_URGENT,
             (false, true) => SPARE_BYTES_QUIET.max(before / 256),
-            (false, false) => SPARE_BYTES.max(before / 16),
+            // Each rewritten page frees its old copy, and the next writes will need as many.
+            (false, false) => SPARE_BYTES.max(before / 16).max(written_bytes),
         };
         if before <= live_bytes + spare {
             return Ok(Usage { allocated_bytes: before, live_bytes, returned_bytes: 0 });

@@ -324,6 +324,19 @@ fn spare_pages_stay_only_while_rows_are_written() {
 }
 
 #[test]
+fn the_old_pages_of_rewritten_rows_stay_for_the_next_writes() {
+    let home = OnDisk(StoreKind::Redb, tempfile::tempdir().unwrap());
+    let store = home.open();
+    for byte in [1, 2] {
+        let row = |n: u8| (vec![1, n], Some(vec![byte; 65_000]));
+        store.commit(Changes { rows: (0..192).map(row).collect(), meta: None }, true).unwrap();
+    }
+    assert_eq!(store.reclaim(false).unwrap().returned_bytes, 0);
+    let quiet = store.reclaim(false).unwrap();
+    assert!(quiet.returned_bytes > 8 << 20, "{quiet:?}");
+}
+
+#[test]
 fn free_pages_are_listed_only_for_a_current_allocator_in_a_known_format() {
     use std::os::unix::fs::FileExt;
     let dir = tempfile::tempdir().unwrap();
