@@ -39,6 +39,8 @@ use tokio_util::sync::CancellationToken;
 const APPEND_ENTRIES_MAX: u64 = 512;
 /// Log bytes kept for followers of a large state. A restart reads all of them.
 const KEPT_LOG_BYTES_MAX: u64 = 128 << 20;
+/// Log bytes between snapshots that even the smallest disk allows.
+const SMALL_DISK_SNAPSHOT_BYTES: u64 = 8 << 20;
 /// How long a node waits for the designated node to bootstrap a group.
 const INITIALISE_WAIT: Duration = Duration::from_secs(4);
 const LEVEL_IN_FLIGHT_MAX: usize = 16;
@@ -454,7 +456,10 @@ impl Cluster {
     /// Keeps the logs short, and gives up all leaderships if only this node is out of space.
     async fn maintain_disk(&self) {
         let ClusterState { options, router, groups, .. } = &*self.0;
+        let mut snapshot_bytes = options.raft.snapshot_bytes;
         if let Some(space) = router.processes.measure_disk() {
+            let fitting = space.buffered_bytes_max().max(SMALL_DISK_SNAPSHOT_BYTES);
+            snapshot_bytes = snapshot_bytes.min(fitting);
             let labels = [("cluster", options.name.clone())];
             metrics::gauge!("quorate_disk_free_bytes", &labels).set(space.free_bytes as f64);
             metrics::gauge!("quorate_disk_size_bytes", &labels).set(space.total_bytes as f64);
@@ -463,7 +468,7 @@ impl Cluster {
         let members: Vec<_> = groups.read().values().cloned().collect();
         for member in &members {
             member.log.wal().fatal().set_voters(member.group.voters().len());
-            compact(member, options.raft.snapshot_bytes).await;
+            compact(member, snapshot_bytes).await;
         }
         if self.is_out_of_space() {
             futures::future::join_all(members.iter().map(|m| self.hand_over(&m.group))).await;

@@ -390,8 +390,8 @@ impl Default for RaftOptions {
             heartbeat_ms: 300,
             election_ms_min: 1_000,
             election_ms_max: 2_000,
-            snapshot_entries: 20_000,
-            snapshot_bytes: 8 << 20,
+            snapshot_entries: 40_000,
+            snapshot_bytes: 16 << 20,
             keep_entries: 5_000,
             spread_leaders: true,
         }
