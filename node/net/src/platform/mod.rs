@@ -4,8 +4,10 @@
 //! forbids tokio's own functions for that. The simulation replaces clocks, randomness and `fsync`
 //! in the C library, so other code uses them as usual.
 
+mod low_priority;
 mod socket;
 
+pub use low_priority::try_at_low_priority;
 pub use socket::{SimulatedListener, SimulatedStream, TcpListener, TcpStream};
 
 use futures::future::BoxFuture;
