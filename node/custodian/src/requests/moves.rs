@@ -3,6 +3,7 @@
 use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, SubmitError, busy, invalid};
 use crate::key_versions::loaded::LoadedKeys;
+use crate::key_versions::ring::Ring;
 use crate::log::cosigning::Cosigning;
 use crate::requests::departure::{Gate, ReleaseGuard};
 use crate::requests::pool::Pool;
@@ -12,9 +13,11 @@ use crate::statements::exchange::Exchange;
 use crate::trust::approved::Trust;
 use crate::trust::messages::to_peer;
 use quorate_authz::AuthorisedPeer;
-use quorate_core::types::WrappingKey;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_custody::{Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, Route};
+use quorate_core::types::{WallMs, WrappingKey};
+use quorate_custody::{
+    Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, PeerLogKeys, Place, Route,
+};
 use quorate_protocol::peer::{
     KEYS_PER_REQUEST_MAX, KeyRef, ReshareCall, ReshareReply, ReshareRequest, SealingKeyStatement,
 };
@@ -25,6 +28,8 @@ use std::time::Duration;
 
 /// How long a check waits for the dealers' newest statements about accounts and chats.
 const CHAINS_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A smaller batch is computed at normal priority. It is the end of a move, or part of a slow one.
+const LOW_PRIORITY_KEYS_MIN: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
 enum StepError {
@@ -39,6 +44,35 @@ type StepAnswer = (Replied<ReshareReply>, Option<ReleaseGuard>);
 
 /// A request with its parsed policies.
 type MoveCall = Arc<(ReshareCall, Route)>;
+
+/// Owns what a [`Mover`] borrows, so that making one takes no lock.
+struct MoverInputs {
+    place: Place,
+    signing: Arc<Signing>,
+    ring: Arc<Ring>,
+    peers: PeerLogKeys,
+    now_ms: WallMs,
+}
+
+impl MoverInputs {
+    fn mover<'a>(&'a self, route: &'a Route) -> StepResult<Mover<'a>> {
+        Ok(Mover {
+            place: &self.place,
+            keys: &*self.ring,
+            log_key: &self.signing.keys().map_err(SubmitError::from)?.log,
+            peers: &self.peers,
+            route,
+            now_ms: self.now_ms,
+        })
+    }
+}
+
+/// Returns the wrapping key of the version in use.
+fn key_to_store<'k>(mover: &Mover<'k>, version: Option<u32>) -> StepResult<(u32, &'k WrappingKey)> {
+    let keys = mover.keys;
+    let key = version.and_then(|v| Some((v, keys.wrapping_key(v)?)));
+    Ok(key.ok_or_else(|| busy("the wrapping key is not loaded here yet"))?)
+}
 
 /// Takes this custodian's steps in moves and repairs of shares.
 pub(crate) struct Moves {
@@ -113,6 +147,9 @@ impl Moves {
                 Ok(check) => return Ok((reply.send(check), None)),
                 Err(e) => Err(e),
             },
+            ReshareCall::Store(delivery, checks, _) => {
+                self.prepare_store(&call, delivery, checks).await
+            }
             ReshareCall::RepairParts(_, absent, _) => match self.ask_lack(&batch, absent).await {
                 Ok(()) => self.compute(&call, Self::prepare_move).await,
                 Err(e) => Err(e),
@@ -133,30 +170,36 @@ impl Moves {
     fn prepare_move(&self, mover: &Mover<'_>, request: &ReshareCall) -> StepResult<MoveStep> {
         match request {
             ReshareCall::Deal(r, _) => self.decide_move(|kv| mover.prepare_deal(kv, r)),
-            ReshareCall::Store(delivery, checks, _) => {
-                let key = self.key_to_store(mover)?;
-                Ok(mover.prepare_store(delivery, checks, key, &mut rand::rng())?)
-            }
             ReshareCall::Retire(r, _) => self.decide_move(|kv| mover.prepare_retire(kv, r)),
             ReshareCall::RepairParts(delivery, absent, _) => {
                 Ok(mover.prepare_repair_parts(delivery, absent)?)
             }
             ReshareCall::Repair(delivery, commitments, _) => {
-                let key = self.key_to_store(mover)?;
+                let key = key_to_store(mover, self.version_to_store()?)?;
                 Ok(mover.prepare_repair(delivery, commitments, key, &mut rand::rng())?)
             }
             _ => Err(invalid("this request changes nothing").into()),
         }
     }
 
-    /// Returns the wrapping key in use, if there is space for more shares.
-    fn key_to_store<'k>(&self, mover: &Mover<'k>) -> StepResult<(u32, &'k WrappingKey)> {
+    async fn prepare_store(
+        &self,
+        call: &MoveCall,
+        delivery: &Delivery,
+        checks: &[Signed<Check>],
+    ) -> StepResult<MoveStep> {
+        let (version, checks) = (self.version_to_store()?, checks.to_vec());
+        self.compute_as_receiver(call, delivery, move |mover, delivery| {
+            let key = key_to_store(mover, version)?;
+            Ok(mover.prepare_store(delivery, &checks, key, &mut rand::rng())?)
+        })
+        .await
+    }
+
+    /// Returns the version of the wrapping key in use, if there is space for more shares.
+    fn version_to_store(&self) -> StepResult<Option<u32>> {
         self.replica.consensus.check_space()?;
-        let version =
-            self.decide_move(|kv| Ok(quorate_custody::version_in_use(kv, KeyKind::Wrapping)?))?;
-        let keys = mover.keys;
-        let key = version.and_then(|v| Some((v, keys.wrapping_key(v)?)));
-        Ok(key.ok_or_else(|| busy("the wrapping key is not loaded here yet"))?)
+        self.decide_move(|kv| Ok(quorate_custody::version_in_use(kv, KeyKind::Wrapping)?))
     }
 
     /// Asks the custodian itself, not the home, whether it needs a repair with this sealing key.
@@ -235,10 +278,10 @@ impl Moves {
         // A refusal only at the store would leave a useless generation at all other custodians.
         self.replica.consensus.check_space()?;
         let own = delivery.clone();
-        let check = self.compute(call, move |this, mover, _| {
-            this.decide_move(|kv| mover.admit(kv, &own))?;
-            Ok(mover.check(&own)?)
-        });
+        self.compute(call, move |this, mover, _| this.decide_move(|kv| mover.admit(kv, &own)))
+            .await?;
+        let check =
+            self.compute_as_receiver(call, delivery, |mover, delivery| Ok(mover.check(delivery)?));
         let (check, route) = (check.await?, &call.1);
         if route.from != route.to {
             self.require_chains(route, delivery).await?;
@@ -296,18 +339,44 @@ impl Moves {
         route: &Route,
         work: impl FnOnce(&Mover<'_>) -> StepResult<T>,
     ) -> StepResult<T> {
+        let inputs = self.mover_inputs();
+        let mover = inputs.mover(route)?;
+        work(&mover)
+    }
+
+    fn mover_inputs(&self) -> MoverInputs {
         let peers = self.trust.approved_peers().into_iter();
-        let peers = &peers.map(|peer| ((peer.id, peer.identity), *peer.log.public())).collect();
-        let (place, log_key) =
-            (&self.replica.place, &self.signing.keys().map_err(SubmitError::from)?.log);
-        work(&Mover {
-            place,
-            keys: &*self.keys.ring(),
-            log_key,
-            peers,
-            route,
+        MoverInputs {
+            place: self.replica.place.clone(),
+            signing: self.signing.clone(),
+            ring: self.keys.ring(),
+            peers: peers.map(|peer| ((peer.id, peer.identity), *peer.log.public())).collect(),
             now_ms: self.replica.now(),
-        })
+        }
+    }
+
+    /// Computes with the parts of a delivery, in spare processor time. `work` must take no lock.
+    ///
+    /// A home has few batches in flight, so on a busy machine this slows down all steps of a move.
+    /// Dealing keeps the normal priority, because the confirmation of a freeze waits for it.
+    async fn compute_as_receiver<T: Send + 'static>(
+        &self,
+        call: &MoveCall,
+        delivery: &Delivery,
+        work: impl Fn(&Mover<'_>, &Delivery) -> StepResult<T> + Send + Sync + 'static,
+    ) -> StepResult<T> {
+        let is_large = delivery.batch.keys.len() >= LOW_PRIORITY_KEYS_MIN;
+        let (inputs, call, delivery) = (self.mover_inputs(), call.clone(), delivery.clone());
+        let work = move || -> StepResult<T> {
+            let mover = inputs.mover(&call.1)?;
+            work(&mover, &delivery)
+        };
+        let computed = if is_large {
+            self.pool.run_at_low_priority(work).await
+        } else {
+            self.pool.run_in_background(work).await
+        };
+        computed.map_err(busy)?
     }
 
     async fn compute<T: Send + 'static>(

@@ -1,5 +1,8 @@
 //! Runs cryptography on shares outside raft's threads, with one task per core.
 
+use quorate_net::platform::try_at_low_priority;
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 pub(crate) struct Pool {
@@ -10,6 +13,8 @@ pub(crate) struct Pool {
 /// Up to this many shares with a cached key agreement are processed inline. That takes well under a
 /// millisecond, and saves two thread switches.
 pub(crate) const INLINE_SHARES_MAX: usize = 64;
+/// How long work waits for spare processor time. A home waits 15 s for a step of a move.
+const LOW_PRIORITY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Pool {
     pub(crate) fn new() -> Self {
@@ -26,6 +31,20 @@ impl Pool {
         self.run(false, work).await
     }
 
+    /// Runs `work` in spare processor time, or again in the background if there is too little.
+    ///
+    /// `work` must take no lock and change nothing. See [`try_at_low_priority`].
+    pub(crate) async fn run_at_low_priority<T: Send + 'static>(
+        &self,
+        work: impl Fn() -> T + Send + Sync + 'static,
+    ) -> Result<T, String> {
+        let work = Arc::new(work);
+        if let Some(result) = try_at_low_priority(&work, LOW_PRIORITY_WAIT_MAX).await {
+            return Ok(result);
+        }
+        self.run_in_background(move || work()).await
+    }
+
     /// Runs `work`, inline if it is `small`.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
@@ -39,5 +58,19 @@ impl Pool {
         quorate_net::platform::spawn_blocking(work)
             .await
             .map_err(|e| format!("a worker failed: {e}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn work_that_fails_at_low_priority_is_done_again() {
+        let work = || match std::thread::current().name() {
+            Some("low-priority") => std::panic::resume_unwind(Box::new(())),
+            _ => 7,
+        };
+        assert_eq!(Pool::new().run_at_low_priority(work).await, Ok(7));
     }
 }
