@@ -138,8 +138,12 @@ impl Moves {
         let call = Arc::new((request, quorate_custody::check_batch(&batch)?));
         let keys =
             Vec::from_iter(batch.keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }));
-        let foreign =
-            self.decide_move(|kv| Ok(quorate_custody::first_foreign_key(kv, who.home(), &keys)?))?;
+        let (this, home) = (self.clone(), who.home().clone());
+        // Each row may come from the disk.
+        let find = move || {
+            this.decide_move(|kv| Ok(quorate_custody::first_foreign_key(kv, &home, &keys)?))
+        };
+        let foreign = self.pool.run_in_background(find).await.map_err(busy)??;
         let prepared = match &call.0 {
             // Any other answer would describe the key. `apply` logs the attempt.
             _ if foreign.is_some() => Err(MoveRefusal::Invalid("other_home".into()).into()),
