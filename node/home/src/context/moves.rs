@@ -7,6 +7,7 @@ use crate::shard::Shard;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
 use quorate_home::moves::decide::{HeldSplit, newer_split};
+use quorate_home::moves::pace::RequestSchedule;
 use quorate_home::moves::state;
 use quorate_home::read;
 use quorate_net::join::join_few;
@@ -75,6 +76,7 @@ pub struct MoveNotes {
     /// When this leader began to move keys, and how many had moved before. `None` while it does not.
     pub since: Option<(Mono, u64)>,
     pub waits_for: Option<String>,
+    pub requests: RequestSchedule,
     /// Why each custodian last failed to destroy old shares.
     pub unretired: BTreeMap<CustodianId, String>,
     /// Keys that were opened, and therefore move first.

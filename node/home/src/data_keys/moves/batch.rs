@@ -369,7 +369,7 @@ impl<'a> Mover<'a> {
             reshare_step::Deal(DealRequest { batch: batch.clone(), sealing_keys, commitments });
         let (hash, mut dealt, mut failure) = (batch.hash(), Vec::new(), None);
         for (id, reply) in
-            ask_each(self.cx, dealers, batch, STEP_MS_MAX, &|_| request.clone()).await?
+            ask_each(self.cx, self.shard, dealers, batch, STEP_MS_MAX, &|_| request.clone()).await?
         {
             match reply {
                 Ok(Ok(one)) if self.is_signed(&one.dealing, &hash, &id) => dealt.push(one),
@@ -395,7 +395,7 @@ impl<'a> Mover<'a> {
             let request = |id: &CustodianId| reshare_step::Check(Delivery::new(batch, dealt, id));
             let (mut checks, mut accused) = (Vec::new(), None);
             for (id, reply) in
-                ask_each(self.cx, &self.receivers, batch, STEP_MS_MAX, &request).await?
+                ask_each(self.cx, self.shard, &self.receivers, batch, STEP_MS_MAX, &request).await?
             {
                 match reply? {
                     Ok(check) if self.is_signed(&check, &hash, &id) => checks.push(check),
@@ -442,7 +442,7 @@ impl<'a> Mover<'a> {
         let (hash, transcript) = (batch.hash(), transcript(dealt));
         let (mut confirmations, mut commitments) = (Vec::new(), Vec::new());
         for (id, reply) in
-            ask_each(self.cx, &self.receivers, &batch, STORE_MS_MAX, &request).await?
+            ask_each(self.cx, self.shard, &self.receivers, &batch, STORE_MS_MAX, &request).await?
         {
             match reply? {
                 Ok(StoredBatch { confirmation, commitments: own })

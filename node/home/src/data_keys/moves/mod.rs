@@ -14,6 +14,7 @@ use batch::{Candidate, Mover};
 use parking_lot::Mutex;
 use quorate_core::types::{KeyId, Mono};
 use quorate_home::command::MoveStep;
+use quorate_home::moves::pace::batch_ms;
 use quorate_home::moves::rows::MoveRow;
 use quorate_home::moves::state;
 use quorate_home::rows::{EpochRow, table};
@@ -103,7 +104,7 @@ impl Worker for MoveRunner {
 struct Walk<'a> {
     mover: Mover<'a>,
     step: &'a Step,
-    keys_per_second: u64,
+    keys_per_second: u32,
     /// The cursor, and the earliest time of the next batch. Held while a batch waits for that.
     turn: tokio::sync::Mutex<(Vec<u8>, Mono)>,
     in_flight: Mutex<HashSet<KeyId>>,
@@ -113,11 +114,10 @@ struct Walk<'a> {
 impl<'a> Walk<'a> {
     fn new(mover: Mover<'a>, job: &MoveRow, step: &'a Step) -> Self {
         let (in_flight, backoff_ms) = Default::default();
-        let keys_per_second = job.start.keys_per_second.max(1).into();
         Self {
             mover,
             step,
-            keys_per_second,
+            keys_per_second: job.start.keys_per_second,
             turn: (job.cursor.clone(), 0).into(),
             in_flight,
             backoff_ms,
@@ -142,24 +142,26 @@ impl<'a> Walk<'a> {
 
     async fn next_batch(&self) -> (Vec<Candidate>, Vec<u8>) {
         let (cx, mut turn) = (self.mover.cx, self.turn.lock().await);
-        let ((cursor, due), shards) = (&mut *turn, u64::from(cx.shard_count()));
+        let ((cursor, due), shards) = (&mut *turn, cx.shard_count());
         let size = ((self.keys_per_second / shards) as usize).clamp(1, KEYS_PER_REQUEST_MAX);
         sleep_ms(due.saturating_sub(cx.clock.mono())).await;
         let backoff_ms = *self.backoff_ms.lock();
         sleep_ms(backoff_ms).await;
         let mut keys = Vec::new();
         loop {
+            // Reading the keys is a part of the batch's time, or the move would stay below its rate.
+            let began = cx.clock.mono();
             if let Err(e) = self.add_keys(&mut keys, cursor, size).await {
                 self.mover.wait_for(&e);
                 self.step.failed(e);
                 sleep_ms(BACKOFF_MS_MAX).await;
             }
             if 2 * keys.len() >= size || (cursor.is_empty() && !keys.is_empty()) {
+                *due = began + batch_ms(keys.len(), shards, self.keys_per_second);
                 break;
             }
             sleep_ms(if cursor.is_empty() { POLL_MS } else { SCAN_PAUSE_MS }).await;
         }
-        *due = cx.clock.mono() + 1_000 * shards * keys.len() as u64 / self.keys_per_second;
         (keys, cursor.clone())
     }
 

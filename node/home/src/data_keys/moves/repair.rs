@@ -207,19 +207,19 @@ impl Repairer<'_> {
             DealRequest { batch: batch.clone(), sealing_keys, commitments: commitments.clone() };
         let (mut dealt, mut dealings) = (Vec::new(), Vec::new());
         let request = |_: &CustodianId| reshare_step::Deal(deal.clone());
-        for (id, reply) in ask_each(cx, dealers, &batch, STEP_MS_MAX, &request).await? {
+        for (id, reply) in ask_each(cx, self.shard, dealers, &batch, STEP_MS_MAX, &request).await? {
             dealt.push(reply?.map_err(|why| self.refusal(&id, why))?);
         }
         let request = |id: &CustodianId| {
             reshare_step::RepairParts(Delivery::new(&batch, &dealt, id), absent.clone())
         };
-        let replies = ask_each(cx, dealers, &batch, STEP_MS_MAX, &request).await?;
+        let replies = ask_each(cx, self.shard, dealers, &batch, STEP_MS_MAX, &request).await?;
         for ((id, reply), own) in replies.into_iter().zip(&dealt) {
             dealings.push((own.dealing.clone(), reply?.map_err(|why| self.refusal(&id, why))?));
         }
         let store = reshare_step::Repair(Delivery { batch: batch.clone(), dealings }, commitments);
         let (to, request) = (std::slice::from_ref(self.absent), |_: &CustodianId| store.clone());
-        for (id, reply) in ask_each(cx, to, &batch, STEP_MS_MAX, &request).await? {
+        for (id, reply) in ask_each(cx, self.shard, to, &batch, STEP_MS_MAX, &request).await? {
             reply?.map_err(|why| self.refusal(&id, why))?;
         }
         Ok(())

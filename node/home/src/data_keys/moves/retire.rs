@@ -1,5 +1,6 @@
 //! Asks custodians to destroy the old shares of moved keys, until they attest it.
 
+use super::requests::await_turn;
 use crate::context::{Context, LedShard};
 use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
@@ -128,6 +129,8 @@ async fn retire(
     let refs = Vec::from_iter(
         request.batch.keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }),
     );
+    let custodians = cx.transport.custodians().len();
+    await_turn(cx, shard, keys, custodians).await?;
     let log_key = cx.custodians.log_key(id).unwrap_or_default();
     match cx.ask_reshare(id, reshare_step::Retire(request), RETIRE_MS_MAX).await? {
         Ok(signed)
