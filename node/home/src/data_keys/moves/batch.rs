@@ -1,5 +1,6 @@
 //! Carries one batch from the old custodians to the new ones, and verifies what they sign.
 
+use super::ROWS_AT_ONCE;
 use super::repair::Repairer;
 use super::requests::{BatchError, STEP_MS_MAX, ask_each, refusal};
 use crate::context::Context;
@@ -325,6 +326,7 @@ impl<'a> Mover<'a> {
         self.note_store(keys);
         let stored = self.store(batch, &dealt, &checks, cursor).await?;
         quorate_net::failpoint!("home::move_stored");
+        self.load_rows(keys).await?;
         for id in self.freezers(from) {
             if keys.iter().any(|one| cx.leases.frozen(&id, &one.key.chat)) {
                 return Err(frozen_at(&id).into());
@@ -350,6 +352,19 @@ impl<'a> Mover<'a> {
         }
         keys.iter().for_each(|one| _ = self.unfinished.lock().remove(&one.key.key_id));
         cx.move_notes[self.shard.number as usize].lock().waits_for = None;
+        Ok(())
+    }
+
+    /// Brings the keys' rows back into the store's cache, if other work has pushed them out.
+    ///
+    /// Reads wait while a switch is applied, so it should not have to fetch a page for each key.
+    async fn load_rows(&self, keys: &[Candidate]) -> Result<()> {
+        for piece in keys.chunks(ROWS_AT_ONCE) {
+            self.shard.view(|kv| {
+                piece.iter().try_for_each(|one| state::live_split(kv, &one.key).map(drop))
+            })?;
+            tokio::task::yield_now().await;
+        }
         Ok(())
     }
 
