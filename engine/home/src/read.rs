@@ -354,6 +354,8 @@ pub fn epoch_of(kv: &dyn KvRead, key: &KeyRef) -> KvResult<Option<(EpochNo, Epoc
 }
 
 /// Returns the original result for an idempotency key, even if it has expired.
+///
+/// A deleted chat has no results, although their rows stay until they expire.
 pub fn first_result(
     kv: &dyn KvRead,
     chat: &ChatId,
@@ -361,6 +363,9 @@ pub fn first_result(
     idempotency: &str,
 ) -> KvResult<Option<IdempotencyRow>> {
     let row = table::IDEMPOTENCY.get(kv, (idempotency, chat, device))?;
+    if row.is_some() && !table::CHAT.contains(kv, chat)? {
+        return Ok(None);
+    }
     Ok(row.filter(|row| !forgotten(row.at_ms)))
 }
 

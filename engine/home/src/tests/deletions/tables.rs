@@ -5,6 +5,7 @@ use crate::apply::expiry::ExpiringKv;
 use crate::backup::parts;
 use crate::command::{BackupStep, Command, DeletionStep, Reply, RestoreStep};
 use crate::deletion::read::has_garbage;
+use crate::read::first_result;
 use crate::rows::rules::{Backup, Expiry, Owner, Properties};
 use crate::rows::table::{self, TABLES};
 use crate::tests::fixtures::{MARGINS, Shard, account};
@@ -70,6 +71,16 @@ fn only_tables_of_the_shard_name_a_deleted_chat() {
         let table = Declared::find(TABLES, key).unwrap();
         assert!(matches!(table.properties.owner, Owner::Shard(_)), "{}", table.id.name);
     }
+}
+
+#[test]
+fn a_deleted_chat_answers_no_repeated_write() {
+    let mut s = Scene::new(ChatKind::Group);
+    let (key, chat, device) = table::IDEMPOTENCY.all().keys(&s.shard.kv, 1).unwrap().remove(0);
+    assert!(first_result(&s.shard.kv, &chat, &device, &key.0).unwrap().is_some());
+    s.delete(1, DeletionScope::Chat, &[]);
+    s.finish();
+    assert_eq!(first_result(&s.shard.kv, &chat, &device, &key.0).unwrap(), None);
 }
 
 #[test]
