@@ -11,6 +11,8 @@ const RESERVE_BYTES_MIN: u64 = 32 << 20;
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 /// Enough for a new snapshot of every group, and for log segments that fill the reserve.
 pub const RESERVE_INODES: u64 = 128;
+/// The size of the stores' caches that even the smallest disk allows.
+const SMALL_DISK_CACHE_BYTES: u64 = 32 << 20;
 const START_BYTES_MIN: u64 = 1 << 20;
 const START_INODES_MIN: u64 = 4;
 
@@ -51,6 +53,11 @@ impl Space {
     /// a disk of up to 5 GiB.
     pub(crate) fn buffered_bytes_max(self) -> u64 {
         self.total_bytes / 256
+    }
+
+    /// The size of all stores' caches together. Half of it may be pages that are not written yet.
+    pub(crate) fn cache_bytes_max(self) -> usize {
+        usize::try_from(SMALL_DISK_CACHE_BYTES.max(self.total_bytes / 16)).unwrap_or(usize::MAX)
     }
 
     /// Whether only the reserve is left.

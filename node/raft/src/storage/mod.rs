@@ -20,6 +20,7 @@ use self::log_store::LogStore;
 use self::snapshot::SnapshotError;
 use self::state_machine::{StateMachine, StateReader};
 use crate::GroupId;
+use crate::space::Space;
 use crate::store::{self, StoreError, StoreKind};
 use crate::wal::disk::create_dir_durably;
 use crate::wal::recovery::LEDGER_FILE;
@@ -166,6 +167,7 @@ impl Storage {
             0 => STORE_CACHE_BYTES,
             bytes => bytes,
         };
+        let cache = Space::of(&self.dir).map_or(cache, |disk| cache.min(disk.cache_bytes_max()));
         let cache = (cache / self.options.groups.max(1)).max(STORE_CACHE_BYTES_MIN);
         let store = store::open(self.options.store, &dir, cache)?;
         let fatal = self.options.wal.fatal.clone();

@@ -39,8 +39,6 @@ const VERSION_KEY: &str = "format";
 const VERSION: u8 = 1;
 
 const RECENT_BYTES_MIN: usize = 256 << 10;
-/// The size of redb's cache that even the smallest disk allows.
-const SMALL_DISK_CACHE_BYTES: u64 = 32 << 20;
 /// Scans may waste this much work, however small the buffer is.
 const WASTED_WORK_MIN: usize = 256 << 10;
 const REPAIR_CACHE_BYTES: usize = 16 << 20;
@@ -187,10 +185,7 @@ impl RedbStore {
 fn divide_cache(cache_bytes: usize, disk: Option<Space>) -> (usize, usize) {
     let fitting = disk.map_or(u64::MAX, Space::buffered_bytes_max);
     let buffer_bytes = (fitting.min(cache_bytes as u64 / 4) as usize).max(RECENT_BYTES_MIN);
-    // Half of redb's cache may be unwritten pages, which must fit into the reserve, too.
-    let pages_bytes_max = fitting.saturating_mul(16).max(SMALL_DISK_CACHE_BYTES);
-    let pages_bytes = cache_bytes.saturating_sub(2 * buffer_bytes) as u64;
-    (buffer_bytes, pages_bytes.min(pages_bytes_max) as usize)
+    (buffer_bytes, cache_bytes.saturating_sub(2 * buffer_bytes))
 }
 
 fn join(mover: Option<JoinHandle<()>>) {
@@ -600,12 +595,13 @@ mod tests {
         for (cache_mib, disk_mib, kib) in [
             (128usize, 1u64 << 20, (32usize << 10, 64usize << 10)),
             (1_024, 1 << 20, (256 << 10, 512 << 10)),
-            (128, 1_024, (4 << 10, 64 << 10)),
-            (128, 256, (1 << 10, 32 << 10)),
+            (128, 1_024, (4 << 10, 56 << 10)),
+            (128, 256, (1 << 10, 30 << 10)),
             (1, 20, (256, 512)),
         ] {
             let disk = Space { total_bytes: disk_mib << 20, free_bytes: 0, free_inodes: None };
-            assert_eq!(divide_cache(cache_mib << 20, Some(disk)), (kib.0 << 10, kib.1 << 10));
+            let cache_bytes = disk.cache_bytes_max().min(cache_mib << 20);
+            assert_eq!(divide_cache(cache_bytes, Some(disk)), (kib.0 << 10, kib.1 << 10));
         }
     }
 
