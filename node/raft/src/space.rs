@@ -60,6 +60,11 @@ impl Space {
         usize::try_from(SMALL_DISK_CACHE_BYTES.max(self.total_bytes / 16)).unwrap_or(usize::MAX)
     }
 
+    /// The free bytes that new data may use.
+    pub(crate) fn usable_bytes(self) -> u64 {
+        self.free_bytes.saturating_sub(self.reserve_bytes())
+    }
+
     /// Whether only the reserve is left.
     pub fn is_low(self) -> bool {
         !self.has(self.reserve_bytes(), RESERVE_INODES)

@@ -39,6 +39,9 @@ const VERSION_KEY: &str = "format";
 const VERSION: u8 = 1;
 
 const RECENT_BYTES_MIN: usize = 256 << 10;
+/// Usable disk space for each buffered byte. A small row can need a page of 24 times its size, and
+/// the buffers can together have four times the size of one.
+const DISK_BYTES_PER_BUFFERED_BYTE: u64 = 128;
 /// Scans may waste this much work, however small the buffer is.
 const WASTED_WORK_MIN: usize = 256 << 10;
 const REPAIR_CACHE_BYTES: usize = 16 << 20;
@@ -69,7 +72,10 @@ struct Backend {
     file: File,
     written: WrittenPages,
     path: PathBuf,
-    recent_bytes_max: usize,
+    /// The size of a write buffer while the disk has enough free space.
+    buffer_bytes: usize,
+    /// The size of a write buffer for the free space at the last move.
+    recent_bytes_max: AtomicUsize,
     /// The size of the buffers that moved into the tree since the last [`Store::reclaim`].
     moved_bytes: AtomicUsize,
     /// Serialises writers of the tree, and holds the error if one failed.
@@ -157,7 +163,7 @@ impl RedbStore {
     /// Starts moving the buffer into the tree. Waits for a running move only if it is full.
     fn move_soon(&self, recent_bytes: usize) -> Result<(), StoreError> {
         let mut mover = self.mover.lock();
-        let room = recent_bytes < WAITING_MAX * self.shared.recent_bytes_max;
+        let room = recent_bytes < WAITING_MAX * self.shared.recent_bytes_max();
         if room && mover.as_ref().is_some_and(|m| !m.is_finished()) {
             return Ok(());
         }
@@ -188,6 +194,14 @@ fn divide_cache(cache_bytes: usize, disk: Option<Space>) -> (usize, usize) {
     (buffer_bytes, cache_bytes.saturating_sub(2 * buffer_bytes))
 }
 
+/// Shrinks a write buffer as the disk fills, because admitting a write counts no buffered rows.
+fn fit_buffer(buffer_bytes: usize, disk: Option<Space>) -> usize {
+    // A simulation must not depend on the free space of the real disk.
+    let disk = disk.filter(|_| quorate_net::platform::simulator().is_none());
+    let fitting = disk.map_or(u64::MAX, |disk| disk.usable_bytes() / DISK_BYTES_PER_BUFFERED_BYTE);
+    (fitting.min(buffer_bytes as u64) as usize).max(RECENT_BYTES_MIN)
+}
+
 fn join(mover: Option<JoinHandle<()>>) {
     if let Some(mover) = mover {
         // If it panicked, its rows are still in memory and in the log.
@@ -215,7 +229,8 @@ impl Backend {
         };
         let written = WrittenPages::default();
         let file = FileBackend::new(open()?).map_err(backend(path, "opening"))?;
-        let (recent_bytes_max, page_cache_bytes) = divide_cache(cache_bytes, Space::of(path));
+        let disk = Space::of(path);
+        let (buffer_bytes, page_cache_bytes) = divide_cache(cache_bytes, disk);
         let db = Database::builder()
             .set_cache_size(page_cache_bytes)
             .create_with_backend(TrackedFile(file, written.clone()))
@@ -227,17 +242,24 @@ impl Backend {
             file: open()?,
             written,
             path: path.to_owned(),
-            recent_bytes_max,
+            buffer_bytes,
+            recent_bytes_max: AtomicUsize::new(fit_buffer(buffer_bytes, disk)),
             moved_bytes: AtomicUsize::new(0),
             writing: Mutex::new(Ok(())),
             now: RwLock::new(Layers::only(tree)),
         })
     }
 
+    fn recent_bytes_max(&self) -> usize {
+        self.recent_bytes_max.load(Ordering::Relaxed)
+    }
+
     /// Moves all that was committed until now into the tree.
     fn flush(&self, durable: bool) -> Result<(), StoreError> {
+        let disk = Space::of(&self.path);
+        self.recent_bytes_max.store(fit_buffer(self.buffer_bytes, disk), Ordering::Relaxed);
         // Only a durable commit lets redb reuse pages, so a deletion would otherwise fill the reserve.
-        let durable = durable || Space::of(&self.path).is_some_and(Space::is_low);
+        let durable = durable || disk.is_some_and(Space::is_low);
         let mut writing = self.writing.lock();
         writing.clone()?;
         let moving = {
@@ -359,7 +381,8 @@ impl Store for RedbStore {
     }
 
     fn is_congested(&self) -> bool {
-        self.shared.now.read().recent.bytes >= self.shared.recent_bytes_max / 2 * (1 + WAITING_MAX)
+        self.shared.now.read().recent.bytes
+            >= self.shared.recent_bytes_max() / 2 * (1 + WAITING_MAX)
     }
 
     fn view(&self) -> Result<Arc<dyn View>, StoreError> {
@@ -390,7 +413,7 @@ impl Store for RedbStore {
             self.shared.file.sync_data().map_err(self.shared.err("syncing"))?;
             return self.shared.flush(true);
         }
-        match slows_scans || recent_bytes >= self.shared.recent_bytes_max {
+        match slows_scans || recent_bytes >= self.shared.recent_bytes_max() {
             true => self.move_soon(recent_bytes),
             false => Ok(()),
         }
@@ -602,6 +625,15 @@ mod tests {
             let disk = Space { total_bytes: disk_mib << 20, free_bytes: 0, free_inodes: None };
             let cache_bytes = disk.cache_bytes_max().min(cache_mib << 20);
             assert_eq!(divide_cache(cache_bytes, Some(disk)), (kib.0 << 10, kib.1 << 10));
+        }
+    }
+
+    #[test]
+    fn buffers_shrink_before_their_pages_could_use_up_the_reserve() {
+        for (free_mib, kib) in [(8_192u64, 32usize << 10), (1_024, 4 << 10), (512, 256), (0, 256)] {
+            let disk =
+                Space { total_bytes: 1 << 40, free_bytes: free_mib << 20, free_inodes: None };
+            assert_eq!(fit_buffer(32 << 20, Some(disk)), kib << 10);
         }
     }
 
