@@ -168,6 +168,11 @@ impl TestCustodian {
         let reply = self.answer(1, CustodianRequest::AccountStatement(request)).await;
         assert!(matches!(reply, CustodianReply::Statement(Ok(_))), "{reply:?}");
     }
+    pub async fn submit_chat_statement(&self, statement: Envelope) {
+        let request = StatementRequest { home: home(), deployment: DEPLOYMENT, statement };
+        let reply = self.answer(1, CustodianRequest::ChatStatement(request)).await;
+        assert!(matches!(reply, CustodianReply::Statement(Ok(_))), "{reply:?}");
+    }
 
     /// Passes a request of a home's node to the custodian, and applies the [`Faults`].
     pub async fn answer(&self, node: NodeId, request: CustodianRequest) -> CustodianReply {

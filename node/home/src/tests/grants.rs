@@ -2,8 +2,10 @@
 
 use super::accounts::{ANNA, BORIS, Person, chat_named};
 use super::custodians::{SPENT_NODE_BUDGET, TestCustodian, spent_budgets};
-use super::fixtures::{DEPLOYMENT, content, policy, wall};
+use super::fixtures::{DEPLOYMENT, content, policy, until, wall};
 use super::world::{Mode, PATIENCE, World, append, caller};
+use crate::OperationError;
+use crate::access::directory::{Directory, Subject};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, Grant, GrantAction, GrantRefusal};
 use quorate_authz::membership::{ChatChange, Invite};
@@ -456,6 +458,40 @@ async fn the_first_message_of_a_chats_creator_needs_no_lookup() {
     say(&w, BORIS, chat, next(&w, BORIS, chat, add(Person(3), 0))).await.unwrap();
     say(&w, ANNA, chat, next(&w, ANNA, chat, ChatChange::Leave)).await.unwrap();
     assert_eq!(why(w.home().message(caller(), chat, 1).await), GrantRefusal::NotMember);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_feed_outdates_a_creator_who_left_before_the_chat_was_committed() {
+    let w = World::new().await;
+    let (cx, directory, chat) = (&w.home().parts.cx, Directory::new(16), chat_named("a"));
+    until("all feeds have begun", 20_000, || cx.leases.usable(&chat).len() == 6).await;
+    let device = Subject { account: ANNA.account(), device: ANNA.device(), chat: None };
+    let creator = Subject { chat: Some(chat), ..device };
+    directory.standing(cx, device, &[]).await.unwrap();
+    let entry = directory.creator_entry(creator).await;
+
+    let genesis = ANNA.genesis("a");
+    let admin = ChatChange::Add { account: BORIS.account(), role: Role::Admin, from_epoch: 0 };
+    let added = ANNA.says(chat, 1, StatementHash(genesis.hash()), admin);
+    let left = ANNA.says(chat, 2, StatementHash(added.hash()), ChatChange::Leave);
+    for statement in [genesis, added, left] {
+        for custodian in w.net.all() {
+            custodian.submit_chat_statement(statement.clone()).await;
+        }
+    }
+    // The log positions of this second answer are beyond the statements.
+    directory.forget_subject(&device);
+    directory.standing(cx, device, &[]).await.unwrap();
+    directory.confirm_creator(entry, &policy().custodians());
+
+    let is_outdated = || directory.fresh_standing(cx, &creator).is_none();
+    until("the creator's membership is outdated", 20_000, is_outdated).await;
+    let Err(OperationError::Home(HomeError::Denied { why, .. })) =
+        directory.standing(cx, creator, &[]).await
+    else {
+        panic!("the creator is not refused");
+    };
+    assert_eq!(why, GrantRefusal::NotMember);
 }
 
 /// Returns the number of lookups that each custodian received.
