@@ -158,3 +158,30 @@ async fn sweep_rows((cx, shard): LedShard) -> WorkResult {
     let has_chunks = shard.view(|kv| read::earliest_ms(kv, table::UPLOAD_TIME))? == Some(0);
     Ok(Next::After(if has_keys || has_chunks { SWEEP_BACKLOG_EVERY } else { SWEEP_ROWS_EVERY }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fixtures::{until, wall};
+    use crate::tests::world::World;
+    use quorate_home::rows::KeyList;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_next_sweep_comes_soon_only_while_expired_idempotency_keys_are_left() {
+        let w = World::new().await;
+        let cx = &w.home().parts.cx;
+        until("the time is known", 30_000, || deletion::sweep_time(cx).is_some()).await;
+        // The expired rows need two sweeps. The last row has not expired.
+        let young_ms = wall();
+        for key in (0..1_000u64).map(|index| (1u64, index)).chain([(young_ms, 1_000)]) {
+            let mut held = w.groups[0].kv.lock().unwrap();
+            table::IDEMPOTENCY_TIME.put(&mut held.0, key, &KeyList::default()).unwrap();
+        }
+        let shard = &cx.shards[0];
+        for pause in [SWEEP_BACKLOG_EVERY, SWEEP_ROWS_EVERY] {
+            assert_eq!(sweep_rows((cx.clone(), shard.clone())).await.unwrap(), Next::After(pause));
+        }
+        let oldest_ms = shard.view(|kv| read::earliest_ms(kv, table::IDEMPOTENCY_TIME));
+        assert_eq!(oldest_ms.unwrap(), Some(young_ms));
+    }
+}
