@@ -66,6 +66,13 @@ impl Bench {
         );
         std::fs::read(file).unwrap()
     }
+    /// Returns the journal of the only import.
+    fn journal(&self) -> PathBuf {
+        // Each account has one journal directory.
+        let accounts = std::fs::read_dir(self.path("client/imports")).unwrap();
+        let files = std::fs::read_dir(accounts.last().unwrap().unwrap().path()).unwrap();
+        files.flatten().map(|e| e.path()).find(|path| path.extension().unwrap() == "json").unwrap()
+    }
     /// import → export → import → export; the first export.
     fn around(&self, file: &Path) -> Vec<u8> {
         let (first, expected) = self.import(file, &[]);
@@ -442,15 +449,7 @@ fn an_interrupted_import_goes_on_where_it_stopped() {
         b.home.shared.faults.refuse_after.store(0, Ordering::SeqCst);
         let stored = b.home.stored();
         assert!(stored > 500 && stored < 1800, "{stored}");
-        // Each account has one journal directory.
-        let people = std::fs::read_dir(b.path("client/imports")).unwrap();
-        let imports = people.last().unwrap().unwrap().path();
-        let journal = std::fs::read_dir(&imports)
-            .unwrap()
-            .flatten()
-            .find(|e| e.path().extension().unwrap() == "json")
-            .unwrap()
-            .path();
+        let journal = b.journal();
         let archive = value(&std::fs::read(&journal).unwrap())["archive"]["chat"]
             .as_str()
             .unwrap()
@@ -565,17 +564,31 @@ fn files_that_are_no_export_are_refused_with_the_place() {
 }
 
 #[test]
-fn messages_are_sent_before_all_chats_of_a_large_export_exist() {
+fn a_large_export_is_imported_in_windows_and_continues_after_a_crash_between_them() {
     let b = Bench::new();
-    let file = b.file("s.json", data::synthetic(1030, 1030));
+    let text = data::synthetic(1030, 1030);
+    let file = b.file("s.json", &text);
     b.home.shared.faults.refuse_after.store(20, Ordering::SeqCst);
     assert_eq!(b.import(&file, &[]).1, 3);
     assert_eq!(b.home.shared.store.lock().unwrap().rooms.len(), 1 + 1024);
     b.home.shared.faults.refuse_after.store(0, Ordering::SeqCst);
+
+    // The second run completes the first window, and creates the chats of the second.
+    b.home.shared.faults.refuse_above_chats.store(1 + 1024, Ordering::SeqCst);
+    assert_eq!(b.import(&file, &[]).1, 3);
+    assert_eq!(b.home.stored(), 1 + 1030 + 2 * 1024);
+    b.home.shared.faults.refuse_above_chats.store(0, Ordering::SeqCst);
+    // After a crash, the journal can lack the newest chats.
+    let mut journal = value(&std::fs::read(b.journal()).unwrap());
+    journal["chats"].as_array_mut().unwrap().truncate(1024 + 2);
+    std::fs::write(b.journal(), journal.to_string()).unwrap();
+
     let (summary, code) = b.import(&file, &[]);
     assert_eq!(code, 0, "{summary}");
     // Each chat has a profile, a message and a record in the archive, which has two more.
     assert_eq!(b.home.stored(), 3 * 1030 + 2);
+    assert_eq!((&summary["already"], &summary["warnings"]), (&1024.into(), &json!([])));
+    assert!(b.export(summary["archive"].as_str().unwrap(), "out.json", &[]) == text.as_bytes());
 }
 
 #[test]

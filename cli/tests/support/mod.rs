@@ -48,6 +48,8 @@ pub struct Faults {
     pub lose_answer_every: AtomicU64,
     /// After this many appends, further ones fail with 503 and have no effect. 0: never.
     pub refuse_after: AtomicU64,
+    /// Appends fail in the same way once there are more chats than this. 0: never.
+    pub refuse_above_chats: AtomicU64,
     /// Every n-th request fails with an expired grant. 0: never.
     pub expire_every: AtomicU64,
     /// Everything is answered with a missing quorum.
@@ -481,7 +483,9 @@ fn append(
 ) -> Result<Answer, std::io::Error> {
     let n = shared.appends.fetch_add(1, Ordering::SeqCst) + 1;
     let refuse = shared.faults.refuse_after.load(Ordering::SeqCst);
-    if refuse > 0 && n > refuse {
+    let chats_max = shared.faults.refuse_above_chats.load(Ordering::SeqCst);
+    let chats = shared.store.lock().unwrap().rooms.len() as u64;
+    if (refuse > 0 && n > refuse) || (chats_max > 0 && chats > chats_max) {
         return Ok(Err(problem(503, "unavailable", "the shard has no leader", None)));
     }
     assert!((1..=MESSAGES_PER_CALL_MAX).contains(&request.messages.len()));
