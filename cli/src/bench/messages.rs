@@ -176,9 +176,10 @@ impl MessageBench {
             let write = async |n: usize| self.append(self.chats[n], n..n + 1).await.map(drop);
             self.visit_chats(Access::write, write).await?;
         }
-        super::run("", Load { seconds: warm_up_s, ..self.load }, self.clone(), Self::write).await;
+        let load = Load { seconds: warm_up_s, ..self.load };
+        let warm_up = super::run("", load, self.clone(), Self::write).await;
         self.writes_left.store(total, Ordering::Relaxed);
-        Ok(super::run("message writes", self.load, self, Self::write).await)
+        Ok(super::run("message writes", self.load, self, Self::write).await.after(warm_up))
     }
 
     /// Checks one message of each chat, and measures single reads after a warm-up of `warm_up_s`.
@@ -188,8 +189,9 @@ impl MessageBench {
             self.check(n, &[message], 1)
         };
         self.visit_chats(Access::read, check).await?;
-        super::run("", Load { seconds: warm_up_s, ..self.load }, self.clone(), Self::read).await;
-        Ok(super::run("warm single reads", self.load, self, Self::read).await)
+        let load = Load { seconds: warm_up_s, ..self.load };
+        let warm_up = super::run("", load, self.clone(), Self::read).await;
+        Ok(super::run("warm single reads", self.load, self, Self::read).await.after(warm_up))
     }
 
     /// Checks one page of each chat, and measures pages after a warm-up of `warm_up_s`.
@@ -199,8 +201,9 @@ impl MessageBench {
             self.check(n, &page.messages, self.load.batch)
         };
         self.visit_chats(Access::read, check).await?;
-        super::run("", Load { seconds: warm_up_s, ..self.load }, self.clone(), Self::page).await;
-        Ok(super::run("warm page reads", self.load, self, Self::page).await)
+        let load = Load { seconds: warm_up_s, ..self.load };
+        let warm_up = super::run("", load, self.clone(), Self::page).await;
+        Ok(super::run("warm page reads", self.load, self, Self::page).await.after(warm_up))
     }
 
     fn list(&self, chat: ChatId, from: usize) -> ListMessages {

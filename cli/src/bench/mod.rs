@@ -40,12 +40,13 @@ pub struct Load {
 type Handled = Result<Option<usize>, Failure>;
 
 #[derive(Default, Serialize)]
+#[must_use = "it counts failed operations"]
 pub struct BenchResult {
     pub case: &'static str,
     pub clients: usize,
     pub seconds: f64,
     pub operations: u64,
-    /// Operations that failed or whose outcome is unknown.
+    /// Operations that failed or whose outcome is unknown, including those of a warm-up.
     pub failed: u64,
     pub first_error: Option<String>,
     pub operations_per_second: f64,
@@ -54,6 +55,15 @@ pub struct BenchResult {
     pub p90_ms: f64,
     pub p99_ms: f64,
     pub max_ms: f64,
+}
+
+impl BenchResult {
+    /// Adds the failures of the warm-up that came before this measurement.
+    fn after(self, warm_up: Self) -> Self {
+        let earlier = warm_up.first_error.map(|error| format!("during the warm-up: {error}"));
+        let (failed, first_error) = (warm_up.failed + self.failed, earlier.or(self.first_error));
+        Self { failed, first_error, ..self }
+    }
 }
 
 /// Calls `operation(state, client, n)` in a loop for each client, until the time is over.
@@ -144,5 +154,10 @@ mod tests {
         assert_eq!(m.first_error.as_deref(), Some("the outcome is unknown: once"));
         assert!(m.p50_ms >= 5.0 && m.p99_ms >= m.p50_ms && m.seconds < 30.0);
         assert!((m.items_per_second / m.operations_per_second - 3.0).abs() < 1e-9);
+
+        let warmed = run("slow", load, Arc::new(()), slow).await.after(m);
+        assert_eq!((warmed.operations, warmed.failed), (19, 2));
+        let first_error = "during the warm-up: the outcome is unknown: once";
+        assert_eq!(warmed.first_error.as_deref(), Some(first_error));
     }
 }
