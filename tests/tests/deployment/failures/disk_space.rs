@@ -239,7 +239,8 @@ fn edits_of_one_message_do_not_let_the_log_grow() {
         for file in std::fs::read_dir(dir_of(&world, &node(HOME, 1)).join("data/wal"))? {
             bytes += file?.metadata()?.len();
         }
-        anyhow::ensure!(bytes < 40 << 20, "the log has {bytes} bytes");
+        // Three segments can stay. Each ends with the entry that reaches 16 MiB.
+        anyhow::ensure!(bytes < (3 * 17) << 20, "the log has {bytes} bytes");
         Ok(())
     })
     .unwrap();
