@@ -73,6 +73,10 @@ fn nodes_run_in_the_container_image_and_under_systemd() {
     let sh = &machine.0;
     machine.ok(r#""$SOURCE/.ci/package" "$RELEASE" packages; RELEASE=$PWD/packages"#);
     machine.ok("lintian --fail-on error,warning packages/*.deb");
+    // GitHub would rename a file with a ~, and dpkg needs it to sort a candidate first.
+    assert!(!machine.ok("ls packages").contains('~'));
+    let version = machine.ok("dpkg-deb --field packages/quorate_*.deb Version");
+    assert_eq!(version.trim(), env!("CARGO_PKG_VERSION").replace('-', "~"));
     world.d.start_node(&node("is", 1)).unwrap();
     world.d.start_node(&node("sg", 1)).unwrap();
 
