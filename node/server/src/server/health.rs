@@ -3,13 +3,13 @@
 use super::problems::{Problems, has_majority, members_up, not_ready};
 use super::state::{NodeState, Role};
 use metrics::gauge;
-use quorate_core::version::Build;
+use quorate_core::version::full_version;
 use quorate_http::health::{GroupHash, HealthApi, Scope};
 use quorate_net::metrics::{handle, render_gauges};
 
 fn set_gauges(node: &NodeState) -> Result<(), String> {
     let labels = [
-        ("version", Build::current().version.to_string()),
+        ("version", full_version()),
         ("role", node.config.role.to_string()),
         ("cluster", node.config.cluster.clone()),
         ("node", node.config.node.to_string()),

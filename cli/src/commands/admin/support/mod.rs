@@ -11,7 +11,7 @@ use quorate_client::client::{Client, ClientOptions};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{now_ms, private_file};
-use quorate_core::version::Build;
+use quorate_core::version::full_version;
 use quorate_net::join::join_few;
 use quorate_protocol::api::archive::GetArchive;
 use quorate_protocol::api::erasures::ListErasures;
@@ -88,7 +88,7 @@ pub async fn run(args: SupportArgs, context: &Context) -> CommandResult {
         return Err(Failure::usage("client.toml names no operator certificate", next));
     }
 
-    let (version, created) = (Build::current().version.to_string(), time(now_ms()));
+    let (version, created) = (full_version(), time(now_ms()));
     let mut bundle = Bundle { version, created, ..Bundle::default() };
     for (name, part) in parts {
         match part {

@@ -4,7 +4,7 @@ use super::handler::{Caller, Reply};
 use crate::server::problems::{Problems, has_majority};
 use crate::server::state::NodeState;
 use quorate_core::types::table::Progress;
-use quorate_core::version::Build;
+use quorate_core::version::full_version;
 use quorate_custodian_node::{Custodian, CustodianStatus};
 use quorate_http::health::Scope;
 use quorate_http::routes::Handle;
@@ -23,7 +23,7 @@ impl Handle<GetNodeStatus> for NodeState {
             role: self.config.role.to_string(),
             cluster: self.config.cluster.clone(),
             node: self.config.node,
-            version: Build::current().version.to_string(),
+            version: full_version(),
             feature_level: self.cluster.feature_level(),
             unlocked: self.custodian().is_none_or(|custodian| custodian.unlocked()),
             groups: self.cluster.status().groups.iter().map(|g| group_status(self, g)).collect(),

@@ -182,6 +182,10 @@ async fn status_metrics_and_readiness_agree_on_an_outage_and_its_causes() {
     let page = deployment.wait_for_metrics(&healthy).await;
     assert_eq!(page.matches("# HELP").count(), page.matches("# TYPE").count(), "{page}");
     assert!(page.contains("# TYPE quorate_wal_fsync_seconds histogram"), "{page}");
+    // A release candidate must not look like the release.
+    let version = env!("CARGO_PKG_VERSION");
+    assert!(page.contains(&format!("version=\"{version}\"")), "{page}");
+    assert_eq!(deployment.call("ch", "/v1/status", "").await.1["version"], version);
     for (cluster, path, expected) in [("ch", "/v1/status", 0), ("ae", "/v1/deployment", 1)] {
         let status = deployment.call(cluster, path, "").await.1;
         let warnings = status["warnings"].as_array().unwrap().iter().map(Value::to_string);
