@@ -128,7 +128,8 @@ describe("everyday use of the chat app", () => {
       }
       return { shiftPx, most };
     });
-    assert(shiftPx <= 1, `a row moved by ${shiftPx} px`);
+    // The browser scrolls by whole pixels. So one rounding remains, but several must not add up.
+    assert(shiftPx < 0.6, `a row moved by ${shiftPx} px`);
     assert(most <= 240);
     await anna.press("Go to the newest message");
     await anna.message("Followed").waitFor();

@@ -33,6 +33,11 @@ function bisect(rows: HTMLElement[], holds: (row: HTMLElement) => boolean): numb
   return low;
 }
 
+/** Returns a row's distance from the top of the content. `offsetTop` would round it. */
+function exactTopPx(row: HTMLElement, view: HTMLElement): number {
+  return row.getBoundingClientRect().top - view.getBoundingClientRect().top + view.scrollTop;
+}
+
 /**
  * Scrolls rows of any height, and keeps the visible ones in place while others are added, removed or resized.
  *
@@ -67,14 +72,17 @@ export class Scroller extends Component<Props> {
     this.restore();
   }
 
-  private remember(live: boolean) {
+  /** `remainderPx` is the fraction of a pixel that the last correction could not scroll. The next one makes up for it. */
+  private remember(live: boolean, remainderPx = 0) {
     const view = this.view.current!;
     const top = (this.anchoredAtPx = view.scrollTop);
     this.following = live && view.scrollHeight - top - view.clientHeight < END_SLACK_PX;
     const rows = [...view.querySelectorAll<HTMLElement>("[data-id]")];
     const first = bisect(rows, (row) => row.offsetTop + row.offsetHeight > top);
     const end = bisect(rows, (row) => row.offsetTop >= top + view.clientHeight);
-    this.anchors = rows.slice(first, end).map((row) => [row, row.offsetTop - top]);
+    this.anchors = rows
+      .slice(first, end)
+      .map((row) => [row, exactTopPx(row, view) - top - remainderPx]);
     this.anchoredAtFirst = first === 0;
   }
 
@@ -82,6 +90,7 @@ export class Scroller extends Component<Props> {
     const view = this.view.current!;
     const { target } = this.props;
     let top = view.scrollTop;
+    let remainderPx = 0;
     if (target && target !== this.reached) {
       this.reached = target;
       const row =
@@ -95,18 +104,19 @@ export class Scroller extends Component<Props> {
       // The second row is steadier than the first, which can lose its sender's name when earlier rows arrive.
       const kept = this.anchors.filter(([row]) => row.isConnected);
       const anchor = this.anchoredAtFirst ? (kept[1] ?? kept[0]) : kept[0];
-      // Setting the position stops a running scroll, so it is set only if the rows have moved.
-      if (anchor && anchor[0].offsetTop - anchor[1] !== this.anchoredAtPx)
-        top = anchor[0].offsetTop - anchor[1];
+      const movedPx = anchor ? exactTopPx(anchor[0], view) - anchor[1] - this.anchoredAtPx : 0;
+      remainderPx = movedPx - Math.round(movedPx);
+      if (Math.round(movedPx)) top = this.anchoredAtPx + Math.round(movedPx);
     }
+    // Setting the position stops a running scroll, so it is set only if it changes.
     if (top !== view.scrollTop) view.scrollTop = top;
-    this.report();
+    this.report(remainderPx);
   }
 
-  private report() {
+  private report(remainderPx = 0) {
     const { scrollTop, scrollHeight, clientHeight } = this.view.current!;
     if (!clientHeight) return;
-    this.remember(this.props.live);
+    this.remember(this.props.live, remainderPx);
     const last = this.anchors.at(-1)?.[0].dataset.id;
     this.props.onMove({
       above: scrollTop / clientHeight,
