@@ -40,7 +40,11 @@ pub fn main() -> ExitCode {
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("error,openraft=off"));
     // Tests may have installed a subscriber already.
-    let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter).try_init();
+    let _ = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(|| LogWriter)
+        .with_ansi(false)
+        .try_init();
     let result =
         tokio::runtime::Runtime::new().map_err(exit::Failure::internal).and_then(|runtime| {
             let result = runtime.block_on(run(&arguments));
