@@ -166,7 +166,8 @@ impl InboxWatcher<'_> {
         }
         let (count, missing) = (self.chats.len(), names_of(&inboxes.missing));
         let value = json!({"event": "watching", "chats": count, "missing_homes": missing});
-        self.context.show(&value, || format!("Watching {count} chats, and all new ones."))
+        let chats = quorate_review::counted(count, "chat");
+        self.context.show(&value, || format!("Watching {chats}, and all new ones."))
     }
 
     async fn changed(

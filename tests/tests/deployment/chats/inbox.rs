@@ -264,7 +264,7 @@ fn watch_follows_old_and_new_chats_across_nodes_until_its_device_is_revoked() {
     let mut command = Command::new(binary("quorate").unwrap());
     command.args(phone.args("--grant-life 6 watch")).stdout(File::create(&out).unwrap());
     let mut watch = Watch(command.spawn().unwrap(), out);
-    watch.wait_for("Watching 1 chats");
+    watch.wait_for("Watching 1 chat,");
 
     laptop.ok("contact add bo Boris");
     let club = bo.ok("chat create Club --public");
