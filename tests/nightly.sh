@@ -69,7 +69,7 @@ part_exhaustive() {
 }
 part_attacks() {
     # Tests with these words in their names measure time, so they run alone.
-    local timed=(at_most_two_seconds no_request_takes_three_seconds)
+    local timed=(at_most_two_seconds no_request_takes_three_seconds a_private_group_of_200_000)
     run_tests deployment -- --ignored --skip lifecycle::install --skip archiving_a_million "${timed[@]/#/--skip=}"
     run_tests deployment -- --ignored --test-threads 1 "${timed[@]}"
 }
