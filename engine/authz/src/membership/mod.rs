@@ -232,8 +232,12 @@ pub enum MembershipRefusal {
     NoPartner,
     #[error("the signer has no right to epochs before {first}; name epoch {first} or a later one")]
     EpochNotHeld { first: EpochNo },
-    #[error("a timer must {0}")]
-    Timer(&'static str),
+    #[error("a timer must run from 1 second to 365 days")]
+    Timer,
+    /// An honest device gets this after it has lost a race. The code tells it to sign again.
+    #[strum(serialize = "epochs")]
+    #[error("a timer must begin with the chat's next epoch; sign it again")]
+    TimerEpoch,
     #[strum(serialize = "malformed")]
     #[error("add_many must name 1 to {ADD_MANY_MAX} accounts, each once")]
     AccountList,
@@ -508,10 +512,10 @@ impl ChatStep<'_> {
     fn set_timer(&mut self, ttl_s: Option<u32>, from_epoch: EpochNo) -> Checked {
         self.require_admin()?;
         let is_in_range = ttl_s.is_none_or(|s| (1..=CHAT_TTL_S_MAX).contains(&s));
-        require(is_in_range, Refusal::Timer("run from 1 second to 365 days"))?;
+        require(is_in_range, Refusal::Timer)?;
         let first = self.delta.summary.timer.map_or(0, |timer| timer.from_epoch);
         let is_next = (first..EPOCHS_MAX.min(first + TIMER_EPOCHS_MAX)).contains(&from_epoch);
-        require(is_next, Refusal::Timer("begin with the chat's next epoch"))?;
+        require(is_next, Refusal::TimerEpoch)?;
         let (number, at_ms) = (self.statement.number, self.statement.at_ms);
         self.delta.summary.timer =
             Some(SignedTimer { number, at_ms, ttl_s, from_epoch, admitted_ms: None });

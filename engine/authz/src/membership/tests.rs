@@ -660,6 +660,6 @@ fn an_admin_sets_a_timer_from_one_second_to_365_days() {
     assert_eq!(results, ["timer", "ok", "ok", "timer"]);
     assert_eq!(
         [4, 5 + TIMER_EPOCHS_MAX].map(|from_epoch| w.act(1, timer(1, from_epoch))),
-        ["timer"; 2]
+        ["epochs"; 2]
     );
 }

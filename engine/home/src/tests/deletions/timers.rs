@@ -6,6 +6,7 @@ use crate::rows::table;
 use crate::tests::fixtures::account;
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
+use quorate_protocol::code::StatementCode;
 use std::collections::BTreeSet;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -41,6 +42,19 @@ fn a_timer_begins_with_the_next_epoch_and_ends_if_its_statement_is_undone() {
     let (chat, tip) = (s.chat, s.row().summary.tip);
     s.apply(Command::UndoStatement(UndoStatement { chat, number: tip.number, hash: tip.hash }));
     assert_eq!(s.row().summary.timer, None);
+}
+
+#[test]
+fn a_timer_that_lost_a_race_against_another_is_to_be_signed_again() {
+    let mut s = Scene::dialogue();
+    let outdated = s.row().first_unsplit_epoch();
+    s.next_epoch();
+    let after_new_epoch = s.sign_timer(Some(60), outdated);
+    s.set_timer(Some(30));
+    for reply in [after_new_epoch, s.sign_timer(Some(60), outdated)] {
+        let Reply::Refused(refusal) = reply else { panic!("{reply:?}") };
+        assert_eq!(refusal.code, StatementCode::Epochs);
+    }
 }
 
 #[test]
