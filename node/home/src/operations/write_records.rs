@@ -405,11 +405,11 @@ async fn repeated(
     rows: &[Option<IdempotencyRow>],
 ) -> Result<Vec<Written>> {
     let mut out = Vec::new();
-    for (place, (row, (_, content))) in rows.iter().zip(&job.append.messages).enumerate() {
+    for (place, (row, (key, content))) in rows.iter().zip(&job.append.messages).enumerate() {
         let Some(row) = row else { continue };
         out.push(match job.wrote.get(&place) {
             Some(own) => own.clone(),
-            None => compare(data_keys, &job.append.who, chat, row, content).await?,
+            None => compare(data_keys, &job.append.who, chat, row, key, content).await?,
         });
     }
     Ok(out)
@@ -423,6 +423,7 @@ async fn compare(
     who: &Author,
     chat: &ChatId,
     row: &IdempotencyRow,
+    idempotency: &str,
     content: &[u8],
 ) -> Result<Written> {
     let key = KeyRef { chat: *chat, key_id: row.key_id };
@@ -434,12 +435,20 @@ async fn compare(
     let first = Written { id, revision, at_ms, repeated: true, deleted };
     // A comparison would let the writer's device confirm guesses of deleted content.
     let Some((epoch, _)) = epoch.filter(|_| !deleted) else { return Ok(first) };
+    let is_same = |keys: &Subkeys| digest(keys, who, idempotency, content).ct_eq(&row.digest);
     match data_keys.key_to_write(key, epoch, who).await {
-        Ok(lease) if bool::from(lease.subkeys().digest(content).ct_eq(&row.digest)) => {}
+        Ok(lease) if bool::from(is_same(&lease.subkeys())) => {}
         Ok(_) => return Err(HomeError::IdempotencyMismatch.into()),
         Err(e) => tracing::info!(%chat, "answered a retry without comparing its content: {e}"),
     }
     Ok(first)
+}
+
+/// Computes the digest that a repeated write is compared with.
+///
+/// It is stored unencrypted, so it must differ between writes of equal contents.
+fn digest(keys: &Subkeys, who: &Author, idempotency: &str, content: &[u8]) -> [u8; 32] {
+    keys.digest(&[&keys.digest(content)[..], &who.device().0, idempotency.as_bytes()].concat())
 }
 
 fn binding(deployment: DeploymentId, key: KeyRef, id: MessageId, revision: u32) -> RecordBinding {
@@ -480,14 +489,8 @@ fn record(
 ) -> NewRecord {
     let sealed = message::seal(keys, place, rand::random(), content);
     let (account, device) = (who.account(), who.device());
-    NewRecord {
-        account,
-        device,
-        idempotency,
-        digest: keys.digest(digested),
-        kind: place.kind,
-        sealed,
-    }
+    let digest = digest(keys, who, &idempotency, digested);
+    NewRecord { account, device, idempotency, digest, kind: place.kind, sealed }
 }
 
 /// Replaces a record's content if the record is at the expected revision.
@@ -505,7 +508,7 @@ pub async fn edit(
     let digested = [&id.to_le_bytes()[..], &revision.to_le_bytes(), &content].concat();
     for _ in 0..ATTEMPTS_MAX {
         if let Some(row) = shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
-            return Ok((0, compare(data_keys, who, &chat, &row, &digested).await?));
+            return Ok((0, compare(data_keys, who, &chat, &row, &idempotency, &digested).await?));
         }
         let author = shard.view(|kv| shown_header(kv, &chat, id))?.map(|row| row.account);
         let action = rights::record_action(id, author, &who.account());

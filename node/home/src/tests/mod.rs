@@ -102,6 +102,24 @@ async fn repeating_is_safe_and_other_content_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stored_digests_do_not_show_that_two_messages_are_equal() {
+    let w = World::new().await;
+    let chat = w.chat("a").await;
+    let mut equal = append(&["x", "y"]);
+    equal.messages[1].content = content("x");
+    w.home().append(caller(), chat, equal).await.unwrap();
+    let [first, second] = ["k-x", "k-y"].map(|key| {
+        let rows = w
+            .groups
+            .iter()
+            .map(|g| read::first_result(&g.kv.lock().unwrap().0, &chat, &ANNA.device(), key));
+        rows.filter_map(Result::unwrap).next().unwrap()
+    });
+    assert_eq!(first.key_id, second.key_id);
+    assert_ne!(first.digest, second.digest);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edit_is_conditional_on_the_revision() {
     let w = World::new().await;
     let chat = w.chat("a").await;
