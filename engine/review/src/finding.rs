@@ -207,6 +207,9 @@ codes! {
         "find out which custodian lacks its share and why; rewrite important data under a new key";
     KeyLost: "key_lost", Warning, Proven,
         "check whether the home used these keys; if so, have the custodians search for the missing shares now";
+    /// An admin key has fewer shares than its policy's write margin asks for.
+    AdminKeyIncomplete: "admin_key_incomplete", Note, Proven,
+        "if the home crashed or lost custodians at that time, wait until the key expires; otherwise ask why its shares are missing";
     /// A descriptor in the bundle has a different identity key than the trusted one.
     IdentityOther: "identity_other", Breach, Proven,
         "compare fingerprints by telephone before you trust anything in this bundle";
@@ -279,6 +282,7 @@ impl Code {
                 | Self::PossessionUnrecorded
                 | Self::MarginLost
                 | Self::KeyLost
+                | Self::AdminKeyIncomplete
         )
     }
 

@@ -27,6 +27,7 @@ pub const POINTS: &[(&str, u32)] = &[
     ("custodian-shred-after-commit", 0),
     ("home::deletion_recorded", 2),
     ("home::rekey_paused", 2),
+    ("home::rekey_admin_key", 2),
     ("home::rekey_intent", 2),
     ("home::before_switch", 2),
     ("home::after_switch", 2),

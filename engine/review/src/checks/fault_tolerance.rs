@@ -3,7 +3,7 @@
 use crate::finding::{Code, Findings, names};
 use crate::input::KnownPolicy;
 use crate::replay::{ReplayedLogs, moves};
-use quorate_core::types::{CustodianId, HomeId, KeyId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, KeyId, KeyPurpose, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +32,8 @@ struct Holders {
     first_ms: WallMs,
     /// At least one custodian has destroyed its share.
     destroyed: bool,
+    /// At least one log calls it a content key, so no custodian can pass it off as an admin key.
+    opens_content: bool,
 }
 
 /// Returns the policy that gives `holders` the highest fault tolerance, and that tolerance.
@@ -47,6 +49,8 @@ pub(crate) fn best<'a>(
 /// Adds a home's keys to `counts` by fault tolerance. `lacks` tells whether a custodian's share is unusable.
 ///
 /// Logs do not record a key's policy, so the most favourable one is assumed.
+/// An admin key with too few shares is only noted, and not counted: a home that is interrupted
+/// while it sends them never uses that key, and leaves it to expire.
 pub(crate) fn count(
     (home, policies): (&HomeId, &[KnownPolicy]),
     logs: &ReplayedLogs<'_>,
@@ -60,6 +64,7 @@ pub(crate) fn count(
         for (key, share) in log.shares_of(home) {
             let held = keys.entry(*key).or_default();
             held.destroyed |= share.destroyed.is_some();
+            held.opens_content |= share.epoch.purpose() == KeyPurpose::Content;
             let outdated =
                 moves::retired(logs, home, key).is_some_and(|(at, _)| share.generations.1 < at);
             if !outdated && !lacks(custodian, key) {
@@ -71,13 +76,13 @@ pub(crate) fn count(
         }
     }
     let delivered_ms = made_ms.saturating_sub(DELIVERY_MS_MAX);
-    let mut sets: BTreeMap<u64, Vec<KeyId>> = BTreeMap::new();
+    let mut sets: BTreeMap<(u64, bool), Vec<KeyId>> = BTreeMap::new();
     for (key, held) in &keys {
         if !held.destroyed && held.first_ms < delivered_ms {
-            sets.entry(held.by).or_default().push(*key);
+            sets.entry((held.by, held.opens_content)).or_default().push(*key);
         }
     }
-    for (by, all) in sets {
+    for ((by, opens_content), all) in sets {
         let (count, first) = (all.len() as u64, all[0]);
         let bit = |n: usize| 1u64.checked_shl(n as u32).is_some_and(|bit| by & bit != 0);
         let holders = logs.keys().enumerate().filter(|(n, _)| bit(*n));
@@ -85,10 +90,15 @@ pub(crate) fn count(
         let Some((best, margin)) = best(policies, &holders) else {
             continue;
         };
-        *counts.entry(margin).or_default() += count;
         let by = if holders.is_empty() { "nobody".into() } else { names(&holders) + " only" };
-        let whose = format!("{count} keys (home {home}, first: {first}) are held by {by}");
+        let kind = if opens_content { "keys" } else { "admin keys" };
+        let whose = format!("{count} {kind} (home {home}, first: {first}) are held by {by}");
         let required = u64::from(best.write_margin);
+        if !opens_content && margin < Some(required) {
+            found.add_about(Code::AdminKeyIncomplete, &best.name(), (&holders, &all), whose);
+            continue;
+        }
+        *counts.entry(margin).or_default() += count;
         match margin {
             None => {
                 let what = format!("{whose}: their data cannot be decrypted");

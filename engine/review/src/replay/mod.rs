@@ -51,7 +51,7 @@ pub(crate) struct Share {
     pub(crate) stored_ms: WallMs,
     /// The entry that destroyed it.
     pub(crate) destroyed: Option<u64>,
-    epoch: KeyEpoch,
+    pub(crate) epoch: KeyEpoch,
     /// The policy that the home split it under. `None` if it came with a move or a repair.
     policy: Option<PolicyId>,
     /// From when it may be destroyed, by its expiry or by a deletion.

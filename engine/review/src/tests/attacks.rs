@@ -293,6 +293,22 @@ fn shares_that_are_silently_lost_and_policies_that_nobody_approved_are_found() {
 }
 
 #[test]
+fn an_incomplete_admin_key_is_a_note_unless_a_log_calls_it_a_content_key() {
+    let mut w = World::honest();
+    let margins = w.audit().margins;
+    for holder in 0..2 {
+        w.logs[holder].store(LATE, CHAT, &[70]);
+        w.logs[holder].last().entry.keys[0].epoch = Some(KeyEpoch::Admin(70));
+        let audit = w.audit();
+        assert!(audit.clean(), "{:#?}", audit.findings);
+        assert!(audit.findings.iter().any(|f| f.code == Code::AdminKeyIncomplete));
+        assert_eq!(audit.margins, margins);
+    }
+    w.logs[1].last().entry.keys[0].epoch = Some(KeyEpoch::Content(70));
+    assert_eq!(w.codes(), ["margin_lost"]);
+}
+
+#[test]
 fn disclosed_fields_are_erased_openly_or_they_are_withheld() {
     let mut w = World::honest();
     let at = w.logs[0].lines.len() - 1;

@@ -76,6 +76,7 @@ pub async fn seal(
         holders
             .extend((outcome.map(LeafState::from) == Some(LeafState::Acked)).then_some(custodian));
     }
+    quorate_net::failpoint!("home::rekey_admin_key");
     // Without the guard, a share that is still on its way would be repaired.
     let running = DeliveryGuard::new(&data_keys.openings, key_id);
     tokio::spawn(async move { (sends.count().await, running).0 });
