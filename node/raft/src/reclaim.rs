@@ -2,6 +2,9 @@
 //!
 //! It also removes copies of the state that are out of date. The log needs no help: its size follows
 //! that of the state.
+//!
+//! If the store has failed in the background, the worker stops the node. An idle node would
+//! otherwise look healthy until its next write, when the cause may be long gone.
 
 use crate::network::service::Member;
 use crate::network::transfer::{blocking, remove_obsolete};
@@ -36,13 +39,22 @@ impl Worker for Reclaimer {
     async fn work(&mut self, _: &Step) -> WorkResult {
         let Some(member) = self.member.upgrade() else { return Ok(Next::Done) };
         let (reader, began) = (member.group.reader().clone(), Instant::now());
-        let is_urgent = Space::of(reader.incoming_dir()).is_some_and(Space::is_low);
+        if reader.report_failure() {
+            return Ok(Next::Done);
+        }
+        let space = Space::of(reader.incoming_dir());
+        let is_urgent = space.is_some_and(Space::is_low);
         let due = if is_urgent { self.due.0 } else { self.due.1 };
-        if began < due {
+        // A round begins with a commit, and a commit that finds no space ends the node.
+        if began < due || space.is_some_and(Space::is_full) {
             return Ok(Next::After(CHECK_EVERY));
         }
         let state = reader.clone();
-        let usage = blocking(move || Ok(state.reclaim(is_urgent)?)).await?;
+        let usage = blocking(move || Ok(state.reclaim(is_urgent)?)).await;
+        if reader.report_failure() {
+            return Ok(Next::Done);
+        }
+        let usage = usage?;
         let earliest = Instant::now() + began.elapsed() * PAUSE_FACTOR;
         let pause = if usage.returned_bytes > 0 { Duration::ZERO } else { ROUND_EVERY };
         self.due = (earliest, earliest + pause);

@@ -269,6 +269,11 @@ impl StateReader {
         Ok(usage)
     }
 
+    /// Reports a [`Store::failure`] to the fatal handler. Returns whether there was one.
+    pub(crate) fn report_failure(&self) -> bool {
+        self.0.store.failure().map(self.0.fatal("writing the state")).is_some()
+    }
+
     /// Returns the store's disk space, as it was last measured.
     pub fn usage(&self) -> Usage {
         self.0.usage.lock().map(|(_, usage)| usage).unwrap_or_default()
@@ -338,7 +343,9 @@ impl MachineState {
     /// Reports a storage failure to the fatal handler and converts it for openraft.
     fn fatal<E: std::fmt::Display>(&self, what: &str) -> impl Fn(E) -> io::Error {
         move |e| {
-            let reason = format!("group {}: {what}: {e}", self.group);
+            // Only the first error names the cause, which decides the advice for the operator.
+            let cause = self.store.failure().map_or_else(|| e.to_string(), |e| e.to_string());
+            let reason = format!("group {}: {what}: {cause}", self.group);
             self.fatal.report(&reason);
             io::Error::other(reason)
         }

@@ -165,12 +165,19 @@ pub trait Store: Send + Sync + 'static {
     /// After an error, the state on disk is unknown and the node must stop.
     fn commit(&self, changes: Changes, durable: bool) -> Result<(), StoreError>;
 
+    /// Returns the error after which the store accepts no more writes, such as that of a
+    /// background write. The node must then stop. Does not block.
+    fn failure(&self) -> Option<StoreError> {
+        None
+    }
+
     /// Durably replaces all content. After an error, a restart finds the old state or none.
     fn replace(&self, rows: RowSource<'_>, meta: Vec<u8>) -> Result<(), StoreError>;
 
     /// Returns the space of removed rows to the file system, while reads and commits go on.
     ///
-    /// It needs no free space. Unless `is_urgent`, small amounts stay for new rows.
+    /// It needs free space only to commit buffered rows. Unless `is_urgent`, small amounts stay
+    /// for new rows.
     fn reclaim(&self, _is_urgent: bool) -> Result<Usage, StoreError> {
         Ok(Usage::default())
     }

@@ -169,12 +169,10 @@ impl RedbStore {
         }
         join(mover.take());
         // Report the previous move's failure, but do not wait for a snapshot that is writing.
-        if let Some(writing) = self.shared.writing.try_lock() {
-            writing.clone()?;
-        }
+        self.failure().map_or(Ok(()), Err)?;
         let shared = self.shared.clone();
         let work = move || {
-            // An error stays in `writing`, and a later commit returns it.
+            // An error stays in `writing`, where `Store::failure` finds it.
             let _ = shared.flush(false);
         };
         if quorate_net::platform::simulator().is_some() {
@@ -410,13 +408,20 @@ impl Store for RedbStore {
         };
         if durable {
             // Writes most pages while buffers can still move into the tree.
-            self.shared.file.sync_data().map_err(self.shared.err("syncing"))?;
+            if let Err(e) = self.shared.file.sync_data() {
+                let mut writing = self.shared.writing.lock();
+                *writing = writing.clone().and(Err(self.shared.err("syncing")(e)));
+            }
             return self.shared.flush(true);
         }
         match slows_scans || recent_bytes >= self.shared.recent_bytes_max() {
             true => self.move_soon(recent_bytes),
             false => Ok(()),
         }
+    }
+
+    fn failure(&self) -> Option<StoreError> {
+        self.shared.writing.try_lock()?.clone().err()
     }
 
     fn reclaim(&self, is_urgent: bool) -> Result<Usage, StoreError> {

@@ -2,7 +2,7 @@
 
 use crate::custody::rotation::dir_of;
 use crate::lifecycle::guide::Shell;
-use crate::world::{HOME, World, content, eventually, message, node, topology};
+use crate::world::{HOME, World, content, eventually, message, node, sleep, topology};
 use quorate_client::client::ClientError;
 use quorate_raft::space::Space;
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
@@ -221,6 +221,50 @@ fn a_running_node_that_cannot_write_names_the_cause_and_loses_nothing() {
         world.d.start_node(&home).unwrap();
         world.wait_ready();
         assert!(world.texts(&chat).len() >= before + acknowledged);
+    }
+}
+
+#[test]
+fn a_node_whose_disk_another_program_fills_stops_at_once_or_continues_afterwards() {
+    if skipped("full disk") {
+        return;
+    }
+    let mut topology = topology(1, [1; 3], "");
+    topology.options.shards = Some(1);
+    let mut world = World::lay_out(&topology);
+    let home = node(HOME, 1);
+    let data = dir_of(&world, &home).join("data");
+    // On a disk of this size, the store's write buffer holds all four texts.
+    let _disk = Tmpfs::mount(&data, 1_000).unwrap();
+    let (filler, texts) = (data.join("filler"), vec![large_text(); 4]);
+    world.d.start_all().unwrap();
+    world.wait_ready();
+    let chat = world.chat("full");
+
+    // The node tries to return space, but its buffer does not fit. No client waits for that write.
+    world.send(&chat, &texts);
+    let mut process = world.d.running.remove(&home).unwrap();
+    fill(&filler, 2);
+    let (code, log) = (process.wait(WAIT).unwrap(), tail(&process.log));
+    assert!(code == Some(EXIT_DISK_FAILED) && log.contains("the disk is full"), "{code:?}: {log}");
+    std::fs::remove_file(&filler).unwrap();
+    world.d.start_node(&home).unwrap();
+    world.wait_ready();
+
+    // Without any free space, it does not try. After a batch of 40 kB, the log preallocates enough
+    // for the leader's own entries.
+    world.send(&chat, &texts);
+    world.send(&chat, &[texts[0][..40_000].into()]);
+    fill(&filler, 0);
+    sleep(Duration::from_secs(3));
+    std::fs::remove_file(&filler).unwrap();
+    let client = world.client();
+    let append = || Ok(world.wait(client.append(&chat, vec![message(&texts[0])]))?);
+    for _ in &texts {
+        eventually(WAIT, append).unwrap_or_else(|e| panic!("{e}: {}", tail(&process.log)));
+    }
+    for id in 1..=8 {
+        assert!(world.wait(client.message(&chat, id)).unwrap().content == content(&texts[0]));
     }
 }
 
