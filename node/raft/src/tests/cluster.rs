@@ -123,8 +123,8 @@ impl World {
         let data = self.data(id, name);
         let held = |group: u32| {
             let file = data.join(format!("group-{group}")).join("state.redb");
-            let opened = crate::store::redb::read_only(&file);
-            file.exists() && opened.is_err_and(|e| e.to_string().contains("already open"))
+            let opened = redb::ReadOnlyDatabase::open(file);
+            matches!(opened, Err(redb::DatabaseError::DatabaseAlreadyOpen))
         };
         until("the stopped node's stores are free", || !(0..self.groups).any(held)).await;
     }
