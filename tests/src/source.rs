@@ -10,7 +10,8 @@ pub fn root() -> PathBuf {
 }
 
 /// Files under `dir` with one of these extensions, as paths relative to the
-/// root, sorted. Build output, npm packages and hidden directories are left out, `.ci` is not.
+/// root, sorted. Build output, chaos results, npm packages and hidden directories are left out,
+/// `.ci` is not.
 ///
 /// # Panics
 /// When a directory cannot be read.
@@ -23,7 +24,10 @@ pub fn files(dir: &str, extensions: &[&str]) -> Vec<PathBuf> {
             let path = dir.join(&name);
             let hidden = name.starts_with('.') && name != ".ci";
             if entry.path().is_dir() {
-                if !hidden && !["target", "node_modules", "dist"].contains(&name.as_str()) {
+                // The chaos harness writes its results to `store`.
+                let is_output = ["target", "node_modules", "dist"].contains(&name.as_str())
+                    || root.join(&path) == root.join("store");
+                if !hidden && !is_output {
                     walk(root, &path, extensions, out);
                 }
             } else if extensions.is_empty()
