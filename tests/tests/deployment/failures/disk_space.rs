@@ -2,7 +2,7 @@
 
 use crate::custody::rotation::dir_of;
 use crate::lifecycle::guide::Shell;
-use crate::world::{HOME, World, content, eventually, message, node, sleep, topology};
+use crate::world::{HOME, World, content, eventually, message, node, topology};
 use quorate_client::client::ClientError;
 use quorate_raft::space::Space;
 use quorate_raft::wal::fatal::EXIT_DISK_FAILED;
@@ -240,28 +240,44 @@ fn a_node_whose_disk_another_program_fills_stops_at_once_or_continues_afterwards
     world.d.start_all().unwrap();
     world.wait_ready();
     let chat = world.chat("full");
+    // Fills the disk for `duration`. If the node stops meanwhile, restarts it and returns true.
+    let stops = |world: &mut World, left_mib: u64, duration: Duration| {
+        let process = world.d.running.get_mut(&home).unwrap();
+        // Filling takes about a second. A running node could use that time to empty its buffer.
+        process.signal("STOP").unwrap();
+        fill(&filler, left_mib);
+        process.signal("CONT").unwrap();
+        let exit = process.wait(duration);
+        std::fs::remove_file(&filler).unwrap();
+        let (Ok(code), log) = (exit, tail(&process.log)) else { return false };
+        assert!(
+            code == Some(EXIT_DISK_FAILED) && log.contains("the disk is full"),
+            "{code:?}: {log}"
+        );
+        world.d.running.remove(&home);
+        world.d.start_node(&home).unwrap();
+        world.wait_ready();
+        true
+    };
 
     // The node tries to return space, but its buffer does not fit. No client waits for that write.
     world.send(&chat, &texts);
-    let mut process = world.d.running.remove(&home).unwrap();
-    fill(&filler, 2);
-    let (code, log) = (process.wait(WAIT).unwrap(), tail(&process.log));
-    assert!(code == Some(EXIT_DISK_FAILED) && log.contains("the disk is full"), "{code:?}: {log}");
-    std::fs::remove_file(&filler).unwrap();
-    world.d.start_node(&home).unwrap();
-    world.wait_ready();
+    assert!(stops(&mut world, 2, WAIT), "the node hides the failed write");
 
-    // Without any free space, it does not try. After a batch of 40 kB, the log preallocates enough
-    // for the leader's own entries.
-    world.send(&chat, &texts);
-    world.send(&chat, &[texts[0][..40_000].into()]);
-    fill(&filler, 0);
-    sleep(Duration::from_secs(3));
-    std::fs::remove_file(&filler).unwrap();
+    // Without any free space, it does not try. It still stops if a write had already begun, so
+    // there are three attempts.
+    let continued = (0..3).any(|_| {
+        world.send(&chat, &texts);
+        // After a batch of 40 kB, the log preallocates enough for the leader's own entries.
+        world.send(&chat, &[texts[0][..40_000].into()]);
+        !stops(&mut world, 0, Duration::from_secs(3))
+    });
+    assert!(continued, "the node writes to a disk without free space");
+    let log = &world.d.running[&home].log;
     let client = world.client();
     let append = || Ok(world.wait(client.append(&chat, vec![message(&texts[0])]))?);
     for _ in &texts {
-        eventually(WAIT, append).unwrap_or_else(|e| panic!("{e}: {}", tail(&process.log)));
+        eventually(WAIT, append).unwrap_or_else(|e| panic!("{e}: {}", tail(log)));
     }
     for id in 1..=8 {
         assert!(world.wait(client.message(&chat, id)).unwrap().content == content(&texts[0]));
