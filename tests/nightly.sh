@@ -25,7 +25,7 @@
 #   chaos         sixteen runs of the release programs, of up to five minutes, with mixed faults
 #   hosts         faults through ssh, against running release programs in network namespaces
 #   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
-#   speed         a short comparison with rivals, and a tenth of the growth and homes tests; fails on a regression
+#   speed         the comparisons with rivals, and a tenth of the growth and homes tests; fails on a regression
 #   web           the speed of the chat app in Chromium; fails if it misses a target
 #   package       the release programs and their packages
 #   reproducible  a second release build, elsewhere and by another user, must give the same bytes
@@ -123,7 +123,7 @@ part_speed() (
     data=$(mktemp -d -p /var/tmp)
     chmod 755 "$data"
     failed=
-    for run in "compare 3 2" "scale 100000" "search 3" "sync 1" "homes 100000"; do
+    for run in "compare 5 2" "scale 100000" "search 3" "sync 1" "homes 100000"; do
         read -ra words <<<"$run"
         if "tests/bench/${words[0]}.sh" "$data/${words[0]}" "${words[@]:1}" | mark_regressions; then
             rm -r "${data:?}/${words[0]}"
