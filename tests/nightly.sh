@@ -61,7 +61,7 @@ part_deny() {
     for copy in "${CARGO_HOME:-$HOME/.cargo}"/advisory-dbs/*/; do git -C "$copy" log -1 --format='Advisories of %cs, commit %h.'; done
 }
 part_simulation() { cargo run --locked --profile nightly -p quorate-simulation -- --minutes 40 --out target/simulation; }
-part_seeds() { cargo test --locked --profile nightly -p quorate-simulation -- --ignored; }
+part_seeds() { cargo test --locked --profile nightly -p quorate-simulation -- --ignored --nocapture; }
 part_exhaustive() {
     cargo test --locked -p quorate-home --lib -- --ignored
     cargo test --locked -p quorate --test telegram -- --ignored

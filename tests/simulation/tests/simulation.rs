@@ -180,14 +180,45 @@ fn whole_lives_repeat_exactly() {
     assert_eq!(first, run());
 }
 
-macro_rules! finds_planted_fault {
-    ($($test:ident: $fault:expr,)*) => {$(
-        #[test]
-        fn $test() {
-            let ran = simulate("--replay steps", &plan(1, $fault.steps), Some($fault.switch));
-            ran.assert_violates($fault.invariant);
+/// Runs whole lives with random seeds until one finds `fault`, and prints how many it took.
+fn assert_random_seeds_find(fault: &Planted) {
+    const SEEDS_MAX: usize = 30;
+    let (_, name) = fault.switch;
+    let mut missed = Vec::new();
+    while missed.len() < SEEDS_MAX {
+        let ran = simulate("--shrink-minutes 0", "", Some(fault.switch));
+        let life = ran.lines.first().unwrap_or_else(|| panic!("no run ended: {}", ran.stderr));
+        if life["failure"]["invariant"] == fault.invariant {
+            return println!("Seed {} finds {name}, after {} others.", life["seed"], missed.len());
         }
-    )*};
+        // Another invariant may find the fault first, which ends that run.
+        missed.push(life.to_string());
+    }
+    panic!("{SEEDS_MAX} seeds did not find {name}:\n{}", missed.join("\n"));
+}
+
+/// Makes two tests for each fault: a short one with the fault's steps, and a long one without them.
+macro_rules! finds_planted_fault {
+    ($($test:ident: $fault:expr,)*) => {
+        $(
+            #[test]
+            fn $test() {
+                let ran = simulate("--replay steps", &plan(1, $fault.steps), Some($fault.switch));
+                ran.assert_violates($fault.invariant);
+            }
+        )*
+
+        mod with_random_seeds {
+            use super::*;
+            $(
+                #[test]
+                #[ignore = "takes long; tests/nightly.sh runs it"]
+                fn $test() {
+                    assert_random_seeds_find(&$fault);
+                }
+            )*
+        }
+    };
 }
 
 finds_planted_fault! {
@@ -284,23 +315,6 @@ fn a_restored_copy_costs_the_running_home_nothing() {
     let steps = "send 1, send 2, back-up 1, restore-beside-home 1, use-second-home 1, \
                  use-second-home 2, send 3, restore 1, use-second-home 3";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();
-}
-
-#[test]
-#[ignore = "takes long; tests/nightly.sh runs it"]
-fn random_seeds_find_every_planted_fault() {
-    let mut missed = Vec::new();
-    for fault in ALL_PLANTED.into_iter().chain([OTHER_HOME]) {
-        // Another invariant may find the fault first, which ends that run.
-        let finds = |_| {
-            let ran = simulate("--runs 2 --shrink-minutes 0", "", Some(fault.switch));
-            ran.lines.iter().any(|line| line["failure"]["invariant"] == fault.invariant)
-        };
-        if !(0..15).any(finds) {
-            missed.push(fault.switch);
-        }
-    }
-    assert!(missed.is_empty(), "30 seeds did not find {missed:?}");
 }
 
 #[test]
