@@ -425,7 +425,8 @@ impl Deployment {
         let reply = Reply { is_done, is_whole: exit == Some(0), text };
         let (mark, took_ms) = (if is_done { "done" } else { "FAILED" }, now_ms() - began_ms);
         self.note(&format!(
-            "    $ quorate {line}\n      {mark} in {took_ms} ms: {}",
+            "    $ quorate {line}\n      {mark} in {took_ms} ms, trace {:.8}: {}",
+            self.machines.trace_hash(),
             reply.last_line()
         ));
         reply

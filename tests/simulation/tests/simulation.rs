@@ -159,8 +159,9 @@ fn a_whole_life_passes() {
 
 #[test]
 fn runs_with_faults_repeat_exactly_and_differ_between_seeds() {
-    let steps =
-        "crash-during-next 1, send 1, partition 1, upload 1, wrong-clock 1, delay 1, delete 1";
+    // The sizes of a backup's packets depend on the home's rows, so these must repeat, too.
+    let steps = "forward 1, forward 2, back-up 1, \
+                 crash-during-next 1, send 1, partition 1, upload 1, wrong-clock 1, delay 1, delete 1";
     let trace = |seed| {
         let ran = simulate("--replay steps", &plan(seed, steps), None);
         ran.assert_passed();

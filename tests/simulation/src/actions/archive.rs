@@ -25,8 +25,10 @@ const STEPS: [&str; 4] = ["before-upload", "after-upload", "before-drop", "after
 /// Enough for witnesses to cosign, and for a worker to end its backoff.
 const WORK_MS_MAX: u64 = 2 * MINUTE_MS;
 
+/// The path must be absolute. The run's directory has a random name, which would change the
+/// custodian's messages, so this reaches it through a name that is the same in every run.
 fn bucket_of(custodian: &str) -> PathBuf {
-    std::env::current_dir().unwrap().join(format!("bucket-{custodian}"))
+    format!("/proc/self/cwd/bucket-{custodian}").into()
 }
 
 /// Returns how many entries are only in the bucket, unless the custodian has no leader.

@@ -3,6 +3,7 @@
 use super::users::{download_file, file_content, record};
 use crate::violation::Invariant;
 use crate::world::World;
+use serde_json::json;
 
 /// Sends to a title. Sometimes another user has given that title to a dialogue with the sender.
 pub fn send_by_title(w: &mut World) -> Option<()> {
@@ -36,7 +37,13 @@ pub fn forward(w: &mut World) -> Option<()> {
         let unused = w.new_name("text");
         record(w, chat, user, unused, None);
     }
-    let reply = w.as_user(user, format!("message send {source} {name} --file {name}"));
+    // `message send --file` would derive the upload's key from the file's real path and time,
+    // which no seed repeats.
+    let reply = w.as_user(user, format!("object put {source} {name} --key {name} --quiet"));
+    w.tell_result(format!("{who} uploads {name} to chat {from}"), &reply)?;
+    let files = json!({"file": reply.field("id")?});
+    let content = json!({"type": "message", "text": name, "file": name, "quorate:files": files});
+    let reply = w.as_user(user, format!("message send {source} --content {content}"));
     w.tell_result(format!("{who} sends {name} with a file to chat {from}"), &reply)?;
     let id = reply.field("id")?;
     let reply = w.as_user(user, format!("message forward {source} {id} {target}"));
