@@ -159,7 +159,7 @@ fn a_whole_life_passes() {
 
 #[test]
 fn runs_with_faults_repeat_exactly_and_differ_between_seeds() {
-    // The sizes of a backup's packets depend on the home's rows, so these must repeat, too.
+    // The backup makes the trace depend on the home's stored rows, too.
     let steps = "forward 1, forward 2, back-up 1, \
                  crash-during-next 1, send 1, partition 1, upload 1, wrong-clock 1, delay 1, delete 1";
     let trace = |seed| {

@@ -25,8 +25,9 @@ const STEPS: [&str; 4] = ["before-upload", "after-upload", "before-drop", "after
 /// Enough for witnesses to cosign, and for a worker to end its backoff.
 const WORK_MS_MAX: u64 = 2 * MINUTE_MS;
 
-/// The path must be absolute. The run's directory has a random name, which would change the
-/// custodian's messages, so this reaches it through a name that is the same in every run.
+/// Returns the absolute path of a custodian's bucket, which is the same in every run.
+///
+/// The path is sent in packets. With the real one, their sizes would depend on `TMPDIR`.
 fn bucket_of(custodian: &str) -> PathBuf {
     format!("/proc/self/cwd/bucket-{custodian}").into()
 }
