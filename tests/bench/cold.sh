@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures cold reads with realistic latencies between jurisdictions. Runs as a harmless nemesis:
-#   quorate-jepsen run --topology small --distances --workload set --rate 5 --time 45 --nemesis script:tests/bench/cold.sh
+#   quorate-jepsen run --topology small --distances --workload append --rate 2 --time 45 --nemesis script:tests/bench/cold.sh
 # Results go to the run's history, and to OUT if set. The fastest quorum in `small` is sg, ch and de (115 ms round trip).
 set -euo pipefail
 [ "$1" = inject ] || exit 0

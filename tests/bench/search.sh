@@ -134,7 +134,7 @@ part_distances() {
         messages: [range(50) | {id: (. + 1), type: "message", text: "message number \(.)"}]}]}}' >"$dir/many.json"
     : >"$dir/cold"
     BIN=$bin SEARCH_DIR=$dir SEARCH_ROUNDS=$rounds env -C "$dir" -u QUORATE_DEPLOYMENT "$bin/quorate-jepsen" run \
-        --topology small --distances --workload set --rate 5 --time 30 --nemesis "script:$here/search.sh" >>"$dir/logs/bench" 2>&1
+        --topology small --distances --workload append --rate 2 --time 30 --nemesis "script:$here/search.sh" >>"$dir/logs/bench" 2>&1
     (($(wc -l <"$dir/cold") == rounds)) || fail "Not every search of all chats was cold and complete. See $dir/logs/bench."
     while read -r seconds; do record cold echo "$seconds"; done <"$dir/cold"
 }
