@@ -135,10 +135,12 @@ part_delayed() {
     take_turns ", 1 ms" writes
 }
 
+# import_rate DEPLOYMENT ACCOUNT: chats a second that a new account founds.
 import_rate() {
-    "$bin/quorate" login --name "$1" >>"$dir/logs/bench"
+    local -x QUORATE_DEPLOYMENT=$dir/$1
+    "$bin/quorate" login --name "$2" >>"$dir/logs/bench"
     local started=$EPOCHREALTIME
-    "$bin/quorate" --identity "$1" import telegram "$dir/export/result.json" >>"$dir/logs/bench" 2>&1
+    "$bin/quorate" --identity "$2" import telegram "$dir/export/result.json" >>"$dir/logs/bench" 2>&1
     jq -n "$imported_chats / (now - $started)"
 }
 
@@ -148,9 +150,15 @@ part_import() {
         {name: "chat \(.)", type: "private_group", id: (. + 1), messages: [{id: 1, type: "message", text: "hello"}]}]}}' \
         >"$dir/export/result.json"
     quorate_up q 11000
-    for round in $rounds; do record import import_rate "importer$round"; done
-    record "first import" awk '$1 == "import" { print $2; exit }' "$dir/rows"
-    record "last import" awk '$1 == "import" { last = $2 } END { print last }' "$dir/rows"
+    for n in 1 2 3 4; do import_rate q "earlier$n" >/dev/null; done
+    # The machine's speed changes within minutes, so each later import is compared with one just before it.
+    for round in $rounds; do
+        quorate_up new 12000
+        record "first import" import_rate new importer
+        stop new KILL
+        rm -r "$dir/new"
+        record "later import" import_rate q "importer$round"
+    done
 }
 
 part_memory() {
@@ -189,8 +197,8 @@ compare "releases a second, 64 clients" "releases 1" "etcd with TLS" ≥ 2
 compare "keys stored a second, 32 a request" "share-stores 32" etcd ≥ 7.4
 compare "keys released a second, 32 a request" "releases 32" etcd ≥ 12.7
 compare "MiB of the largest node at a million keys" memory "largest etcd node" ≤ 1
-compare "chats founded a second by an import" import "" ≥ 500
+compare "chats founded a second by an import" "first import" "" ≥ 500
 # Single imports differ by about a tenth.
-compare "chats founded a second by the last import" "last import" "first import" ≥ 0.9
+compare "chats founded a second after four imports or more" "later import" "first import" ≥ 0.9
 compare "GB sealed a second, 64 KiB" "seal 64 KiB" "OpenSSL 64 KiB" ≥ 0.9
 compare "GB sealed a second, 1 KiB" "seal 1 KiB" "OpenSSL 1 KiB" ≥ 0.7
