@@ -5,8 +5,8 @@ pub mod other_home;
 
 use super::faults::put_back;
 use super::members::{change_timer, invite, join_with, leave_as};
-use super::repair::repair;
-use super::users::{pick_item, read_all_files};
+use super::repair::{let_hours_pass, repair};
+use super::users::{pick_item, read, read_all_files};
 use crate::deployment::{CLIENT, DAY_MS, DIR, HOMES, MINUTE_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, LostDevice, Misdeed, Release};
@@ -51,8 +51,8 @@ pub(super) fn intrude(w: &mut World, who: &str, keystore: &str, chat: ChatNo) {
     let id = w.chat_id(chat);
     let message = pick_item(w, chat, |item| !item.is_file).map_or("1".into(), |(_, id)| id);
     w.tell(format!("{who} tries to read and change chat {chat}"));
-    let read = w.quorate(format!("--keystore {keystore} message history {id}"));
-    w.check_shows_nothing(who, chat, &read.text);
+    let history = w.quorate(format!("--keystore {keystore} message history {id}"));
+    w.check_shows_nothing(who, chat, &history.text);
     let change =
         w.pick([format!("send {id} intrusion"), format!("delete {id} {message}")]).unwrap();
     if w.quorate(format!("--keystore {keystore} message {change}")).is_done {
@@ -110,17 +110,31 @@ pub fn rejoin_with_altered_link(w: &mut World) -> Option<()> {
     join_with(w, chat, user, &fields.join(":"))
 }
 
-/// Presents the newest grants on the custodian's disk to the home.
-pub fn custodian_replays_grants(w: &mut World) -> Option<()> {
-    const REPLAYS: usize = 3;
-    // The home asks only as many custodians as it needs, so not every one has seen a grant.
-    let holders = Vec::from_iter(w.custodians().into_iter().filter_map(|custodian| {
+/// Lists each custodian that has unexpired grants on its disk, with the newest ones.
+///
+/// The home asks only as many custodians as it needs, so not every one has seen a grant.
+fn holders_of_grants(w: &World) -> Vec<(&'static str, Vec<String>)> {
+    const GRANTS_MAX: usize = 3;
+    let is_unexpired =
+        |text: &String| Grant::parse(text).is_ok_and(|g| g.claims().expires_s * 1000 > now_ms());
+    let holders = w.custodians().into_iter().filter_map(|custodian| {
         let host = w.deployment.hosts_of(custodian)[0];
         let disk = read_all_files(&w.deployment.node(host).dir.join("data/wal"));
-        let grants = Vec::from_iter(find_grants(&String::from_utf8_lossy(&disk)).take(REPLAYS));
+        let disk = String::from_utf8_lossy(&disk);
+        let grants = Vec::from_iter(find_grants(&disk).take(GRANTS_MAX).filter(is_unexpired));
         (!grants.is_empty()).then_some((custodian, grants))
-    }));
-    let (custodian, grants) = w.pick(holders)?;
+    });
+    holders.collect()
+}
+
+/// Presents the newest grants on a custodian's disk to the home.
+pub fn custodian_replays_grants(w: &mut World) -> Option<()> {
+    if holders_of_grants(w).is_empty() {
+        // Custodians see a grant only when the home has no lease.
+        let_hours_pass(w, 1);
+    }
+    read(w);
+    let (custodian, grants) = w.pick(holders_of_grants(w))?;
     w.turn_hostile(custodian)?;
     w.tell(format!("{custodian} presents {} grants from its disk to the home", grants.len()));
     for chat in w.live_chats() {
