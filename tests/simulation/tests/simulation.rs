@@ -23,11 +23,8 @@ const DURABILITY: Planted =
     failpoint("durability", "simulation::page_cuts_last=return", "send 1, send 1, send 1, send 1");
 const DELETION: Planted = failpoint("deletion", "worker::replace-keys=return", "send 1, delete 1");
 const DELETED_CHAT: Planted = failpoint("deletion", "worker::erase-keys=return", "delete-chat 1");
-const PERMISSION: Planted = planted(
-    "permission",
-    "bare-grant-accepted",
-    "send 1, pass-hours 1, read 1, custodian-replays-grants 1",
-);
+const PERMISSION: Planted =
+    planted("permission", "bare-grant-accepted", "send 1, custodian-replays-grants 1");
 const SUBSCRIBERS: Planted =
     planted("permission", "subscriber-reads-private", "add-many 1, subscribe 1, make-private 1");
 const LOGGING: Planted = planted(
@@ -134,11 +131,13 @@ impl Ran {
 }
 
 /// Runs the program in a new directory, where the file `steps` contains `steps`.
-fn simulate(arguments: &str, steps: &str, switch: Option<(&str, &str)>) -> Ran {
+///
+/// `variable` is the name and the value of an environment variable.
+fn simulate(arguments: &str, steps: &str, variable: Option<(&str, &str)>) -> Ran {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("steps"), steps).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-simulation"));
-    command.arg("--json").args(arguments.split_whitespace()).envs(switch).current_dir(&dir);
+    command.arg("--json").args(arguments.split_whitespace()).envs(variable).current_dir(&dir);
     let output = command.output().unwrap();
     let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -175,10 +174,16 @@ fn runs_with_faults_repeat_exactly_and_differ_between_seeds() {
 #[test]
 #[ignore = "takes long; tests/nightly.sh runs it"]
 fn whole_lives_repeat_exactly() {
-    let run = || simulate("--seed 1 --runs 3 --jobs 1 --shrink-minutes 0", "", None).lines;
-    let first = run();
+    let run = |variable| {
+        let ran = simulate("--seed 1 --runs 3 --jobs 1 --shrink-minutes 0", "", variable);
+        ran.assert_passed();
+        ran.lines
+    };
+    let first = run(None);
     assert!(first[0]["days"].as_u64() > Some(400));
-    assert_eq!(first, run());
+    // The run's files get longer paths, which must not show in any packet.
+    let elsewhere = tempfile::tempdir().unwrap();
+    assert_eq!(first, run(Some(("TMPDIR", elsewhere.path().to_str().unwrap()))));
 }
 
 /// Runs whole lives with random seeds until one finds `fault`, and prints how many it took.

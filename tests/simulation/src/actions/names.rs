@@ -3,6 +3,7 @@
 use super::users::{download_file, file_content, record};
 use crate::violation::Invariant;
 use crate::world::World;
+use quorate_core::types::content::FILES;
 use serde_json::json;
 
 /// Sends to a title. Sometimes another user has given that title to a dialogue with the sender.
@@ -42,14 +43,14 @@ pub fn forward(w: &mut World) -> Option<()> {
     let reply = w.as_user(user, format!("object put {source} {name} --key {name} --quiet"));
     w.tell_result(format!("{who} uploads {name} to chat {from}"), &reply)?;
     let files = json!({"file": reply.field("id")?});
-    let content = json!({"type": "message", "text": name, "file": name, "quorate:files": files});
+    let content = json!({"type": "message", "text": name, "file": name, FILES: files});
     let reply = w.as_user(user, format!("message send {source} --content {content}"));
     w.tell_result(format!("{who} sends {name} with a file to chat {from}"), &reply)?;
     let id = reply.field("id")?;
     let reply = w.as_user(user, format!("message forward {source} {id} {target}"));
     w.tell_result(format!("{who} forwards it to chat {to}"), &reply)?;
     let copy = w.as_user(user, format!("message get {target} {}", reply.field("id")?)).json();
-    let object = copy["content"]["quorate:files"]["file"].as_str()?;
+    let object = copy["content"][FILES]["file"].as_str()?;
 
     let reply = w.as_user(user, format!("message delete {source} {id} --with-files --now"));
     w.model.chats[from].deleters.insert(user);
