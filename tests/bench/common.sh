@@ -74,6 +74,12 @@ quorate_up() {
     done
 }
 
+# is_quiet: whether the processors are mostly idle during the next second. New nodes are busy with hashing their program.
+is_quiet() {
+    { head -1 /proc/stat && sleep 1 && head -1 /proc/stat; } |
+        awk -v ticks=$(($(getconf CLK_TCK) * $(nproc))) '{ idle = $5 + $6 - idle } END { exit idle < ticks * 2 / 3 }'
+}
+
 # quorate_rate ARGUMENTS...: items per second of `quorate bench`.
 quorate_rate() { "$bin/quorate" --json bench "$@" 2>>"$dir/logs/bench" | tee -a "$dir/logs/bench" | jq .items_per_second; }
 

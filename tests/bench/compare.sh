@@ -139,6 +139,7 @@ part_delayed() {
 import_rate() {
     local -x QUORATE_DEPLOYMENT=$dir/$1
     "$bin/quorate" login --name "$2" >>"$dir/logs/bench"
+    await is_quiet
     local started=$EPOCHREALTIME
     "$bin/quorate" --identity "$2" import telegram "$dir/export/result.json" >>"$dir/logs/bench" 2>&1
     jq -n "$imported_chats / (now - $started)"
