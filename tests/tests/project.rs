@@ -198,6 +198,16 @@ fn impl_blocks(text: &str) -> impl Iterator<Item = (Option<&str>, &str)> {
     })
 }
 
+/// A thread's generator keeps its output, so a dump of a node's memory would reveal destroyed keys.
+///
+/// `rand::random` remains for ids and nonces, which are no secrets.
+#[test]
+fn nodes_draw_keys_from_no_generator_in_their_memory() {
+    let generators = ["rand::rng(", "ThreadRng", "from_rng("];
+    let has_one = |path: &PathBuf| generators.iter().any(|name| read(path).contains(name));
+    none(files("node", &["rs"]).into_iter().filter(has_one));
+}
+
 /// With `Deref`, a call does not show which part it reaches, and a part reaches all below it.
 #[test]
 fn in_nodes_only_verified_documents_dereference_to_their_contents() {

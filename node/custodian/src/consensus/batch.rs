@@ -8,6 +8,7 @@ use quorate_core::types::WallMs;
 use quorate_custody::{
     Applied, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, EncodedCommand, HomeCluster, committed,
 };
+use quorate_net::platform::system_rng;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -51,7 +52,7 @@ impl Batcher {
         clock_ms: WallMs,
     ) -> Answer {
         command.within_limits().map_err(SubmitError::Invalid)?;
-        let command = EncodedCommand::new(command, caller, &mut rand::rng());
+        let command = EncodedCommand::new(command, caller, &mut system_rng());
         let bytes = command.size_bytes();
         if bytes > COMMAND_BYTES_MAX {
             let why = format!("a command of {bytes} bytes, {COMMAND_BYTES_MAX} are allowed");

@@ -5,11 +5,11 @@
 use super::rotation::RewrapProgress;
 use crate::consensus::unexpected;
 use crate::key_versions::rotation::Rotation;
-use crate::key_versions::vault::seeded;
 use crate::metrics::REWRAPPED;
 use crate::options::{TaskResult, ms};
 use parking_lot::MutexGuard;
 use quorate_custody::{Command, Effect, Overview, Rewrap, rewrap_shares, under_other_versions};
+use quorate_net::platform::system_rng;
 use quorate_net::workers::{Next, WorkResult, Workers};
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use std::sync::Arc;
@@ -120,7 +120,7 @@ impl Rotation {
         let (ring, replica) = (self.keys.ring(), self.replica.clone());
         let work = move || -> TaskResult<_> {
             let (shares, next) = replica.view(|kv| under_other_versions(kv, to, at, rows))?;
-            Ok((rewrap_shares(&replica.place, &*ring, to, &shares, &mut seeded()?), next))
+            Ok((rewrap_shares(&replica.place, &*ring, to, &shares, &mut system_rng()), next))
         };
         let ((items, damaged), next) = quorate_net::platform::spawn_blocking(work).await??;
         if !items.is_empty() {

@@ -17,6 +17,7 @@ use quorate_custody::unlock::{Provider, SlotError, SlotPublic, SlotTable};
 use quorate_custody::{KeyKind, Place};
 use quorate_net::locked::{LockedKey, LockedSlab};
 use quorate_net::pki::files::{self, Access, FileError};
+use quorate_net::platform::system_rng;
 use quorate_raft::storage::VAULT_FILE;
 use rand::TryRng;
 use serde::{Deserialize, Serialize};
@@ -263,7 +264,7 @@ impl Vault {
         if !self.is_open() && !self.is_new() {
             return Err(VaultProblem::Locked);
         }
-        let mut rng = seeded()?;
+        let mut rng = system_rng();
         let root = RootKey(draw()?);
         let generation = self.table.generation() + 1;
         let table = SlotTable::seal(&self.place, self.node, generation, slots, &root, &mut rng)?;
@@ -386,12 +387,6 @@ pub(crate) fn load_transfer_key(dir: &Path) -> Result<RecipientKey, VaultProblem
 
 fn fill(bytes: &mut [u8]) -> Result<(), VaultProblem> {
     rand::rngs::SysRng.try_fill_bytes(bytes).map_err(|e| VaultProblem::Random(e.to_string()))
-}
-
-/// Returns a generator seeded by the operating system.
-pub(crate) fn seeded() -> Result<rand::rngs::StdRng, VaultProblem> {
-    rand::SeedableRng::try_from_rng(&mut rand::rngs::SysRng)
-        .map_err(|e| VaultProblem::Random(e.to_string()))
 }
 
 /// Generates a key directly from the operating system's randomness.

@@ -77,12 +77,13 @@ mod tests {
     use quorate_core::crypto::seal::{RecipientKey, Sender};
     use quorate_core::types::{CustodianId, DeploymentId};
     use quorate_custody::Place;
+    use quorate_net::platform::system_rng;
 
     #[test]
     fn leases_age_and_sessions_go_with_their_version() {
         let place =
             Place { deployment: DeploymentId([1; 16]), custodian: CustodianId::new("ch").unwrap() };
-        let mut rng = rand::rng();
+        let mut rng = system_rng();
         let key = RecipientKey::generate(&mut rng);
         let lease = Arc::new(LeaseSender::new(&place, &key.public(), &mut rng).unwrap());
         let (cache, t) = (Cache::default(), Instant::now());

@@ -18,6 +18,7 @@ use quorate_core::types::{WallMs, WrappingKey};
 use quorate_custody::{
     Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, PeerLogKeys, Place, Route,
 };
+use quorate_net::platform::system_rng;
 use quorate_protocol::peer::{
     KEYS_PER_REQUEST_MAX, KeyRef, ReshareCall, ReshareReply, ReshareRequest, SealingKeyStatement,
 };
@@ -180,7 +181,7 @@ impl Moves {
             }
             ReshareCall::Repair(delivery, commitments, _) => {
                 let key = key_to_store(mover, self.version_to_store()?)?;
-                Ok(mover.prepare_repair(delivery, commitments, key, &mut rand::rng())?)
+                Ok(mover.prepare_repair(delivery, commitments, key, &mut system_rng())?)
             }
             _ => Err(invalid("this request changes nothing").into()),
         }
@@ -195,7 +196,7 @@ impl Moves {
         let (version, checks) = (self.version_to_store()?, checks.to_vec());
         self.compute_as_receiver(call, delivery, move |mover, delivery| {
             let key = key_to_store(mover, version)?;
-            Ok(mover.prepare_store(delivery, &checks, key, &mut rand::rng())?)
+            Ok(mover.prepare_store(delivery, &checks, key, &mut system_rng())?)
         })
         .await
     }
@@ -265,7 +266,7 @@ impl Moves {
         }
         let reply = self
             .compute(call, move |_, mover, request| {
-                Ok(mover.finish(request, &committed, &mut rand::rng())?)
+                Ok(mover.finish(request, &committed, &mut system_rng())?)
             })
             .await?;
         if leaving.as_ref().is_some_and(|guard| !guard.may_leave()) {

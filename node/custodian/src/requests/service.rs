@@ -36,6 +36,7 @@ use quorate_log::Log;
 use quorate_net::config::ClusterRole;
 use quorate_net::grants::GrantCache;
 use quorate_net::peer::{Answer, PeerIdentity, Service, ServiceError};
+use quorate_net::platform::system_rng;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::order_chats::SealedChats;
 use quorate_protocol::peer::{
@@ -449,7 +450,7 @@ impl HomeService {
         let Some(found) = found.map_err(busy)? else { return Ok(None) };
         let (place, log_key) = (&self.replica.place, &self.signing.keys()?.log);
         let (of, by) = ((&place.deployment, id), (&place.custodian, log_key));
-        let list = SealedChats::new(of, by, &found.homes, &found.recipient, &mut rand::rng());
+        let list = SealedChats::new(of, by, &found.homes, &found.recipient, &mut system_rng());
         let (chats, devices) = found.part_of(home);
         Ok(Some(OrderAccountsReply { chats, devices, list: list.map_err(invalid)? }))
     }
@@ -616,7 +617,7 @@ impl Shares {
             let Some(key) = ring.wrapping_key(version) else {
                 return Err(busy(format!("wrapping version {version} is not loaded here yet")));
             };
-            let rng = &mut rand::rng();
+            let rng = &mut system_rng();
             Ok(prepare_store(&this.replica.place, ca, &receiver, (version, key), &request, rng))
         };
         self.pool.run(small, work).await.map_err(busy)?
@@ -683,7 +684,7 @@ impl Shares {
         let small = cached.is_some() && granted.value().results.len() <= INLINE_SHARES_MAX;
         let this = self.clone();
         let work = move || -> RequestResult<ReleaseReply> {
-            let rng = &mut rand::rng();
+            let rng = &mut system_rng();
             let lease = match cached {
                 Some(lease) => lease,
                 None => {

@@ -12,6 +12,7 @@ use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY};
 use quorate_core::crypto::seal::{parts_info, seal_parts};
 use quorate_core::types::KeyEpoch;
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError};
+use quorate_net::platform::system_rng;
 use quorate_protocol::peer::{ReshareReply, ReshareRequest};
 use quorate_protocol::reshare::{
     self, Batch, Dealing, Delivery, MoveRefusal, MovedKey, SealedParts,
@@ -294,7 +295,7 @@ fn delivery(from: &Policy, to: &Custodian) -> Delivery {
     };
     let sealing = to.replica.view(quorate_custody::sealing_statement).unwrap().unwrap();
     let deal = |dealer: CustodianId| {
-        let (rng, info) = (&mut rand::rng(), parts_info(&batch.hash(), &dealer, &me));
+        let (rng, info) = (&mut system_rng(), parts_info(&batch.hash(), &dealer, &me));
         let all = quorate_core::sharing::reshare::deal(
             policy().structure(),
             vec![Share::generate(rng)],

@@ -41,6 +41,7 @@ use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::clock::NodeClock;
 use quorate_net::config::ClusterRole;
 use quorate_net::peer::{PeerIdentity, Service};
+use quorate_net::platform::system_rng;
 use quorate_net::workers::Workers;
 use quorate_protocol::peer::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -407,7 +408,7 @@ impl Home {
     ) -> Self {
         let Place { deployment, custodian } = place();
         let info = deal_info(&deployment, &custodian, s.version);
-        let mut rng = rand::rng();
+        let mut rng = system_rng();
         let (sender, encapsulated) = Sender::new(&s.public, &info, &mut rng).unwrap();
         let session = SealSession {
             id: SessionId([1; 16]),
@@ -426,7 +427,7 @@ impl Home {
     fn store_in(&self, chat: ChatId, keys: &[u8], expires_ms: Option<u64>) -> CustodianRequest {
         let seal = |k: &u8| {
             let (key_id, mut nonce) = (key(*k), [0; 24]);
-            rand::Rng::fill_bytes(&mut rand::rng(), &mut nonce);
+            rand::Rng::fill_bytes(&mut system_rng(), &mut nonce);
             let share = share_of(&key_id);
             SealedItem {
                 origin: [0; 16],

@@ -9,6 +9,7 @@ use quorate_authz::officers::{
 use quorate_authz::orders::{OrderStatus, order_id};
 use quorate_core::crypto::labels;
 use quorate_custody::Command;
+use quorate_net::platform::system_rng;
 
 fn officer_key(n: u8) -> SigningKey {
     SigningKey::from_seed(&Secret::take(&mut [n; 32]))
@@ -101,7 +102,7 @@ async fn a_configured_policy_is_left_to_the_officers() {
         operator: operator(),
         statement: other_officers(),
     });
-    let bytes = quorate_custody::Proposal::new(T0, vec![command], &mut rand::rng()).encode();
+    let bytes = quorate_custody::Proposal::new(T0, vec![command], &mut system_rng()).encode();
     OneLog(1, bench.shared.clone()).propose(bytes).await.unwrap();
     bench.start(1);
     let sealing = || bench.node(1).status().unwrap().overview.sealing.is_some();

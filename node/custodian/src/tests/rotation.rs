@@ -5,6 +5,7 @@ use crate::key_versions::vault::draw;
 use quorate_core::types::KeyEpoch;
 use quorate_custody::{VersionState, WrappingKeys};
 use quorate_log::{Entry, EntryKind, Event};
+use quorate_net::platform::system_rng;
 use quorate_protocol::api::keys::{KeysStep, RotateRequest};
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, EraseRequest};
 use quorate_protocol::peer::StoreRequest;
@@ -244,7 +245,7 @@ fn opened(dir: &Path, outbox: &StoreRequest) -> usize {
         return 0;
     };
     let wrapping = (1, ring.wrapping_key(1).unwrap());
-    let mut rng = rand::rng();
+    let mut rng = system_rng();
     let prepared =
         quorate_custody::prepare_store(&place(), [0; 32], &receiver, wrapping, outbox, &mut rng);
     match prepared.command {

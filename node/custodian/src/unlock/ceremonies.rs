@@ -13,7 +13,7 @@ use crate::consensus::internal::{Report, to_node};
 use crate::consensus::submit::{Proposer, Replica};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::rotation::Rotation;
-use crate::key_versions::vault::{VaultProblem, seeded};
+use crate::key_versions::vault::VaultProblem;
 use crate::problem::OperatorProblem;
 use crate::requests::cache::Cache;
 use crate::unlock::transfer::Transfers;
@@ -24,6 +24,7 @@ use quorate_custody::unlock::{
     SlotPublic, approval_steps, propose_command,
 };
 use quorate_custody::{KeyAccess, KeyEvent, KeyEventKind, KeyKind, Operator};
+use quorate_net::platform::system_rng;
 use quorate_protocol::api::keys::{
     CollectRequest, ConfirmRequest, GatheringView, KeyKindName, KeysReply, KeysStep, KeysView,
     NamedRequest, OpenRequest, Purpose, RekeyRequest, RekeyView, SecretText, SlotView,
@@ -340,7 +341,7 @@ impl Unlocking {
             (None, Some(_)) => return Err(refused("that ceremony has ended; begin a new one")),
             (_, Some(text)) => bytes("ceremony", text)?,
             (None, None) => {
-                let mut rng = seeded().map_err(refused)?;
+                let mut rng = system_rng();
                 let new = Gathering::begin(&slot, now, &mut rng).map_err(refused)?;
                 *c.gathering.insert((purpose, new)).1.nonce()
             }
@@ -433,7 +434,7 @@ impl Unlocking {
         tree: HolderTree,
         reason: &str,
     ) -> Step<String> {
-        let mut rng = seeded().map_err(refused)?;
+        let mut rng = system_rng();
         let describe = |r: &Rekey| {
             format!("ceremony {} for slot {} ({})", hex::encode(r.ceremony()), r.slot(), r.tree())
         };

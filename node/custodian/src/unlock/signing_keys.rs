@@ -6,12 +6,12 @@
 use crate::consensus::PEER_WAIT_MAX;
 use crate::consensus::internal::{FORMAT, KeyBytes, SealedKeys, to_node};
 use crate::consensus::submit::Replica;
-use crate::key_versions::vault::seeded;
 use crate::options::TaskResult;
 use crate::signing::Signing;
 use quorate_core::crypto::labels::SEAL_SIGNING_KEYS;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic, open_parts, seal_parts};
 use quorate_core::types::{NodeId, codec};
+use quorate_net::platform::system_rng;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -29,7 +29,7 @@ pub(crate) fn seal(signing: &Signing, to: &RecipientPublic) -> TaskResult<Sealed
     let keys = signing.keys().map_err(|_| "it lacks them, too")?;
     let seeds = [&keys.log, &keys.witness].map(|key| KeyBytes::of(&key.seed()));
     let plain = Zeroizing::new(codec::encode(FORMAT, &seeds));
-    let (encapsulated, sealed) = seal_parts(to, INFO, &plain, &mut seeded()?)?;
+    let (encapsulated, sealed) = seal_parts(to, INFO, &plain, &mut system_rng())?;
     Ok(SealedKeys { shared: None, encapsulated, sealed })
 }
 
@@ -47,7 +47,7 @@ pub(crate) async fn fetch_missing(signing: &Arc<Signing>, replica: &Replica) -> 
 }
 
 async fn fetch_from(signing: &Arc<Signing>, replica: &Replica, node: NodeId) -> TaskResult {
-    let key = RecipientKey::generate(&mut seeded()?);
+    let key = RecipientKey::generate(&mut system_rng());
     let sent = replica.ask_node(node, to_node::SigningKeys(key.public()), PEER_WAIT_MAX).await?;
     let plain = open_parts(&key, &sent.encapsulated, INFO, &sent.sealed)?;
     let seeds: [KeyBytes; 2] = codec::decode("signing keys", FORMAT, &plain)?;

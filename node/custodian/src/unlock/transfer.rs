@@ -9,7 +9,7 @@ use crate::consensus::internal::{KeyBytes, Proofs, SealedKeys, Version, to_node}
 use crate::consensus::submit::{Proposer, Replica};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::key_versions::ring::fingerprint_of;
-use crate::key_versions::vault::{draw, seeded};
+use crate::key_versions::vault::draw;
 use crate::options::{CustodianOptions, TaskResult};
 use parking_lot::Mutex;
 use quorate_authz::officers::KeyHash;
@@ -19,6 +19,7 @@ use quorate_core::crypto::seal::{RecipientPublic, open_parts, seal_parts};
 use quorate_core::types::{NodeId, Secret, codec};
 use quorate_custody::unlock::{SlotPublic, propose_command};
 use quorate_custody::{AttestKey, KeyAccess, accepts_unproven_key, is_key_in_use};
+use quorate_net::platform::system_rng;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -202,7 +203,8 @@ impl Transfers {
         let info = transfer_info(self.replica.consensus.node(), to.node, shared);
         let sent = SentKeys { keys, slots: vault.slots().cloned().collect() };
         let plain = Zeroizing::new(codec::encode(FORMAT, &sent));
-        let (encapsulated, sealed) = seal_parts(&to.transfer_key, &info, &plain, &mut seeded()?)?;
+        let (encapsulated, sealed) =
+            seal_parts(&to.transfer_key, &info, &plain, &mut system_rng())?;
         Ok(SealedKeys { shared: to.shared, encapsulated, sealed })
     }
 

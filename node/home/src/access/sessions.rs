@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 use quorate_authz::grant::Grant;
 use quorate_core::types::{AccountId, NodeId, WallMs};
 use quorate_http::home_api::Session;
+use quorate_net::platform::system_rng;
+use rand::RngExt;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -64,7 +66,7 @@ impl BrowserSessions {
 
     /// Creates a session for an admitted grant. Returns `None` if the node is at its limit.
     pub fn open(&self, node: NodeId, grant: &Arc<Grant>, now_ms: WallMs) -> Option<Session> {
-        let secret: [u8; TOKEN_LEN] = rand::random();
+        let secret: [u8; TOKEN_LEN] = system_rng().random();
         let token = format!("{node}.{}", hex::encode(secret));
         let (_, hash) = parse_token(&token)?;
         let mut table = self.0.lock();

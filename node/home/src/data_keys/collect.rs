@@ -18,6 +18,7 @@ use quorate_core::types::{
 };
 use quorate_home::condition::is_withheld;
 use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum};
+use quorate_net::platform::system_rng;
 use quorate_protocol::peer::{
     MandateReleaseRequest, OrderReleaseRequest, Reason, ReleaseReply, ReleaseRequest, ShareResult,
     to_custodian,
@@ -68,7 +69,10 @@ impl LeaseKey {
 
 /// Generates a lease key. Keys that are not leased get their own.
 pub fn new_lease_key() -> Arc<LeaseKey> {
-    Arc::new(LeaseKey { key: RecipientKey::generate(&mut rand::rng()), sessions: Mutex::default() })
+    Arc::new(LeaseKey {
+        key: RecipientKey::generate(&mut system_rng()),
+        sessions: Mutex::default(),
+    })
 }
 
 /// The permission for a release.
@@ -232,7 +236,7 @@ type Release = (Vec<Answer>, Option<u64>);
 
 impl Collection {
     async fn ask(self: Arc<Self>, ask: Ask) -> Result<Release> {
-        let request = RequestId::generate(self.cx.clock.wall(), &mut rand::rng());
+        let request = RequestId::generate(self.cx.clock.wall(), &mut system_rng());
         let config = &self.cx.config;
         let (home, deployment) = (config.home.clone(), config.deployment);
         let (node, lease_key) = (config.node, self.lease_key.key.public());
@@ -358,7 +362,8 @@ mod tests {
     #[test]
     fn only_the_same_encapsulation_of_the_same_custodian_is_reused() {
         let (lease_key, deployment) = (new_lease_key(), DeploymentId([1; 16]));
-        let encapsulate = || Sender::new(&lease_key.key.public(), b"", &mut rand::rng()).unwrap().1;
+        let encapsulate =
+            || Sender::new(&lease_key.key.public(), b"", &mut system_rng()).unwrap().1;
         let session = |custodian: &str, bytes: &[u8]| {
             lease_key.session(&deployment, &custodian.parse().unwrap(), bytes.to_vec())
         };

@@ -24,6 +24,7 @@ use quorate_home::quorum::{NoQuorum, join_names};
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, read};
 use quorate_http::home_api::HomeError;
+use quorate_net::platform::system_rng;
 use quorate_protocol::api::QuorumProblem;
 use quorate_protocol::peer::{KeyRef, SealSession, StoreOutcome};
 use std::collections::BTreeMap;
@@ -167,7 +168,7 @@ async fn open_next(
     let asked = cx.clock.mono();
     let prepared = {
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
-        opening::prepare(&target, &policy, &sessions, &mut rand::rng())
+        opening::prepare(&target, &policy, &sessions, &mut system_rng())
             .map_err(|e| split_failed(&policy, e))?
             .exempted_by(edit.cloned())
     };

@@ -10,6 +10,7 @@ use quorate_core::types::{CustodianId, SessionId};
 use quorate_home::Command;
 use quorate_home::opening::{CommittedSession, UncommittedSession};
 use quorate_net::join::join_few;
+use quorate_net::platform::system_rng;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -40,7 +41,7 @@ impl SealSessions {
         let statements = join_few(missing.iter().map(|c| cx.custodians.sealing_key(c))).await;
         let mut made = Vec::new();
         for (custodian, statement) in missing.iter().zip(statements) {
-            let new = |s| UncommittedSession::new(&cx.config.deployment, &s, &mut rand::rng());
+            let new = |s| UncommittedSession::new(&cx.config.deployment, &s, &mut system_rng());
             match statement.map(new) {
                 Ok(Ok(session)) => made.push(session),
                 Ok(Err(e)) => tracing::warn!(%custodian, "invalid sealing key: {e}"),

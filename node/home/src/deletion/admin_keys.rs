@@ -17,6 +17,7 @@ use quorate_home::deletion::admin_list::UnsealedKeys;
 use quorate_home::opening::{self, EpochTarget};
 use quorate_home::rows::LeafState;
 use quorate_home::{ADMIN_LIST_MS, Command};
+use quorate_net::platform::system_rng;
 use quorate_protocol::peer::SealedItem;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,7 +42,7 @@ pub async fn seal(
     let sessions = data_keys.sessions.ensure(cx, shard, policy).await?;
     let (mut split, keys) = {
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
-        let prepared = opening::prepare(&target, policy, &sessions, &mut rand::rng());
+        let prepared = opening::prepare(&target, policy, &sessions, &mut system_rng());
         prepared.map_err(not_done)?.into_admin_key(target.deployment, unsealed, rand::random)
     };
     let (EpochIntent { chat, key_id, .. }, mut sends) = (split.clone(), ShareSends::new());

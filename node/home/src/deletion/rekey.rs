@@ -25,6 +25,7 @@ use quorate_home::deletion::rows::PendingRekey;
 use quorate_home::opening::{self, EpochTarget};
 use quorate_home::rows::{EpochRow, LeafState, table};
 use quorate_home::{Command, read};
+use quorate_net::platform::system_rng;
 use quorate_net::workers::{Next, Step, Wakeup, WorkResult, Worker, Workers};
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::collections::{HashMap, HashSet};
@@ -229,11 +230,11 @@ impl RekeyJob<'_> {
         let exemption = self.exemption()?;
         let intent = {
             let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
-            let prepared = opening::prepare(&target, &policy.0, &sessions, &mut rand::rng());
+            let prepared = opening::prepare(&target, &policy.0, &sessions, &mut system_rng());
             prepared
                 .map_err(not_done)?
                 .exempted_by(exemption)
-                .into_rekey(survivors, &mut rand::rng())
+                .into_rekey(survivors, &mut system_rng())
         };
         let running = DeliveryGuard::new(&data_keys.openings, intent.split.key_id);
         let new = match shard.propose(Command::Deletion(DeletionStep::Intent(intent))).await?.1 {

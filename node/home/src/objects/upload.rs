@@ -20,6 +20,7 @@ use quorate_home::objects::{
 use quorate_home::read::shown_object;
 use quorate_home::{Command, read};
 use quorate_http::home_api::{HomeError, UploadRefusal};
+use quorate_net::platform::system_rng;
 use quorate_protocol::api::objects::{BeginUpload, CHUNK_BYTES, CHUNK_BYTES_MIN, Object, Upload};
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::sync::Arc;
@@ -85,7 +86,7 @@ pub async fn begin(
         who.may(&chat, shard.epoch_of(&key)?.0)?;
         let blob = BlobId(rand::random());
         let of = ObjectRef { chat, blob };
-        let blob_key = BlobKey::generate(&mut rand::rng());
+        let blob_key = BlobKey::generate(&mut system_rng());
         let place = description::binding(data_keys.cx.config.deployment, &of, key.key_id);
         let wrapped = blob::wrap_key(&lease.subkeys(), &place, rand::random(), &blob_key);
         let step = UploadStep::Begin(objects::BeginUpload {

@@ -15,6 +15,7 @@ use quorate_home::deletion::Opener;
 use quorate_home::read;
 use quorate_home::search::{BuiltBlock, Search, SearchedEpoch, TextBlock};
 use quorate_http::home_api::HomeError;
+use quorate_net::platform::system_rng;
 use quorate_protocol::api::{
     SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX, SEARCH_KEYS_MAX, SearchCursor, SearchMessages,
     SearchPage, SearchStop, SkippedEpoch,
@@ -208,7 +209,7 @@ impl Walk {
             None => {
                 let kv = LatestState(&self.shard);
                 let BuiltBlock { block, rest, unopened } =
-                    TextBlock::build(&kv, epoch, opener, before, &mut rand::rng())?;
+                    TextBlock::build(&kv, epoch, opener, before, &mut system_rng())?;
                 let block = Arc::new(block);
                 if let Some(message) = unopened {
                     let KeyRef { chat, key_id } = epoch.key;

@@ -20,6 +20,7 @@ use quorate_net::config::ClusterRole;
 use quorate_net::peer::PeerIdentity;
 use quorate_net::pki::Descriptor;
 use quorate_net::pki::descriptor::{Body, PublicKey};
+use quorate_net::platform::system_rng;
 use quorate_net::workers::Workers;
 use quorate_protocol::erasure::{Attestation, EraseOutcome};
 use quorate_protocol::peer::*;
@@ -83,7 +84,7 @@ impl TestCustodian {
             SharedLog::new(&place, policy().identities()[&id], [LEADER].into(), Duration::ZERO);
         let (log, ahead_ms) = (Arc::new(log), Arc::new(AtomicU64::new(0)));
         let (ahead, stop) = (ahead_ms.clone(), CancellationToken::new());
-        let key = || SigningKey::generate(&mut rand::rng());
+        let key = || SigningKey::generate(&mut system_rng());
         let (log_key, dir) = (key(), dir.join(id.as_str()));
         std::fs::create_dir(&dir).unwrap();
         let approvals = vec![
@@ -225,7 +226,7 @@ impl TestCustodian {
 
     /// Replaces the released shares with random ones that are sealed correctly.
     fn falsify(&self, request: &ReleaseRequest, reply: &mut ReleaseReply) {
-        let (id, rng) = (&self.node.place().custodian, &mut rand::rng());
+        let (id, rng) = (&self.node.place().custodian, &mut system_rng());
         let info = release_info(&DEPLOYMENT, id);
         let (sender, encapsulated) = Sender::new(&request.lease_key, &info, rng).unwrap();
         reply.encapsulated = encapsulated;

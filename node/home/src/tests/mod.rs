@@ -30,6 +30,7 @@ use quorate_home::opening::{self, EpochTarget};
 use quorate_home::read;
 use quorate_home::rows::table;
 use quorate_http::home_api::{HomeApi, HomeError};
+use quorate_net::platform::system_rng;
 use quorate_protocol::api::CreateChat;
 use quorate_protocol::peer::FreezeScope;
 use std::sync::Arc;
@@ -290,7 +291,7 @@ async fn a_new_leader_completes_the_intent_it_finds() {
             expires_ms: None,
         };
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
-        opening::prepare(&cx, &policy(), &sessions, &mut rand::rng()).unwrap()
+        opening::prepare(&cx, &policy(), &sessions, &mut system_rng()).unwrap()
     };
     shard.propose_at(parts.cx.clock.wall(), prepared.command()).await.unwrap();
     w.elect(2);

@@ -13,6 +13,7 @@ use super::{Allow, PeerClient, PeerIdentity, PeerServer, Service, ServiceError, 
 use crate::join::join_few;
 use crate::pki::{Descriptor, TrustStore};
 use crate::platform::spawn_blocking;
+use crate::platform::system_rng;
 use crate::workers::{Next, Step, WorkResult, Worker, Workers};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -59,7 +60,7 @@ impl DescriptorNews {
         let is_newer = |d: &Arc<Descriptor>| has.get(&d.id).is_some_and(|n| *n < d.revision);
         // At random, so that descriptors that the peer refuses cannot crowd out the others.
         let newer =
-            trust.all().into_iter().filter(is_newer).sample(&mut rand::rng(), DESCRIPTORS_MAX);
+            trust.all().into_iter().filter(is_newer).sample(&mut system_rng(), DESCRIPTORS_MAX);
         let descriptors = newer.iter().filter_map(|d| serde_json::to_string(&**d).ok()).collect();
         Self { revisions: revisions(trust), descriptors }
     }

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
 use crate::platform::TcpStream;
+use crate::platform::system_rng;
 use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::codec;
@@ -175,7 +176,7 @@ async fn run(
             Err(why) => {
                 tracing::debug!(%target, "peer cannot be reached: {why}");
                 // Jitter keeps the nodes of a cluster from reconnecting at the same time.
-                let wait = backoff.mul_f64(rand::rng().random_range(0.7..1.3));
+                let wait = backoff.mul_f64(system_rng().random_range(0.7..1.3));
                 backoff = (backoff * 2).min(BACKOFF_MAX);
                 blocked = Some((Instant::now() + wait, why.clone()));
                 fail(first, format!("{target}: {why}"));

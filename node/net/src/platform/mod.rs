@@ -43,6 +43,17 @@ pub fn simulator() -> Option<&'static dyn Simulator> {
     SIMULATOR.get().copied()
 }
 
+/// Returns the operating system's random generator, from which nodes draw every secret.
+///
+/// A generator in the process would keep its last output and its seed. From a dump of the node's
+/// memory, a thief could then compute keys that were destroyed long before.
+///
+/// # Panics
+/// Drawing panics if the operating system gives no random bytes.
+pub fn system_rng() -> impl rand::CryptoRng + Send {
+    rand::rand_core::UnwrapErr(rand::rngs::SysRng)
+}
+
 /// Runs file I/O or a long computation where it does not delay other tasks.
 ///
 /// A simulation runs it as a task, because threads would end in an unpredictable order.

@@ -12,6 +12,7 @@ use quorate_net::config::Config;
 use quorate_net::peer::server::ServerOptions;
 use quorate_net::peer::{Allow, PeerIdentity, PeerServer, Service, ServiceError, services};
 use quorate_net::pki::{CertSource, TrustStore};
+use quorate_net::platform::system_rng;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, Feed, Receipt, ReleaseReply, ReleaseRequest, ShareResult,
@@ -59,7 +60,7 @@ impl FalseShares {
         from: &PeerIdentity,
         request: &ReleaseRequest,
     ) -> Result<ReleaseReply, String> {
-        let mut rng = rand::rng();
+        let mut rng = system_rng();
         // Seal as an honest custodian would, so that only the share is false.
         let authority = GrantHash::of(&request.grant).0;
         let info = release_info(&self.deployment, &self.custodian);

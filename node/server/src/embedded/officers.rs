@@ -8,6 +8,7 @@ use quorate_net::pki::Descriptor;
 use quorate_net::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
 use quorate_net::pki::charter::{Charter, CharterError};
 use quorate_net::pki::files::{self, Access, FileError};
+use quorate_net::platform::system_rng;
 use std::path::Path;
 
 const QUORUM: u8 = 2;
@@ -20,7 +21,7 @@ impl LocalOfficers {
     pub fn create(deployment_dir: &Path) -> Result<Self, FileError> {
         let dir = deployment_dir.join(LOCAL_OFFICERS_DIR);
         files::make_dir(&dir)?;
-        let keys = LOCAL_OFFICERS.map(|name| (name, SigningKey::generate(&mut rand::rng())));
+        let keys = LOCAL_OFFICERS.map(|name| (name, SigningKey::generate(&mut system_rng())));
         for (name, key) in &keys {
             let (public, seed) = (hex::encode(key.public()), hex::encode(key.seed().expose()));
             let text =

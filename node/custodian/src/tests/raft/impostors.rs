@@ -7,6 +7,7 @@ use quorate_custody::KnownPeers;
 use quorate_net::peer::{Allow, CallError, NodeGuard, ServiceError};
 use quorate_net::pki::CertRole;
 use quorate_net::pki::testkit::{forged, source};
+use quorate_net::platform::system_rng;
 use quorate_raft::protocol::{Envelope, Message, WIRE_VERSION};
 use serde_json::json;
 
@@ -52,7 +53,7 @@ impl Impostor {
         let (trust, certs) = (trust(&world.ch, &[]), source(world.dir.path(), "forged", &issued));
         let server = PeerServer::new(trust.clone(), certs.clone(), ServerOptions::default());
         let client = PeerClient::new(trust, certs, PeerClientOptions::default());
-        let key = NodeKey::of(&RecipientKey::generate(&mut rand::rng()));
+        let key = NodeKey::of(&RecipientKey::generate(&mut system_rng()));
         let program = Arc::new(Program { key, received: Mutex::default() });
         server.register(services::RAFT, Allow::SameCluster, 8, program.clone());
         if has_key {
@@ -101,7 +102,7 @@ async fn a_certificate_alone_neither_leads_nor_follows() {
     let real = approved.lure(leader).await.expect("the leader talks to an approved node");
 
     // An approved node gets the log and witness keys only as a member.
-    let ask = NodeRequest::SigningKeys(RecipientKey::generate(&mut rand::rng()).public());
+    let ask = NodeRequest::SigningKeys(RecipientKey::generate(&mut system_rng()).public());
     let peers = crate::consensus::ClusterPeers(approved.client.clone());
     let reply = peers.call(at, codec::encode(1, &ask)).await.unwrap();
     assert!(String::from_utf8_lossy(&reply).contains("not a member"));

@@ -16,6 +16,7 @@ use quorate_home::quorum::join_names;
 use quorate_home::rows::Incarnation;
 use quorate_http::home_api::HomeError;
 use quorate_net::join::join_few;
+use quorate_net::platform::system_rng;
 use quorate_protocol::backup::{BackupRequest, InventoryRequest, RestoreRequest};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian};
@@ -23,6 +24,7 @@ use quorate_protocol::takeover::{
     CheckedKeys, ClusterToken, FoundOrphans, PreparedTakeover, SignedTakeover, TakeoverRequest,
     Takeovers, decide,
 };
+use rand::RngExt;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -176,7 +178,7 @@ async fn prepare(home: &Home, identity: [u8; 32], yields: bool) -> Result<Prepar
     let newest = reports.values().flatten().filter_map(Takeovers::newest);
     let previous = newest.filter(|step| custodians.is_genuine(step)).max_by_key(|s| s.body.number);
     let claimed = previous.map_or(0, |step| step.body.number).saturating_add(1);
-    let token = Some(ClusterToken(rand::random()));
+    let token = Some(ClusterToken(system_rng().random()));
     commit(home, 0, &BackupStep::Incarnation(Incarnation { token, claimed, won: 0 })).await?;
     let cluster = custodians.incarnation().id();
     let cluster = cluster.ok_or_else(|| crate::error::not_done("cannot read the cluster's id"))?;

@@ -12,6 +12,7 @@ use quorate_home::{Command, read};
 use quorate_net::clock::{ANSWER_WAIT_MAX, Reading, agreed_offset, median_offset};
 use quorate_net::join::join_few;
 use quorate_net::peer::{PeerTarget, services};
+use quorate_net::platform::system_rng;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use rand::seq::IteratorRandom;
 use std::collections::BTreeSet;
@@ -86,7 +87,7 @@ async fn ask_custodian(
 ) -> Option<(CustodianId, i64)> {
     let descriptor = cx.custodians.descriptor(&id).ok()?;
     let leader = cx.custodians.state(&id).leader;
-    let node = leader.or_else(|| descriptor.endpoints.keys().copied().choose(&mut rand::rng()))?;
+    let node = leader.or_else(|| descriptor.endpoints.keys().copied().choose(&mut system_rng()))?;
     let offset = offset_of(cx, custodian_node(&id, node), reading).await?;
     Some((id, offset))
 }

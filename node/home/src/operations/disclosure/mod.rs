@@ -27,6 +27,7 @@ use quorate_home::read;
 use quorate_home::rows::RecordRow;
 use quorate_http::home_api::HomeError;
 use quorate_log::HexBytes;
+use quorate_net::platform::system_rng;
 use quorate_protocol::api::disclosure::{
     Disclosed, ExecuteOrder, Listed, Listing, Manifest, PART_BYTES_MAX, PART_LOOKED_AT_MAX,
     PART_RECORDS_MAX, Part,
@@ -174,7 +175,7 @@ fn seal_part(
     opened: OrderKeys,
     recipient: &RecipientPublic,
 ) -> Result<Part> {
-    let mut rng = rand::rng();
+    let mut rng = system_rng();
     let (sender, encapsulated) =
         PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
     let mut openers = openers(cx, place.chat, &opened);

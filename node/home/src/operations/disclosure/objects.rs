@@ -19,6 +19,7 @@ use quorate_home::deletion::list::Ciphertext;
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
 use quorate_home::read::{self, shown_object};
 use quorate_log::HexBytes;
+use quorate_net::platform::system_rng;
 use quorate_protocol::api::disclosure::objects::{
     DisclosedObject, ListedObject, ObjectsManifest, ObjectsOf, PART_OBJECTS_MAX,
 };
@@ -123,7 +124,7 @@ fn seal(
     opened: &OrderKeys,
     recipient: &RecipientPublic,
 ) -> Result<Part> {
-    let mut rng = rand::rng();
+    let mut rng = system_rng();
     let (sender, encapsulated) =
         PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
     let (mut records, mut openers) = (Vec::new(), openers(cx, place.chat, opened));
