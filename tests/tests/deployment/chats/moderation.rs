@@ -76,15 +76,17 @@ impl Scene {
 fn a_blocked_account_reaches_the_blocker_in_no_shard() {
     let Some(s) = Scene::start() else { return };
     let (anna, bo, cy) = (s.anna, s.bo.account, s.cy.account);
-    let mut dialogues = [None; 2];
+    let (mut dialogues, mut unread) = ([None; 2], Vec::new());
     while dialogues.contains(&None) {
         let chat = s.create(BO, &format!("hello --with {anna}"));
         dialogues[usize::from(chat.0[0] >> 7)] = Some(chat);
+        unread.push(chat);
     }
     let (dialogues, group) = (dialogues.map(Option::unwrap), s.create(BO, "group"));
     s.ok(BO, &format!("message send {} earlier", dialogues[0]));
 
     s.ok(ANNA, &format!("inbox read {}", dialogues[0]));
+    unread.retain(|chat| *chat != dialogues[0]);
     let mut streams = [&s.world.client(), &s.bo.client].map(|client| client.sync(Inbox::default()));
     for stream in &mut streams {
         s.world.wait(stream.until_synced()).unwrap();
@@ -95,7 +97,9 @@ fn a_blocked_account_reaches_the_blocker_in_no_shard() {
     let [InboxChange::Left(request), InboxChange::Chat(read)] = changes else {
         panic!("{changes:?}")
     };
-    assert_eq!(([read.chat, request.chat], read.partner_mark), (dialogues, 0));
+    // Bo may have needed more than two dialogues to reach both shards.
+    assert!(unread.contains(&request.chat), "{request:?}");
+    assert_eq!((read.chat, read.partner_mark), (dialogues[0], 0));
     assert_eq!(s.ok(ANNA, "account blocks"), json!({"accounts": [bo], "incomplete": []}));
     assert_eq!(s.ok(BO, "account blocks")["accounts"], json!([]));
     for chat in dialogues {
