@@ -43,7 +43,7 @@ pub fn simulator() -> Option<&'static dyn Simulator> {
     SIMULATOR.get().copied()
 }
 
-/// Returns the operating system's random generator, from which nodes draw every secret.
+/// Returns the operating system's random generator, from which nodes draw all keys but TLS keys.
 ///
 /// A generator in the process would keep its last output and its seed. From a dump of the node's
 /// memory, a thief could then compute keys that were destroyed long before.
