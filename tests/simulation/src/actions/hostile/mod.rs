@@ -258,41 +258,53 @@ fn grant_of(keystore: &str, home: &str, chat: ChatId) -> String {
     token.expose().split('~').next().unwrap().to_owned()
 }
 
-/// Asks for shares with a valid grant, or with one that must not open the chat.
+/// Asks for shares with each kind of grant that must not open the chat, and then with a valid one.
 pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
     let chat = pick_honest_chat(w)?;
-    let id: ChatId = w.chat_id(chat).parse().unwrap();
-    let (creator, home) = (w.model.chats[chat].creator, w.home_of(chat));
-    let (whose, grant, is_valid) = match w.pick(0..5)? {
-        0 => {
-            let user = w.pick_user(|model, user| !model.chats[chat].may_be_read_by(user))?;
-            (
-                format!("of {}, who is no member", w.name(user)),
-                grant_of(&w.model.users[user].keystore, home, id),
-                false,
-            )
-        }
-        1 => {
-            let keystore = pick_lost_device(w, chat, is_known_as_revoked)?.keystore;
-            (format!("of the revoked {keystore}"), grant_of(&keystore, home, id), false)
-        }
-        2 => {
-            let is_useless = |(_, of, at_ms): &(_, ChatNo, u64)| {
-                *of != chat || at_ms + GRANT_EXPIRED_MS < now_ms()
-            };
-            let (grant, ..) = w.pick(w.model.seen_grants.clone().into_iter().filter(is_useless))?;
-            ("that has expired or names another chat".into(), grant, false)
-        }
-        _ => (
-            "that a user has just sent".into(),
-            grant_of(&w.model.users[creator].keystore, home, id),
-            true,
-        ),
-    };
+    let (id, home): (ChatId, _) = (w.chat_id(chat).parse().unwrap(), w.home_of(chat));
     w.turn_hostile(home)?;
-    w.model.seen_grants.extend(is_valid.then(|| (grant.clone(), chat, now_ms())));
-    let ((_, key), request) = (*keys_of(w, chat)?.last()?, RequestId(rand::random()));
-    w.tell(format!("the hostile home asks for shares of chat {chat} with a grant {whose}"));
+    let (_, key) = *keys_of(w, chat)?.last()?;
+    for (whose, grant) in pick_useless_grants(w, chat) {
+        let givers = ask_for_share(w, chat, key, &whose, grant);
+        if givers.len() >= THRESHOLD {
+            let what = format!("{givers:?} release shares for a grant {whose}");
+            w.violate(Invariant::Permission, Some(chat), what);
+        }
+    }
+    let grant = grant_of(&w.model.users[w.model.chats[chat].creator].keystore, home, id);
+    w.model.seen_grants.push((grant.clone(), chat, now_ms()));
+    ask_for_share(w, chat, key, "that a user has just sent", grant);
+    Some(())
+}
+
+/// Picks one grant of each kind that exists and must not open `chat`. Each comes after its description.
+fn pick_useless_grants(w: &mut World, chat: ChatNo) -> Vec<(String, String)> {
+    let (id, home): (ChatId, _) = (w.chat_id(chat).parse().unwrap(), w.home_of(chat));
+    let mut grants = Vec::new();
+    if let Some(user) = w.pick_user(|model, user| !model.chats[chat].may_be_read_by(user)) {
+        let grant = grant_of(&w.model.users[user].keystore, home, id);
+        grants.push((format!("of {}, who is no member", w.name(user)), grant));
+    }
+    if let Some(LostDevice { keystore, .. }) = pick_lost_device(w, chat, is_known_as_revoked) {
+        grants.push((format!("of the revoked {keystore}"), grant_of(&keystore, home, id)));
+    }
+    let is_useless =
+        |(_, of, at_ms): &(_, ChatNo, u64)| *of != chat || at_ms + GRANT_EXPIRED_MS < now_ms();
+    if let Some((grant, ..)) = w.pick(w.model.seen_grants.clone().into_iter().filter(is_useless)) {
+        grants.push(("that has expired or names another chat".into(), grant));
+    }
+    grants
+}
+
+/// Asks every custodian for its share of `key`, as the chat's home. Returns those that gave it.
+fn ask_for_share(
+    w: &mut World,
+    chat: ChatNo,
+    key: KeyId,
+    whose: &str,
+    grant: String,
+) -> Vec<&'static str> {
+    let (home, request) = (w.home_of(chat), RequestId(rand::random()));
     w.model.expected_findings.insert("release_without_receipt");
     let release = ReleaseRequest {
         request,
@@ -302,7 +314,7 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
         lease_key: RecipientKey::generate(&mut rand::rng()).public(),
         reason: Reason::Read,
         grant,
-        keys: vec![KeyRef { chat: id, key_id: key }],
+        keys: vec![KeyRef { chat: w.chat_id(chat).parse().unwrap(), key_id: key }],
     };
     let mut givers = Vec::new();
     for (custodian, reply) in ask_as(w, home, &CustodianRequest::Release(release)) {
@@ -312,8 +324,10 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
             givers.push(custodian);
         }
     }
+    let count = givers.len();
+    w.tell(format!("the hostile home gets {count} shares of chat {chat} for a grant {whose}"));
     // One custodian may lose its log later.
-    if givers.len() > 1 && !w.model.is_rolled_back(home) {
+    if count > 1 && !w.model.is_rolled_back(home) {
         let (what, code) = (Misdeed::hidden_release(home), Some("release_without_receipt"));
         // Its subject is the custodian whose log has the entry. Its text names the home.
         w.model.misdeeds.push(Misdeed {
@@ -324,19 +338,10 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
         });
     }
     if let Some(frozen) = givers.iter().find(|custodian| is_frozen(w, custodian, chat)) {
-        w.violate(
-            Invariant::Permission,
-            Some(chat),
-            format!("{frozen} releases a share while it is frozen"),
-        );
-    } else if !is_valid && givers.len() >= THRESHOLD {
-        w.violate(
-            Invariant::Permission,
-            Some(chat),
-            format!("{givers:?} release shares for a grant {whose}"),
-        );
+        let what = format!("{frozen} releases a share while it is frozen");
+        w.violate(Invariant::Permission, Some(chat), what);
     }
-    Some(())
+    givers
 }
 
 /// A custodian's modified software releases a share for a forged or an expired grant.
