@@ -277,7 +277,9 @@ pub fn home_asks_for_shares(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Picks one grant of each kind that exists and must not open `chat`. Each comes after its description.
+/// Picks grants that must not open `chat`: a stranger's, a revoked device's, and a used one.
+///
+/// Returns pairs of a description and a grant. It leaves out a kind that the run does not have yet.
 fn pick_useless_grants(w: &mut World, chat: ChatNo) -> Vec<(String, String)> {
     let (id, home): (ChatId, _) = (w.chat_id(chat).parse().unwrap(), w.home_of(chat));
     let mut grants = Vec::new();
