@@ -581,6 +581,7 @@ async fn where_a_chat_stands_is_told_to_who_may_join_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_asked_for_while_their_reader_is_being_let_in() {
     let (w, chat) = ready().await;
+    w.wait_for_shares().await;
     w.disable_hedging();
     let cold = async |caller: Caller| {
         w.home().parts.access.directory.forget(&ChainId::Chat(chat));

@@ -42,6 +42,7 @@ async fn what_is_written_is_read_back_through_any_node() {
     let w = World::new().await;
     w.disable_hedging();
     let chat = w.chat("a").await;
+    w.wait_for_shares().await;
     for (node, texts) in [(0, ["m1", "m2"]), (1, ["m3", "m4"])] {
         let done = w.homes[node].append(caller(), chat, append(&texts)).await.unwrap();
         assert!(done.value.messages.iter().all(|m| !m.repeated));

@@ -1,7 +1,7 @@
 //! The scope, recipient and required approvals of disclosure orders.
 
 use super::custodians::SPENT_NODE_BUDGET;
-use super::fixtures::{DEPLOYMENT, id, until, wall};
+use super::fixtures::{DEPLOYMENT, id, wall};
 use super::world::{World, append, caller};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +15,6 @@ use quorate_core::crypto::labels::SIGN_OFFICER;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{BlobId, ChatId, EpochNo, HomeId, Secret};
-use quorate_custody::Held;
 use quorate_home::read;
 use quorate_http::home_api::{HomeApi, HomeError};
 use quorate_protocol::api::disclosure::objects::{ObjectsOf, open_objects};
@@ -100,17 +99,11 @@ fn key_of(w: &World, chat: ChatId, epoch: EpochNo) -> KeyRef {
     KeyRef { chat, key_id }
 }
 
-/// A write does not wait for every custodian, but each dates an epoch by the arrival of its share.
-async fn wait_for_shares(w: &World, chat: ChatId, epoch: EpochNo) {
-    let key = key_of(w, chat, epoch).key_id;
-    let all_hold = || w.net.all().all(|custodian| matches!(custodian.share(&key), Held::Share(_)));
-    until("every custodian has its share", 60_000, all_hold).await;
-}
-
 /// A chat with two messages in its first epoch and one in its second; when each was sent.
 async fn written(w: &World) -> (ChatId, Vec<u64>) {
     let chat = w.chat("a").await;
-    wait_for_shares(w, chat, 0).await;
+    // Each custodian dates an epoch by the arrival of its share.
+    w.wait_for_shares().await;
     let pause = || tokio::time::sleep(Duration::from_millis(5));
     for text in ["m1", "m2"] {
         pause().await;
@@ -132,7 +125,7 @@ async fn next_epoch(w: &World, chat: ChatId) {
     let done = w.home().append(caller(), chat, append(&["m3"]));
     done.await.unwrap();
     w.net.refill(&SPENT_NODE_BUDGET);
-    wait_for_shares(w, chat, 1).await;
+    w.wait_for_shares().await;
     w.drop_leases();
 }
 

@@ -3,7 +3,6 @@
 use super::fixtures::until;
 use super::world::{World, append, caller};
 use quorate_home::read;
-use quorate_home::rows::table;
 use tokio_util::sync::CancellationToken;
 
 #[tokio::test]
@@ -13,8 +12,7 @@ async fn replies_that_come_after_a_read_has_failed_leave_their_receipts() {
     w.home().append(caller(), chat, append(&["a"])).await.unwrap();
     let shard = w.home().parts.cx.shard(&chat);
     let receipts = || shard.view(|kv| read::receipts(kv, 1000)).unwrap().len() as u64;
-    let is_delivered = || !shard.view(|kv| table::OUTBOX.all().any(kv)).unwrap();
-    until("all shares are stored", 60_000, is_delivered).await;
+    w.wait_for_shares().await;
     let held = CancellationToken::new();
     w.net.all().for_each(|custodian| custodian.faults().holds_releases = Some(held.clone()));
     w.drop_leases();

@@ -197,6 +197,7 @@ async fn a_search_fetches_few_keys_from_its_own_budget_and_they_serve_no_read() 
         send(&w, chat, [json!({"text": "word"})]).await;
         close_epoch(&w, chat).await;
     }
+    w.wait_for_shares().await;
     w.drop_leases();
     let beyond = SearchRequest { horizon_ms: Some(wall() + 60_000), ..words("word") };
     for idle in [beyond, SearchRequest { keys_max: Some(0), ..words("word") }] {

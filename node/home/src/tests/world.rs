@@ -339,7 +339,9 @@ impl World {
         }
     }
 
-    /// Makes homes wait for slow custodians instead of asking others, so that counts are exact.
+    /// Makes homes wait for slow custodians instead of asking others.
+    ///
+    /// An exact count of releases needs this and [`Self::wait_for_shares`].
     pub fn disable_hedging(&self) {
         for home in &self.homes {
             for id in self.net.custodians.keys() {
@@ -376,6 +378,15 @@ impl World {
             out.extend(page.messages);
         }
         out
+    }
+
+    /// Waits until all custodians have stored their shares. A write does not wait for the slowest.
+    ///
+    /// Until then, a custodian may refuse a release, and the home asks another one.
+    pub async fn wait_for_shares(&self) {
+        let is_delivered =
+            |group: &Arc<Group>| !table::OUTBOX.all().any(&group.kv.lock().unwrap().0).unwrap();
+        until("all shares are stored", 60_000, || self.groups.iter().all(is_delivered)).await;
     }
 
     /// Waits until the leader's worker is done with the chat's newest statement.
