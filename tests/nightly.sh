@@ -12,6 +12,7 @@
 #   deny          licences, sources and known vulnerabilities of the crates; needs the internet, or $ADVISORIES_OFFLINE
 #   simulation    new seeds for 40 minutes, each the whole life of a deployment
 #   seeds         whole lives must repeat exactly, and random ones must find every planted fault
+#   scripts       the slow simulation tests with fixed steps or a fixed seed, and those of failures that were fixed
 #   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
 #   attacks       the long tests of real processes
 #   install       the Debian packages under systemd, the container image and the compose file
@@ -61,7 +62,10 @@ part_deny() {
     for copy in "${CARGO_HOME:-$HOME/.cargo}"/advisory-dbs/*/; do git -C "$copy" log -1 --format='Advisories of %cs, commit %h.'; done
 }
 part_simulation() { cargo run --locked --profile nightly -p quorate-simulation -- --minutes 40 --out target/simulation; }
-part_seeds() { cargo test --locked --profile nightly -p quorate-simulation -- --ignored --nocapture; }
+# The part `seeds` runs the ignored simulation tests with these words in their names, and `scripts` runs the others.
+many_lives=(with_random_seeds whole_lives_repeat)
+part_seeds() { cargo test --locked --profile nightly -p quorate-simulation -- --ignored --nocapture "${many_lives[@]}"; }
+part_scripts() { cargo test --locked -p quorate-simulation -- --ignored "${many_lives[@]/#/--skip=}"; }
 part_exhaustive() {
     cargo test --locked -p quorate-home --lib -- --ignored
     cargo test --locked -p quorate --test telegram -- --ignored

@@ -149,6 +149,7 @@ fn plan(seed: u64, steps: &str) -> String {
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn a_whole_life_passes() {
     let ran = simulate("--seed 1 --shrink-minutes 0", "", None);
     ran.assert_passed();
@@ -157,6 +158,7 @@ fn a_whole_life_passes() {
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn runs_with_faults_repeat_exactly_and_differ_between_seeds() {
     // The backup makes the trace depend on the home's stored rows, too.
     let steps = "forward 1, forward 2, back-up 1, \
@@ -204,10 +206,13 @@ fn assert_random_seeds_find(fault: &Planted) {
 }
 
 /// Makes two tests for each fault: a short one with the fault's steps, and a long one without them.
+///
+/// An attribute applies to the short test.
 macro_rules! finds_planted_fault {
-    ($($test:ident: $fault:expr,)*) => {
+    ($($(#[$attribute:meta])* $test:ident: $fault:expr,)*) => {
         $(
             #[test]
+            $(#[$attribute])*
             fn $test() {
                 let ran = simulate("--replay steps", &plan(1, $fault.steps), Some($fault.switch));
                 ran.assert_violates($fault.invariant);
@@ -228,27 +233,38 @@ macro_rules! finds_planted_fault {
 }
 
 finds_planted_fault! {
-    a_missing_message_is_found: DURABILITY,
-    a_deletion_that_never_ends_is_found: DELETION,
-    a_deleted_chat_whose_keys_stay_is_found: DELETED_CHAT,
     a_replayed_grant_that_works_is_found: PERMISSION,
     a_subscriber_who_reads_a_private_chat_is_found: SUBSCRIBERS,
-    a_release_without_a_log_entry_is_found: LOGGING,
     a_hit_that_was_deleted_is_found: FOUND_DELETED,
     an_epoch_that_a_search_skips_is_found: SKIPPED_EPOCH,
     a_read_under_a_search_lease_is_found: SEARCH_LEASE,
-    a_change_that_a_stream_misses_is_found: MISSED_CHANGE,
     a_read_mark_that_goes_back_is_found: LOWERED_MARK,
-    a_restore_that_never_ends_is_found: PROGRESS,
-    an_audit_that_a_bug_makes_unclean_is_found: HONEST_AUDIT,
-    an_audit_that_misses_a_hidden_release_is_found: DISHONEST_AUDIT,
-    a_failing_worker_that_the_status_hides_is_found: VISIBLE_FAILURE,
     a_stopped_custodian_that_the_status_hides_is_found: HIDDEN_OUTAGE,
-    a_panic_is_found: NO_CRASH,
     an_ignored_takedown_is_found: MODERATION,
     a_fork_of_the_charter_is_found: CHARTER,
-    entries_that_are_dropped_before_their_upload_are_found: LOST_BUNDLE,
     a_home_that_reaches_a_chat_of_the_other_is_found: OTHER_HOME,
+    #[ignore = "nightly: slow in a debug build"]
+    a_missing_message_is_found: DURABILITY,
+    #[ignore = "nightly: slow in a debug build"]
+    a_deletion_that_never_ends_is_found: DELETION,
+    #[ignore = "nightly: slow in a debug build"]
+    a_deleted_chat_whose_keys_stay_is_found: DELETED_CHAT,
+    #[ignore = "nightly: slow in a debug build"]
+    a_release_without_a_log_entry_is_found: LOGGING,
+    #[ignore = "nightly: slow in a debug build"]
+    a_change_that_a_stream_misses_is_found: MISSED_CHANGE,
+    #[ignore = "nightly: slow in a debug build"]
+    a_restore_that_never_ends_is_found: PROGRESS,
+    #[ignore = "nightly: slow in a debug build"]
+    an_audit_that_a_bug_makes_unclean_is_found: HONEST_AUDIT,
+    #[ignore = "nightly: slow in a debug build"]
+    an_audit_that_misses_a_hidden_release_is_found: DISHONEST_AUDIT,
+    #[ignore = "nightly: slow in a debug build"]
+    a_failing_worker_that_the_status_hides_is_found: VISIBLE_FAILURE,
+    #[ignore = "nightly: slow in a debug build"]
+    a_panic_is_found: NO_CRASH,
+    #[ignore = "nightly: slow in a debug build"]
+    entries_that_are_dropped_before_their_upload_are_found: LOST_BUNDLE,
 }
 
 #[test]
@@ -283,6 +299,7 @@ fn a_home_can_neither_reach_nor_stop_the_chats_of_the_other() {
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn orders_moves_restores_and_closings_cover_a_home_that_joins_later() {
     assert_all_take_effect(
         "send 1, add-home 1, send 2, back-up 1, restore 1, export 1, open-order 1, \
@@ -291,6 +308,7 @@ fn orders_moves_restores_and_closings_cover_a_home_that_joins_later() {
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn archiving_loses_no_entry_to_crashes_or_damaged_files() {
     assert_all_take_effect(
         "crash-while-archiving 1, damage-archive 1, decide-budget 1, audit 1, stop-archive 1",
@@ -298,12 +316,14 @@ fn archiving_loses_no_entry_to_crashes_or_damaged_files() {
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn a_drill_opens_a_backup_from_before_a_move_and_its_audit_is_clean() {
     let steps = "send 1, send 2, send 3, back-up 1, replace-custodian 1, wait 3, restore-drill 1";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn an_audit_names_the_custodian_that_released_for_a_forged_or_expired_grant() {
     let steps = "send 1, custodian-skips-grant-check 1, repair 1, custodian-skips-grant-check 2, \
                  repair 1, custodian-skips-grant-check 3";
@@ -317,6 +337,7 @@ fn an_audit_names_the_custodian_that_released_for_a_forged_or_expired_grant() {
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn a_restored_copy_costs_the_running_home_nothing() {
     let steps = "send 1, send 2, back-up 1, restore-beside-home 1, use-second-home 1, \
                  use-second-home 2, send 3, restore 1, use-second-home 3";
@@ -331,18 +352,21 @@ fn freezes_and_cancellations_keep_the_keys_that_a_hostile_home_asks_to_erase() {
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn a_cancelled_deletion_ends_after_its_retry() {
     let steps = "send 1, send 2, delete 3, delete 4, cancel-erasures 1";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn a_deletion_ends_although_its_signer_rejoins_with_a_later_epoch() {
     let steps = "send 5, send 6, delete 1, rejoin-with-altered-link 1";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn a_failed_run_is_shrunk_told_in_words_and_replayed_from_its_file() {
     let switch = Some(("QUORATE_PLANTED", "freeze-unchecked"));
     let steps = "send 1, freeze-everywhere 1, home-asks-for-shares 1, read 1";
@@ -372,6 +396,7 @@ fn each_known_failure_still_occurs() {
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn no_fixed_failure_returns() {
     let scripts: toml::Table = include_str!("../fixed-failures.toml").parse().unwrap();
     let failed = Vec::from_iter(scripts.iter().filter_map(|(name, steps)| {

@@ -37,6 +37,7 @@ fn work(world: &World, chat: &str) {
 }
 
 #[test]
+#[ignore = "nightly: 15 s of processor time"]
 fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, kept) = (world.chat("restored"), world.scratch().join("kept"));

@@ -40,6 +40,7 @@ pub(super) fn enter(world: &World, accounts: &str) -> Value {
 }
 
 #[test]
+#[ignore = "nightly: 23 s of processor time"]
 fn audited_entries_go_and_whoever_kept_them_can_still_tell() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     let config = world.d.node(&node("ch", 1)).config.clone();

@@ -110,6 +110,7 @@ fn copy_of(kept: &Path, name: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "nightly: 16 s of processor time"]
 fn a_custodian_cannot_hide_a_release_a_freeze_or_an_officer_behind_a_second_log() {
     let (world, kept) = audited_world();
     let last_year = copy_of(&kept, "last-year");

@@ -50,6 +50,7 @@ fn place_of(world: &World, name: &NodeName) -> PathBuf {
 }
 
 #[test]
+#[ignore = "nightly: mostly waits, for over a minute"]
 fn a_custodian_whose_disk_hangs_stops_and_holds_nobody_up() {
     if skipped("hung disk") {
         return;
@@ -123,6 +124,7 @@ fn a_node_whose_files_somebody_removed_does_not_go_on_as_if_they_were_there() {
 }
 
 #[test]
+#[ignore = "nightly: 19 s of processor time"]
 fn a_node_whose_disk_is_nearly_full_stops_copying_until_there_is_space() {
     if skipped("full disk") {
         return;

@@ -177,6 +177,7 @@ fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max
 }
 
 #[test]
+#[ignore = "nightly: 15 s of processor time"]
 fn a_full_home_on_redb_finishes_deletions_and_then_accepts_writes() {
     a_full_home_deletes_and_writes_again("redb", 110, 300);
 }

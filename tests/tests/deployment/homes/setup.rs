@@ -81,6 +81,7 @@ fn company(world: &World, name: &str) -> Shell {
 }
 
 #[test]
+#[ignore = "nightly: 17 s of processor time"]
 fn a_home_joins_a_running_deployment_and_is_removed_again() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let old = chat_at(&world, HOME);

@@ -322,6 +322,7 @@ fn a_home_uses_a_slow_bucket_and_reads_it_only_as_often_as_its_operator_says() {
 }
 
 #[test]
+#[ignore = "nightly: mostly waits, for over a minute"]
 fn a_following_backup_has_every_change_within_thirty_seconds_and_survives_a_restart() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (chat, dir) = (own_chat(&world), world.scratch().join("target"));

@@ -347,6 +347,7 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
 }
 
 #[test]
+#[ignore = "nightly: 15 s of processor time"]
 fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
     let mut world = lay_out(&CUSTODIANS);
     start(&mut world, &ALL);
@@ -406,6 +407,7 @@ fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
 }
 
 #[test]
+#[ignore = "nightly: 18 s of processor time"]
 fn a_refresh_survives_crashes_liars_and_a_home_from_before_it() {
     let mut world = lay_out(&ALL);
     start(&mut world, &ALL);

@@ -335,6 +335,7 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
 }
 
 #[test]
+#[ignore = "nightly: 15 s of processor time"]
 fn a_restore_pages_through_many_chats_and_a_home_without_one_cannot_replace_the_backups() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let target = world.scratch().join("target").display().to_string();
