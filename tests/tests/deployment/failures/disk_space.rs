@@ -152,11 +152,23 @@ fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max
     let wait = ["--now", "--wait", "unreadable"];
     world.quorate_ok(&[&["message", "delete", &kept, "1"], &wait[..]].concat());
     world.quorate_ok(&["chat", "delete", &deleted, "--yes"]);
-    eventually(2 * WAIT, || {
+    let check_shrunk = || {
         let read = world.wait(client.message(&kept, 2)).expect("reads go on");
         assert!(read.content == content(&text));
         let mib = allocated_mib(&data.join("group-0"));
         anyhow::ensure!(mib < full_mib * 2 / 3, "the state still has {mib} of {full_mib} MiB");
+        Ok(())
+    };
+    // A rebuild halfway through the deletion can end the shortage. sled may then keep the rest
+    // until the disk is nearly full again.
+    if store == "sled"
+        && eventually(WAIT, check_shrunk).is_err()
+        && Space::of(&data).unwrap().has(32 << 20, 0)
+    {
+        fill(&data.join("second filler"), 28);
+    }
+    eventually(2 * WAIT, || {
+        check_shrunk()?;
         world.wait(client.append(&kept, vec![message("there is space again")]))?;
         let returned = world.metric(&home, "quorate_state_returned_bytes_total");
         anyhow::ensure!(returned > 0.0 && world.metric(&home, "quorate_disk_low") == 0.0);
@@ -177,7 +189,6 @@ fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max
 }
 
 #[test]
-#[ignore = "nightly: 15 s of processor time"]
 fn a_full_home_on_redb_finishes_deletions_and_then_accepts_writes() {
     a_full_home_deletes_and_writes_again("redb", 110, 300);
 }
