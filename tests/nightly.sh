@@ -15,6 +15,7 @@
 #   scripts       the slow simulation tests with fixed steps or a fixed seed, and those of failures that were fixed
 #   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
 #   attacks       the long tests of real processes
+#   typescript    all tests of the TypeScript SDK and of the chat app
 #   install       the Debian packages under systemd, the container image and the compose file
 #   demo          the demo on real chats, from ../shared/data
 #   openapi       generated clients and the Python example send a message; schemathesis attacks the API
@@ -76,6 +77,12 @@ part_attacks() {
     local timed=(at_most_two_seconds no_request_takes_three_seconds a_private_group_of_200_000)
     run_tests deployment -- --ignored --skip lifecycle::install --skip archiving_a_million "${timed[@]/#/--skip=}"
     run_tests deployment -- --ignored --test-threads 1 "${timed[@]}"
+}
+part_typescript() {
+    cargo build --locked --workspace --bins
+    npm ci
+    npm run build
+    npm test
 }
 part_install() {
     install_packaging_tools

@@ -277,6 +277,7 @@ fn a_cancelled_deletion_loses_nothing_in_a_restore() {
 }
 
 #[test]
+#[ignore = "nightly: slow in a debug build"]
 fn the_same_steps_pass_without_planted_faults() {
     let steps = ALL_PLANTED.map(|fault| fault.steps).join(", repair 1, ");
     simulate("--replay steps", &plan(4, &steps), None).assert_passed();

@@ -61,6 +61,7 @@ fn events(file: &Path, event: &str, kind: &str) -> usize {
 }
 
 #[test]
+#[ignore = "nightly: 12 s of processor time"]
 fn an_accepted_rollback_is_reported_once_and_closed_by_a_signed_acknowledgement() {
     let (mut world, kept) = audited_world();
     let [key, log, bundle] =

@@ -25,6 +25,7 @@ fn move_shares(world: &World, home: &str) {
 }
 
 #[test]
+#[ignore = "nightly: 12 s of processor time"]
 fn a_custodian_leaves_only_when_every_home_has_moved_its_keys() {
     let mut world = World::start(&topology(""));
     let clients = [HOME, SECOND_HOME].map(|home| world.client_of(home));

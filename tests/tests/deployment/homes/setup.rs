@@ -227,6 +227,7 @@ fn check_that_a_merge_reunites(world: &World) {
 }
 
 #[test]
+#[ignore = "nightly: 12 s of processor time"]
 fn competing_revisions_do_not_divide_custodians_and_none_drops_one_too_early() {
     let mut four = super::topology("");
     let mut nz = four.custodians[0].clone();

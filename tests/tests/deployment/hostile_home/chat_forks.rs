@@ -46,6 +46,7 @@ fn suggestion(world: &World, custodian: &str, chat: ChatId) -> String {
 }
 
 #[test]
+#[ignore = "nightly: 12 s of processor time"]
 fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (laptop, phone) = Device::pair(&world, "anna");

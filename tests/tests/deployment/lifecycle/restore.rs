@@ -227,6 +227,7 @@ fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
 }
 
 #[test]
+#[ignore = "nightly: 13 s of processor time"]
 fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     let crash_at = |world: &mut World, point: &str| {

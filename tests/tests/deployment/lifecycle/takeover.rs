@@ -81,6 +81,7 @@ fn restart(world: &mut World, cluster: &str) {
 }
 
 #[test]
+#[ignore = "nightly: 14 s of processor time"]
 fn a_restore_replaces_the_running_home_and_can_be_reversed() {
     let (mut world, chat, target) = start_with_backup();
     let (copy, restore) = (OtherCluster::start(&world, 100), restore_args(&world, &target));
@@ -139,6 +140,7 @@ fn a_restore_replaces_the_running_home_and_can_be_reversed() {
 }
 
 #[test]
+#[ignore = "nightly: 12 s of processor time"]
 fn of_two_racing_restores_one_is_served_and_a_reversal_names_what_it_destroyed() {
     let (world, chat, target) = start_with_backup();
     let [mut winner, mut loser] = [100, 110].map(|offset| OtherCluster::lay_out(&world, offset));
