@@ -9,7 +9,7 @@ use std::io::IsTerminal;
 pub(crate) fn ask(question: impl Display) -> Option<String> {
     let (input, mut answer) = (std::io::stdin(), String::new());
     // A simulation's commands share the terminal of the test that runs them.
-    if !input.is_terminal() || quorate_net::platform::simulator().is_some() {
+    if !input.is_terminal() || quorate_platform::simulator().is_some() {
         return None;
     }
     remark(question);

@@ -336,7 +336,7 @@ fn status_shows_what_an_operator_must_see() {
 fn policies_are_explained_and_checked() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("topology.toml");
-    std::fs::write(&file, quorate_net::topology::DEFAULT_TOPOLOGY).unwrap();
+    std::fs::write(&file, quorate_deployment::topology::DEFAULT_TOPOLOGY).unwrap();
     let path = file.to_str().unwrap();
     let (code, out, err) =
         quorate(dir.path(), &["policy", "explain", path, "--availability", "0.99"]);

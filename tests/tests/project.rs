@@ -164,7 +164,7 @@ fn the_help_texts_name_exactly_the_metrics_of_nodes() {
 
 #[test]
 fn every_setting_is_read_by_somebody() {
-    let text = page("node/net/src/config/mod.rs");
+    let text = page("node/deployment/src/config/mod.rs");
     let fields = text.lines().filter_map(|l| l.strip_prefix("    pub ")?.split_once(": "));
     let settings: Vec<&str> =
         fields.map(|(name, _)| name).filter(|name| !name.contains(' ')).collect();

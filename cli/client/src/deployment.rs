@@ -18,14 +18,13 @@ use crate::private_file;
 use crate::revocations::Revocations;
 use crate::small_file::read_limited;
 use quorate_core::types::{AccountId, HomeId, Secret};
-use quorate_net::clock::system_clock;
-use quorate_net::layout::{ClusterLayout, Layout};
-use quorate_net::pki::charter::Charter;
-use quorate_net::pki::expiry::CredentialExpiry;
-use quorate_net::pki::people::REQUESTED_KEY_FILE;
-use quorate_net::pki::person::Person;
-use quorate_net::pki::{Descriptor, TrustStore};
-use quorate_net::trust_file::TrustFile;
+use quorate_deployment::layout::{ClusterLayout, Layout};
+use quorate_deployment::pki::charter::Charter;
+use quorate_deployment::pki::expiry::CredentialExpiry;
+use quorate_deployment::pki::people::REQUESTED_KEY_FILE;
+use quorate_deployment::pki::person::Person;
+use quorate_deployment::pki::{Descriptor, TrustStore};
+use quorate_deployment::trust_file::TrustFile;
 use quorate_protocol::code::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -363,7 +362,7 @@ impl Deployment {
 
     /// Describes this user's operator certificates that are still valid, but expire soon.
     pub fn expiry_warnings(&self) -> Vec<String> {
-        let now_ms = system_clock()();
+        let now_ms = quorate_platform::now_ms();
         let all = self.file.operator.keys().filter_map(|cluster| self.expiry_at(cluster));
         all.filter(|e| !e.has_passed(now_ms)).filter_map(|e| e.warning(now_ms)).collect()
     }
@@ -373,7 +372,7 @@ impl Deployment {
         let file = self.operator_file(cluster)?;
         let ca = self.read("the CA file", &file.ca)?;
         let certificate = self.read("the operator's certificate", &file.certificate)?;
-        let now_ms = system_clock()();
+        let now_ms = quorate_platform::now_ms();
         if let Some(expiry) = self.expiry_at(cluster).filter(|e| e.has_passed(now_ms)) {
             let what = format!("{}; nothing was done", expiry.describe(now_ms));
             let code = ErrorCode::CertificateExpired;

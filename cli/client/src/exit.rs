@@ -3,7 +3,7 @@
 //! Scripts depend on exit codes, so their meaning never changes (`docs/cli.md`). A [`Failure`] says what failed
 //! and what to do next.
 
-use quorate_net::pki::files::FileError;
+use quorate_deployment::pki::files::FileError;
 use quorate_protocol::api::QuorumProblem;
 use quorate_protocol::code::ErrorCode;
 use serde_json::{Value, json};

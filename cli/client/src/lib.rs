@@ -59,7 +59,7 @@ pub use homes::{Homes, Inboxes, MissingHomes};
 pub use quorate_authz::deletion::DeletionScope;
 pub use quorate_authz::membership::{ChatChange, ChatKind};
 pub use quorate_core::types::content;
-pub use quorate_net::layout;
+pub use quorate_deployment::layout;
 pub use quorate_protocol::{api, operation};
 
 /// Makes an idempotency key for one intended change. Use it again only to repeat that change.

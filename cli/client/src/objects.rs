@@ -332,7 +332,7 @@ async fn read_at(file: Arc<OpenFile>, at: u64, length: u64) -> io::Result<Bytes>
         file.if_unchanged(file.file.read_exact_at(&mut bytes, at))?;
         Ok(Bytes::from(bytes))
     };
-    quorate_net::platform::spawn_blocking(read).await?
+    quorate_platform::spawn_blocking(read).await?
 }
 
 /// Downloads an object to `out`, and continues an earlier download. Replaces a different file only with `force`.

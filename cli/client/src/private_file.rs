@@ -2,7 +2,7 @@
 
 use crate::exit::{Exit, Failure};
 use quorate_core::types::Secret;
-use quorate_net::pki::files::{self, Access, FileError};
+use quorate_deployment::pki::files::{self, Access, FileError};
 use quorate_protocol::code::ErrorCode;
 use std::path::Path;
 use zeroize::Zeroizing;

@@ -6,10 +6,10 @@
 use crate::client::{Client, ClientOptions};
 use crate::small_file::read_limited;
 use quorate_core::types::NodeId;
-use quorate_net::join::join_few;
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::files::{self, Access};
-use quorate_net::pki::trust::TRUST_ENTRIES_MAX;
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::files::{self, Access};
+use quorate_deployment::pki::trust::TRUST_ENTRIES_MAX;
+use quorate_platform::join_few;
 use quorate_protocol::api::operator::GetTrust;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

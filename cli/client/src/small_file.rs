@@ -1,7 +1,7 @@
 //! Small files that are read and written as a whole: configuration, requests, statements.
 
 use crate::exit::Failure;
-use quorate_net::pki::files::{self, Access};
+use quorate_deployment::pki::files::{self, Access};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read};

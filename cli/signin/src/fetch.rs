@@ -80,9 +80,9 @@ impl AsyncHttpClient<'_> for Fetcher {
 mod tests {
     use super::*;
     use axum::extract::Path;
+    use quorate_deployment::pki::files::{self, Access};
+    use quorate_deployment::pki::{CertSource, tls};
     use quorate_http::serve::{ServeLimits, spawn};
-    use quorate_net::pki::files::{self, Access};
-    use quorate_net::pki::{CertSource, tls};
 
     #[tokio::test]
     async fn a_provider_needs_a_valid_certificate_and_a_short_reply() {

@@ -3,7 +3,7 @@
 use crate::service::Service;
 use quorate_client::now_ms;
 use quorate_core::types::AccountId;
-use quorate_net::pki::CertSource;
+use quorate_deployment::pki::CertSource;
 use quorate_signin::directory;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};

@@ -11,7 +11,7 @@ use openidconnect::{
 };
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
-use quorate_net::pki::{files, tls};
+use quorate_deployment::pki::{files, tls};
 use quorate_signin::api::{Login, Suggested};
 use quorate_signin::logins::{FLOW_LIFE_MS, Flow, Identity};
 use quorate_signin::{login_id, names};

@@ -136,7 +136,7 @@ impl Service {
         write: impl FnOnce(&mut dyn Kv) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
         let store = self.store.clone();
-        let written = quorate_net::platform::spawn_blocking(move || store.write(write)).await;
+        let written = quorate_platform::spawn_blocking(move || store.write(write)).await;
         written.map_err(|e| SignInCode::Unavailable.because(e))?
     }
 

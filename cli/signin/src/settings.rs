@@ -2,7 +2,7 @@
 
 use quorate_client::exit::Failure;
 use quorate_core::types::AuthorityId;
-use quorate_net::layout::Layout;
+use quorate_deployment::layout::Layout;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -33,7 +33,7 @@ impl DataDir {
     pub fn create(&self) -> io::Result<()> {
         std::fs::create_dir_all(&self.0)?;
         std::fs::set_permissions(&self.0, Permissions::from_mode(0o700))?;
-        quorate_net::pki::files::sync_parent(&self.0)
+        quorate_deployment::pki::files::sync_parent(&self.0)
     }
 
     pub fn store(&self) -> PathBuf {
@@ -138,6 +138,6 @@ async fn answer(mut stream: UnixStream, store: Arc<Store>) -> io::Result<()> {
     let mut request = Vec::new();
     (&mut stream).take(REQUEST_BYTES_MAX).read_to_end(&mut request).await?;
     let task: Task = serde_json::from_slice(&request)?;
-    let answer = quorate_net::platform::spawn_blocking(move || task.run(&store)).await?;
+    let answer = quorate_platform::spawn_blocking(move || task.run(&store)).await?;
     stream.write_all(&serde_json::to_vec(&answer)?).await
 }

@@ -2,7 +2,7 @@
 
 use quorate_core::types::kv::Row;
 use quorate_core::types::{Kv, KvError, KvRead};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use quorate_signin::Refusal;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use std::fs::OpenOptions;

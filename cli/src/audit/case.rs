@@ -4,9 +4,9 @@ use super::{files, journal, logs::Logs, results};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::policy::Policy;
 use quorate_core::types::HomeId;
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::{Descriptor, TrustStore, ca};
 use quorate_log::publish::TlogPolicy;
-use quorate_net::config::ClusterRole;
-use quorate_net::pki::{Descriptor, TrustStore, ca};
 use quorate_protocol::api::register::RegisterEntry;
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{

@@ -15,7 +15,7 @@ use quorate_core::types::DeploymentId;
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::inclusion_proof;
 use quorate_log::publish::{Checkpoint, Note, Tile, TileKind, TileRecorder, TileSource, tiles_of};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::audit::{CHECKPOINT, POSSESSION};
 use quorate_protocol::code::ErrorCode;
 use quorate_review::entry_tiles;

@@ -8,7 +8,7 @@ use super::results::node_of;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
 use quorate_core::types::{HomeId, WallMs};
-use quorate_net::pki::Descriptor;
+use quorate_deployment::pki::Descriptor;
 use quorate_protocol::api::journal::{
     FIRST_PAGE, GetJournal, JournalPage, PageHeader, SignedHeader,
 };

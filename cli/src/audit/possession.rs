@@ -17,7 +17,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, HomeId, KeyId};
 use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::HexBytes;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::drills::ShareAnswer;
 use quorate_protocol::api::drills::{Drilled, PostDrill};
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;

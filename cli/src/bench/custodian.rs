@@ -14,7 +14,7 @@ use quorate_client::now_ms;
 use quorate_core::crypto::seal::{Sender, deal_info};
 use quorate_core::sharing::{commitment, commitment_holds};
 use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, PolicyId, SessionId, Share};
-use quorate_net::layout::Layout;
+use quorate_deployment::layout::Layout;
 use quorate_protocol::operation::Access;
 use quorate_protocol::peer::{
     CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, Reason, SealSession, SealedItem,

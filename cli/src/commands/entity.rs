@@ -5,11 +5,11 @@ use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::NodeId;
 use quorate_custody::unlock::propose_command;
-use quorate_net::config::ClusterRole;
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::enrolment::{NodeRequest, TOKEN_HOURS};
-use quorate_net::pki::entity::{Entity, EntityError, NodeSpec};
-use quorate_net::pki::files::{self, Access};
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::enrolment::{NodeRequest, TOKEN_HOURS};
+use quorate_deployment::pki::entity::{Entity, EntityError, NodeSpec};
+use quorate_deployment::pki::files::{self, Access};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -3,7 +3,7 @@
 use super::Context;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::operator::OperatorReply;
 use quorate_protocol::operation::Operation;
 use serde::Serialize;

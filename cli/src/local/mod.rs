@@ -8,7 +8,7 @@ use quorate_client::accounts::enrolment;
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::{Deployment, KeystoreChoice, Signer, location};
 use quorate_core::types::HomeId;
-use quorate_net::topology::Topology;
+use quorate_deployment::topology::Topology;
 use quorate_node::embedded::layout::{Layout, LayoutError, lay_out};
 use quorate_node::embedded::{Embedded, EmbeddedError};
 use std::path::Path;

@@ -10,7 +10,7 @@ use super::survey::{SourceChat, Survey};
 use parking_lot::Mutex;
 use quorate_client::exit::Failure;
 use quorate_core::types::Secret;
-use quorate_net::pki::files::{self, Access};
+use quorate_deployment::pki::files::{self, Access};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

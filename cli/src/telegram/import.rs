@@ -23,7 +23,7 @@ use quorate_authz::membership::ChatKind;
 use quorate_client::client::{Client, ClientError, NewChat};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::Secret;
-use quorate_net::platform::spawn_blocking;
+use quorate_platform::spawn_blocking;
 use quorate_protocol::api::{Append, Chat, Content, Written};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;

@@ -6,7 +6,7 @@
 
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::now_ms;
-use quorate_net::pki::files::{self, Access};
+use quorate_deployment::pki::files::{self, Access};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

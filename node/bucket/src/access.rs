@@ -62,7 +62,7 @@ impl Access {
     pub(crate) fn ca_file(&self) -> PathBuf {
         let own = self.values.get(CA_BUNDLE).map(String::as_str).filter(|path| !path.is_empty());
         let dir = self.file.as_deref().and_then(Path::parent).unwrap_or(Path::new(""));
-        own.map_or_else(quorate_net::pki::tls::system_ca_file, |own| dir.join(own))
+        own.map_or_else(quorate_deployment::pki::tls::system_ca_file, |own| dir.join(own))
     }
 
     pub(crate) fn invalid(&self, why: impl std::fmt::Display) -> BucketError {

@@ -3,7 +3,7 @@
 use crate::consensus::GROUP;
 use crate::custodian::webhook::WebhookProblem;
 use crate::key_versions::vault::VaultProblem;
-use quorate_net::pki::files::FileError;
+use quorate_deployment::pki::files::FileError;
 use std::path::PathBuf;
 
 #[derive(Debug, thiserror::Error)]

@@ -2,7 +2,7 @@
 
 use quorate_core::types::HomeId;
 use quorate_custody::{HANDOVER_MS_MIN, StorageLimit};
-use quorate_net::config::{Limits, Rotation};
+use quorate_deployment::config::{Limits, Rotation};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use crate::shard::shard_of;
 use futures::future::try_join_all;
 use quorate_core::types::{AccountId, ChatId, Outcome};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult, Perform};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::moderation::{
     BlockAccount, Blocks, ListBlocks, Takedowns, UnblockAccount,
 };

@@ -11,7 +11,7 @@ use tower_http::cors::{AllowOrigin, CorsLayer};
 /// How long a browser may reuse the reply to a preflight. Chromium shortens it to two hours.
 const PREFLIGHT_AGE: Duration = Duration::from_secs(24 * 3_600);
 
-/// Returns the layer for `origins`, which must have passed [`quorate_net::config::check_origin`].
+/// Returns the layer for `origins`, which must have passed [`quorate_deployment::config::check_origin`].
 ///
 /// Put it outside all other layers, so that errors have its headers, too.
 pub fn layer(origins: &[String]) -> CorsLayer {

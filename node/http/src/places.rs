@@ -7,10 +7,10 @@ use crate::connection::{Connection, HeldPlaces, POOLS};
 use crate::problem::{self, HttpResult, RETRY_MS};
 use axum::http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
-use quorate_net::config;
+use quorate_deployment::config;
+use quorate_deployment::config::CONNECTIONS_MAX;
 use quorate_net::limits::{
-    Activity, CONNECTIONS_MAX, ExtraPlace, FairPool, Origin, Owner, PoolLimits, Principal,
-    SYNC_STREAMS_MAX,
+    Activity, ExtraPlace, FairPool, Origin, Owner, PoolLimits, Principal, SYNC_STREAMS_MAX,
 };
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

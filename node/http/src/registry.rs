@@ -16,7 +16,7 @@ use axum::{Json, Router};
 use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, AuthorityId, DeploymentId, NodeId, Outcome, RequestId};
-use quorate_net::pki::{CertRole, Descriptor, TrustError, TrustStore};
+use quorate_deployment::pki::{CertRole, Descriptor, TrustError, TrustStore};
 use quorate_protocol::api::registry::{
     Account, AccountTip, AdvanceAccount, CreateAccount, GetAccount, PublishDescriptor,
     SignedDescriptor, TrustedDescriptors,
@@ -149,7 +149,7 @@ impl Handle<PublishDescriptor> for Registry {
             return Err(problem::STATEMENT_INVALID.because("this is another company's descriptor"));
         }
         let (trust, revision) = (self.trust.clone(), new.revision);
-        let stored = quorate_net::platform::spawn_blocking(move || trust.update(&new)).await;
+        let stored = quorate_platform::spawn_blocking(move || trust.update(&new)).await;
         stored.map_err(Failure::unavailable)?.map_err(|e| match e {
             TrustError::File(_) | TrustError::Descriptor(_) => {
                 tracing::error!("cannot store a descriptor: {e}");

@@ -1,7 +1,7 @@
 //! The role that each operation of the operator plane needs.
 
 use axum::http::Method;
-use quorate_net::pki::person::PersonRole;
+use quorate_deployment::pki::person::PersonRole;
 use quorate_protocol::api::planes::{self, Register};
 use quorate_protocol::api::{
     archive, disclosure, erasures, journal, keys, moderation, moves, officers, operator, register,

@@ -24,11 +24,7 @@ pub type WallClock = Arc<dyn Fn() -> WallMs + Send + Sync>;
 ///
 /// In debug builds, the failpoint `custodian-clock=return(MS)` shifts it by `MS`.
 pub fn system_clock() -> WallClock {
-    Arc::new(|| {
-        let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        let now_ms = since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX));
-        now_ms.saturating_add_signed(ahead_ms())
-    })
+    Arc::new(|| quorate_platform::now_ms().saturating_add_signed(ahead_ms()))
 }
 
 fn ahead_ms() -> i64 {

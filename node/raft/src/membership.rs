@@ -11,7 +11,7 @@ use super::network::service::other_members;
 use futures::future::try_join_all;
 use quorate_core::types::NodeId;
 use quorate_core::version::{Build, FeatureLevel, Version};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -11,7 +11,7 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{BasicNode, EntryPayload, Membership, RaftLogReader};
 use quorate_core::types::NodeId;
 use quorate_core::types::machine::Machine;
-use quorate_net::pki::files::{self, Access};
+use quorate_deployment::pki::files::{self, Access};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -2,8 +2,8 @@
 
 use crate::arguments::{Common, Enrol, Prepare, UNIT_DIR};
 use crate::{Exit, failed, misconfigured};
+use quorate_deployment::pki::enrolment::{self, CONFIG_FILE, EnrolError, TOKEN_BYTES_MAX, Token};
 use quorate_net::clock::system_clock;
-use quorate_net::pki::enrolment::{self, CONFIG_FILE, EnrolError, TOKEN_BYTES_MAX, Token};
 use serde_json::json;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::unix::fs::MetadataExt;

@@ -6,7 +6,7 @@ mod log_throttle;
 
 use arguments::{Cli, Command};
 use clap::Parser;
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
 use quorate_net::{logging, tasks};
 use quorate_node::server::{self, Node, StartError};
 use quorate_raft::dump;

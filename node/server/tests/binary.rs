@@ -31,7 +31,7 @@ fn a_configuration_that_is_missing_or_wrong_is_exit_code_2() {
     assert!(String::from_utf8_lossy(&none.stderr).contains("--config"));
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("config.toml");
-    let good = quorate_net::config::example_custodian();
+    let good = quorate_deployment::config::example_custodian();
     let path = file.to_str().expect("a plain path");
     std::fs::write(&file, good.replace("snapshot_entries", "snapshot_entires")).expect("written");
     let typo = run(&["--config", path]);

@@ -4,7 +4,7 @@ use crate::machine::{self, CRASHED, Host, Machines, Pid, Returned, now_ms};
 use clap::CommandFactory;
 use quorate_cli::commands::Cli;
 use quorate_core::types::kv::KvRead;
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
 use quorate_node::embedded::layout::lay_out;
 use quorate_node::embedded::topology::Topology;
 use quorate_node::server::Node;

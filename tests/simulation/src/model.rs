@@ -6,7 +6,7 @@ use quorate_authz::officers::DocumentHash;
 use quorate_client::Inbox;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, KeyId, OfficerId, RequestId};
-use quorate_net::pki::charter::Charter;
+use quorate_deployment::pki::charter::Charter;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An index into [`Model::users`].

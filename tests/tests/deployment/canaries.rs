@@ -7,9 +7,9 @@
 use crate::world::{CUSTODIANS, HOME, World, node, offline, run, topology};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use quorate_deployment::config::Config;
 use quorate_home::read;
 use quorate_log::{EntryKind, KeyOutcome};
-use quorate_net::config::Config;
 use quorate_protocol::peer::Receipt;
 use quorate_raft::storage;
 use std::collections::BTreeSet;

@@ -31,9 +31,9 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, HomeId, KeyId, Secret, Share, StatementHash,
 };
+use quorate_deployment::pki::{CertSource, tls};
 use quorate_log::Entry;
 use quorate_net::peer::{CallError, services};
-use quorate_net::pki::{CertSource, tls};
 use quorate_protocol::peer::*;
 use rustls_pki_types::ServerName;
 use std::net::Ipv4Addr;

@@ -7,9 +7,9 @@
 
 use crate::world::Ran;
 use quorate_core::types::kv::KvRead;
-use quorate_net::layout::Layout;
-use quorate_net::platform::TcpStream;
+use quorate_deployment::layout::Layout;
 use quorate_node::embedded::topology::Topology;
+use quorate_platform::TcpStream;
 use quorate_simulation::deployment::{CLIENT, DIR, Deployment, STACK_BYTES, child_command};
 use quorate_simulation::machine::{Host, Machines, Pid, end_with_parent};
 use quorate_tests::deployment::{NodeName, READY_WAIT};

@@ -219,7 +219,7 @@ fn the_vectors_of_custodians_are_current() {
 #[test]
 fn the_vector_of_a_proof_verifies() {
     use quorate_client::accounts::TrustedCustodians;
-    use quorate_net::pki::charter::{CHARTER_FILE, Charter};
+    use quorate_deployment::pki::charter::{CHARTER_FILE, Charter};
     use quorate_protocol::api::DeletionProof;
     let vector: Value = serde_json::from_str(&crate::page("docs/api/vectors/proof.json")).unwrap();
     let charter: Charter = serde_json::from_value(vector["charter"].clone()).unwrap();

@@ -4,7 +4,7 @@
 //! parser, which is given each example without the setting, and with a value that is too large.
 
 use crate::page;
-use quorate_net::config::{Config, ConfigError, example_custodian, example_home};
+use quorate_deployment::config::{Config, ConfigError, example_custodian, example_home};
 use quorate_tests::source::root;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -14,10 +14,10 @@ const MARK: &str = "<!-- tests/tests/project/settings.rs generates the rest of t
 const NODE_FILE: &str = "config.toml";
 /// Each file, with the source and the name of its struct.
 const FILES: [(&str, &str, &str); 4] = [
-    (NODE_FILE, "node/net/src/config/mod.rs", "Config"),
+    (NODE_FILE, "node/deployment/src/config/mod.rs", "Config"),
     ("client.toml", "cli/client/src/deployment.rs", "ClientFile"),
     ("sign-in.toml", "cli/signin/src/settings.rs", "Settings"),
-    ("topology.toml", "node/net/src/topology.rs", "File"),
+    ("topology.toml", "node/deployment/src/topology.rs", "File"),
 ];
 
 /// A line of code, with the doc comment and the attributes above it.

@@ -20,8 +20,8 @@ use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, HomeId, Nonce, PublicKey, Secret, StatementHash,
 };
 use quorate_custody::unlock::Passphrase;
-use quorate_net::layout::Layout;
-use quorate_net::pki::Entity;
+use quorate_deployment::layout::Layout;
+use quorate_deployment::pki::Entity;
 use quorate_protocol::api::StatementAck;
 use quorate_protocol::code::ErrorCode;
 use serde::{Deserialize, Serialize};

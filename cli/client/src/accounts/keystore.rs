@@ -18,7 +18,7 @@ use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, DeviceId, HomeId, PublicKey, RootKey, StatementHash,
 };
 use quorate_custody::unlock::{Passphrase, PassphraseParams};
-use quorate_net::pki::files::{self, Access, FileError};
+use quorate_deployment::pki::files::{self, Access, FileError};
 use quorate_protocol::api::keys::SecretText;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,8 +12,8 @@ use futures::stream::FuturesUnordered;
 use quorate_authz::chain::most_reported;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, CustodianId, DeploymentId};
-use quorate_net::layout::Layout;
-use quorate_net::pki::{CertSource, TrustStore, tls};
+use quorate_deployment::layout::Layout;
+use quorate_deployment::pki::{CertSource, TrustStore, tls};
 use quorate_protocol::api::audit::SubmitRevocation;
 use quorate_protocol::api::registry::{
     Account, AccountTip, AdvanceAccount, CreateAccount, GetAccount, PublishDescriptor,

@@ -9,7 +9,7 @@ use quorate_authz::service::{
 };
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, ChatId, DeploymentId, HomeId, PublicKey, ServiceId};
-use quorate_net::pki::files::{self, Access};
+use quorate_deployment::pki::files::{self, Access};
 use quorate_protocol::api::keys::SecretText;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

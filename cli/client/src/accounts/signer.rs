@@ -24,7 +24,7 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, Nonce, PublicKey, Secret,
 };
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use quorate_protocol::api::sync::MARKED_CHATS_MAX;
 use quorate_protocol::api::{DeletionTarget, EpochRange, PendingDeletion};
 use quorate_protocol::operation::Access;

@@ -15,7 +15,7 @@ use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement};
 use quorate_core::types::{AccountId, StatementHash};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use quorate_protocol::api::{PostStatement, StatementAcks, SubmitAccountStatement};
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use std::path::{Path, PathBuf};

@@ -168,7 +168,9 @@ impl Client {
         let credentials = signer.map_or(Credentials::None, Credentials::Signer);
         let mut tls = transport::tls_config(ca_pem, None)?;
         // The home may have a public certificate for the same name.
-        Arc::make_mut(&mut tls).alpn_protocols.push(quorate_net::pki::tls::OWN_CA_ALPN.to_vec());
+        Arc::make_mut(&mut tls)
+            .alpn_protocols
+            .push(quorate_deployment::pki::tls::OWN_CA_ALPN.to_vec());
         Ok(Self { credentials, ..Self::with_tls(endpoints, tls, options)? })
     }
 

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use futures::stream::FuturesOrdered;
 use quorate_authz::grant::GRANT_CHATS_MAX;
 use quorate_core::types::ChatId;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::{
     SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX, SEARCH_KEYS_MAX, SearchCursor, SearchHit, SearchMessages,
     SearchPage, SearchRequest, SearchStop, SkippedEpoch,

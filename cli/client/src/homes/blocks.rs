@@ -8,7 +8,7 @@ use crate::client::{Client, Inbox};
 use crate::exit::Failure;
 use futures::future::{join_all, try_join_all};
 use quorate_core::types::{AccountId, HomeId};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::ChatGenesis;
 use quorate_core::types::{ChatId, HomeId, PublicKey};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use quorate_protocol::api::{ChainQuery, Chat, GetAccountChain, GetChatTip, TipQuery};
 use quorate_protocol::code::ErrorCode;
 use std::path::PathBuf;

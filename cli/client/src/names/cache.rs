@@ -5,7 +5,7 @@ use crate::accounts::Signer;
 use crate::exit::{Exit, Failure};
 use quorate_core::crypto::device_file::{PIECE_BYTES, PLAIN_BYTES, PieceReader, seal_piece};
 use quorate_core::types::{AccountId, BlobId, ChatId, HomeId};
-use quorate_net::pki::files::{self, Access};
+use quorate_deployment::pki::files::{self, Access};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::Read;

@@ -8,7 +8,7 @@ use hyper::client::conn::http1;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
-use quorate_net::platform::TcpStream;
+use quorate_platform::TcpStream;
 use quorate_protocol::api::Problem;
 use rustls_pki_types::ServerName;
 use serde::de::DeserializeOwned;

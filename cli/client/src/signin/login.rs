@@ -6,7 +6,7 @@ use crate::exit::{Exit, Failure};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hyper::header::LOCATION;
-use quorate_net::platform::{TcpListener, TcpStream};
+use quorate_platform::{TcpListener, TcpStream};
 use quorate_signin::SignInCode;
 use quorate_signin::api::{Call, Redeemed, Started};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -9,7 +9,7 @@ use crate::deployment::Deployment;
 use crate::exit::Failure;
 use crate::small_file;
 use quorate_authz::identity::{AccountChange, DEVICE_LIFE_MS_MAX};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::path::Path;

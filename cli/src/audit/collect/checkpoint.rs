@@ -5,7 +5,7 @@ use crate::audit::logs::{LogSource, Logs};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{Checkpoint, Note, TlogPolicy};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::audit::WITNESSED;
 use quorate_review::WitnessAnswer;
 use std::collections::BTreeMap;

@@ -17,9 +17,9 @@ use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_core::types::{ChatId, CustodianId, HomeId, WallMs};
+use quorate_deployment::config::ClusterRole;
 use quorate_log::publish::{Checkpoint, Note, TlogPolicy, tiles_of};
-use quorate_net::config::ClusterRole;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_review::{
     ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, Inconclusive, RELEASES,
     TAKEDOWNS, TEST_CHATS, descriptor_file, home_file, log_file, log_files, possession_file,

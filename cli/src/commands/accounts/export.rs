@@ -23,7 +23,7 @@ use quorate_client::homes::{Answers, HomeLimits, unlisted_home};
 use quorate_client::{Client, ClientError, MissingHomes, objects};
 use quorate_core::crypto::labels::SIGN_EXPORT;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, HomeId, PublicKey};
-use quorate_net::pki::files::make_dir;
+use quorate_deployment::pki::files::make_dir;
 use quorate_protocol::api::events::{ChatEventsQuery, ListChatEvents};
 use quorate_protocol::api::moderation::Blocks;
 use quorate_protocol::api::objects::{ListObjects, ObjectsQuery};

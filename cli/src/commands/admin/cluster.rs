@@ -7,7 +7,7 @@ use crate::output::remark;
 use crate::prompt::require_consent;
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_net::pki::Descriptor;
+use quorate_deployment::pki::Descriptor;
 use quorate_protocol::api::operator::{
     AddClusterNode, AddNode, ChangeLeader, ClusterView, FinalizeUpgrade, GetCluster, GetNodeStatus,
     GetTrust, RaiseFeatureLevel, RemoveClusterNode, RemoveNode, TransferLeader,
@@ -219,7 +219,7 @@ async fn recover(config: &Path, _accepted: bool, _context: &Context) -> CommandR
 
 #[cfg(feature = "embedded")]
 async fn recover(path: &Path, accepted: bool, context: &Context) -> CommandResult {
-    let config = quorate_net::config::Config::load(path)
+    let config = quorate_deployment::config::Config::load(path)
         .map_err(|e| Failure::usage(e, "name the stopped node's config.toml"))?;
     let (node, cluster) = (config.node, &config.cluster);
     if !accepted {

@@ -11,10 +11,10 @@ use quorate_core::policy::{
     CustodianFacts, Facts, HomeFacts, LoadError, PolicyFile, Probability, Report, analyse, load,
 };
 use quorate_core::types::CustodianId;
-use quorate_net::config::ClusterRole;
-use quorate_net::pki::charter::{Charter, facts};
-use quorate_net::pki::{Descriptor, TrustStore};
-use quorate_net::topology::Topology;
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::charter::{Charter, facts};
+use quorate_deployment::pki::{Descriptor, TrustStore};
+use quorate_deployment::topology::Topology;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

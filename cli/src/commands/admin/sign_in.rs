@@ -7,8 +7,8 @@ use crate::output::{remark, time};
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{AccountId, AuthorityId};
-use quorate_net::layout::SIGN_IN_FILE;
-use quorate_net::pki::TrustStore;
+use quorate_deployment::layout::SIGN_IN_FILE;
+use quorate_deployment::pki::TrustStore;
 use quorate_signin::api::{Login, LoginId};
 use quorate_signin::directory::{AccountRecord, LogEntry};
 use quorate_signin::login_id;
@@ -334,7 +334,7 @@ impl SignInService {
     /// Starts the service of an embedded deployment, if it has one.
     #[cfg(feature = "embedded")]
     pub async fn of_layout(
-        layout: &quorate_net::layout::Layout,
+        layout: &quorate_deployment::layout::Layout,
         context: &Context,
     ) -> Result<Option<Self>, Failure> {
         let Some(first) = layout.sign_in.as_ref().and(layout.authorities.first()) else {

@@ -8,7 +8,7 @@ use quorate_client::client::{Client, ClientError, ClientOptions};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::operator::GetHomeStatus;
 use quorate_protocol::api::{
     Availability, ClusterRoleName, ClusterStatus, Condition, NodeStatus, Status,

@@ -4,8 +4,8 @@ use crate::commands::Context;
 use clap::{Args, Subcommand};
 use quorate_client::accounts::trust::trust_file_of_dir;
 use quorate_client::exit::{CommandResult, Failure};
-use quorate_net::config::check_origin;
-use quorate_net::trust_file::TrustFile;
+use quorate_deployment::config::check_origin;
+use quorate_deployment::trust_file::TrustFile;
 use serde_json::json;
 use std::path::PathBuf;
 

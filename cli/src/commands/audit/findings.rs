@@ -12,7 +12,7 @@ use crate::commands::Context;
 use crate::output::{remark, time};
 use quorate_client::accounts::trust::TRUST_NEXT;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_net::config::ClusterRole;
+use quorate_deployment::config::ClusterRole;
 use quorate_review::{
     ACKNOWLEDGEMENTS, Audit, Check, DOCUMENTS, Finding, FindingState, Inconclusive, OrderView,
     Party, Period, TrackedFinding, admitted_auditor, counted, lint_placement, one_line, renew,

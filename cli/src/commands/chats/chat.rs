@@ -18,7 +18,7 @@ use quorate_client::idempotency_key;
 use quorate_client::names::{NameBook, clean};
 use quorate_core::types::content::{ContentView, TITLE};
 use quorate_core::types::{AccountId, ChatId};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::{Chat, ChatList, Content};
 use serde_json::json;

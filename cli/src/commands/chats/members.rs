@@ -22,7 +22,7 @@ use quorate_client::private_file;
 use quorate_client::small_file::{self, read_limited};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, ChatId, EpochNo, HomeId, Outcome, PublicKey, StatementHash};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use quorate_protocol::api::sync::DeleteMark;
 use quorate_protocol::api::timers::GetChatTimer;
 use quorate_protocol::api::{

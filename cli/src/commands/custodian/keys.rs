@@ -13,7 +13,7 @@ use quorate_core::types::{CustodianId, Secret};
 use quorate_custody::unlock::{
     KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic, approval_steps,
 };
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::keys::{
     CancelCeremony, CollectRequest, ConfirmRequest, FetchShare, GetKeys, KeyKindName, KeysReply,
     KeysView, LockNode, LockRequest, NamedRequest, OpenRequest, OpenSlot, ProviderName, Purpose,

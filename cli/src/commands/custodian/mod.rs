@@ -17,7 +17,7 @@ use keys::KeysCommand;
 use quorate_authz::officers::Action;
 use quorate_client::exit::CommandResult;
 use quorate_core::types::ChatId;
-use quorate_net::config::ClusterRole;
+use quorate_deployment::config::ClusterRole;
 use quorate_protocol::api::keys::Purpose;
 use quorate_protocol::api::moves::MoveTarget;
 use quorate_protocol::api::operator::{FreezeRequest, FreezeShares};

@@ -11,7 +11,7 @@ use crate::commands::Context;
 use crate::commands::admin::revoke_node::{self, RevokeNodeArgs};
 use disclosures::DisclosureCommand;
 use quorate_client::exit::CommandResult;
-use quorate_net::config::ClusterRole;
+use quorate_deployment::config::ClusterRole;
 use services::ServiceCommand;
 
 #[derive(Debug, clap::Subcommand)]

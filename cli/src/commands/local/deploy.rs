@@ -4,8 +4,8 @@ use crate::commands::Context;
 use crate::local::create;
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_core::types::HomeId;
-use quorate_net::layout::Layout;
-use quorate_net::topology::DEFAULT_TOPOLOGY;
+use quorate_deployment::layout::Layout;
+use quorate_deployment::topology::DEFAULT_TOPOLOGY;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Subcommand)]

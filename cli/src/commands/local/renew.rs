@@ -7,9 +7,9 @@ use quorate_authz::identity::AccountChange;
 use quorate_client::accounts::enrolment::device_expiry_ms;
 use quorate_client::accounts::registry::agreed_view;
 use quorate_client::{Failure, Keystore, location, now_ms};
-use quorate_net::layout::Layout;
-use quorate_net::pki::entity::{Entity, EntityError};
-use quorate_net::pki::{ca, files};
+use quorate_deployment::layout::Layout;
+use quorate_deployment::pki::entity::{Entity, EntityError};
+use quorate_deployment::pki::{ca, files};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 

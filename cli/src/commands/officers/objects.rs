@@ -19,7 +19,7 @@ use quorate_client::private_file;
 use quorate_core::crypto::blob::{Layout, sealed_chunk_len};
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::types::{BlobId, ChatId, HomeId, OrderId, WallMs};
-use quorate_net::pki::Descriptor;
+use quorate_deployment::pki::Descriptor;
 use quorate_protocol::api::disclosure::objects::{
     DisclosedObject, ListedObject, ObjectsManifest, ObjectsOf, open_objects,
 };

@@ -3,7 +3,7 @@
 use super::statements::wrong;
 use crate::audit::results::signed_by;
 use quorate_client::exit::{Exit, Failure};
-use quorate_net::pki::Descriptor;
+use quorate_deployment::pki::Descriptor;
 use quorate_protocol::api::disclosure::{DisclosureError, PART_JSON_BYTES_MAX, Part, SignedPart};
 use quorate_protocol::code::ErrorCode;
 use std::io::Read as _;

@@ -19,8 +19,8 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic};
 use quorate_core::types::{ChatId, CustodianId, HomeId, OrderId, WallMs};
-use quorate_net::pki::TrustStore;
-use quorate_net::pki::charter::Charter;
+use quorate_deployment::pki::TrustStore;
+use quorate_deployment::pki::charter::Charter;
 use quorate_protocol::api::disclosure::objects::{DisclosedObject, ObjectsManifest};
 use quorate_protocol::api::disclosure::{
     DisclosePart, Disclosed, ExecuteOrder, Manifest, Withheld, WithheldEpoch,

@@ -16,8 +16,8 @@ use quorate_client::small_file::read_limited;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, OfficerId};
+use quorate_deployment::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
 use quorate_net::clock::system_clock;
-use quorate_net::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
 use quorate_protocol::api::keys::{GetKeys, SlotView};
 use quorate_protocol::api::officers::{
     GetOfficers, OfficersView, SubmitOfficerStatement, SubmitStatement,

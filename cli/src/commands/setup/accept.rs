@@ -17,10 +17,10 @@ use quorate_authz::officers::{DocumentHash, OFFICERS_MIN, OfficerKey};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_core::types::CustodianId;
-use quorate_net::config::ClusterRole;
-use quorate_net::pki::charter::{Charter, OfficerSignature};
-use quorate_net::pki::files::{self, Access};
-use quorate_net::pki::{Descriptor, Entity};
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::charter::{Charter, OfficerSignature};
+use quorate_deployment::pki::files::{self, Access};
+use quorate_deployment::pki::{Descriptor, Entity};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -6,11 +6,11 @@ use quorate_client::deployment::{ClientFile, Deployment, HomeFile, OperatorFile}
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::policy::{Facts, LoadError, Problem, load};
 use quorate_core::types::CustodianId;
-use quorate_net::config::ClusterRole;
-use quorate_net::pki::charter::Charter;
-use quorate_net::pki::files::{self, Access};
-use quorate_net::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
-use quorate_net::pki::{Descriptor, Entity, TrustStore};
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::charter::Charter;
+use quorate_deployment::pki::files::{self, Access};
+use quorate_deployment::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
+use quorate_deployment::pki::{Descriptor, Entity, TrustStore};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -11,11 +11,11 @@ use quorate_authz::officers::{Bootstrap, Floor, Officer, Roster};
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::policy::{CustodianFacts, Facts, HomeFacts, load};
 use quorate_core::types::{CustodianId, DeploymentId};
-use quorate_net::config::{ClusterRole, HomeOptions, KeyProvider, RaftOptions, StoreKind};
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::enrolment::NodeRequest;
-use quorate_net::pki::entity::{self, EntitySpec, NodeSpec};
-use quorate_net::pki::files;
+use quorate_deployment::config::{ClusterRole, HomeOptions, KeyProvider, RaftOptions, StoreKind};
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::enrolment::NodeRequest;
+use quorate_deployment::pki::entity::{self, EntitySpec, NodeSpec};
+use quorate_deployment::pki::files;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

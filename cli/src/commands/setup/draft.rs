@@ -11,11 +11,11 @@ use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::now_ms;
 use quorate_core::policy::rename_custodian;
 use quorate_core::types::CustodianId;
-use quorate_net::config::ClusterRole;
-use quorate_net::pki::charter::{Charter, CharterError, Terms};
-use quorate_net::pki::files::{self, Access};
-use quorate_net::pki::trust::updates::check_update;
-use quorate_net::pki::{Descriptor, TrustStore};
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::charter::{Charter, CharterError, Terms};
+use quorate_deployment::pki::files::{self, Access};
+use quorate_deployment::pki::trust::updates::check_update;
+use quorate_deployment::pki::{Descriptor, TrustStore};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -393,7 +393,7 @@ pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResul
 #[cfg(debug_assertions)]
 mod tests {
     use super::*;
-    use quorate_net::pki::testkit::entity;
+    use quorate_deployment::pki::testkit::entity;
 
     #[test]
     fn updates_neither_overfill_a_revision_nor_undo_its_revocations() {

@@ -9,9 +9,9 @@ use crate::commands::admin::moves::require_unneeded;
 use quorate_client::client::Client;
 use quorate_client::exit::Failure;
 use quorate_core::types::CustodianId;
-use quorate_net::join::join_few;
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::charter::Charter;
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::charter::Charter;
+use quorate_platform::join_few;
 use quorate_protocol::api::audit::GetCharter;
 use quorate_protocol::api::officers::CharterView;
 

@@ -1,7 +1,7 @@
 //! The line of text with which a home invites other companies. It is public.
 
 use quorate_core::types::DeploymentId;
-use quorate_net::pki::Descriptor;
+use quorate_deployment::pki::Descriptor;
 
 const PREFIX: &str = "invitation";
 const CHECKSUM_CHARS: usize = 6;

@@ -4,7 +4,7 @@ use super::company::{Company, failed};
 use quorate_authz::envelope::Envelope;
 use quorate_client::client::Client;
 use quorate_client::exit::Failure;
-use quorate_net::pki::files::{self, Access};
+use quorate_deployment::pki::files::{self, Access};
 use quorate_protocol::api::officers::GetOfficers;
 use serde::{Deserialize, Serialize};
 

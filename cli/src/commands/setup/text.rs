@@ -3,9 +3,9 @@
 use crate::output::time;
 use quorate_authz::officers::{Bootstrap, DocumentHash, Floor};
 use quorate_core::policy::{NamedPolicy, Policy};
-use quorate_net::config::ClusterRole;
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::charter::Charter;
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::charter::Charter;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt::Display;

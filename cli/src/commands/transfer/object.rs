@@ -13,7 +13,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::{self, Source};
 use quorate_client::private_file;
 use quorate_core::types::{BlobId, ChatId};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use quorate_protocol::api::DeletionTarget;
 use quorate_protocol::api::objects::{
     AbandonUpload, ListObjects, OBJECTS_PER_PAGE_MAX, Object, ObjectList, ObjectsQuery,

@@ -8,12 +8,12 @@ use quorate_core::crypto::seal::{
 use quorate_core::types::{
     CustodianId, DeploymentId, HomeId, KeyPurpose, NodeId, PolicyId, RequestId, Share,
 };
+use quorate_deployment::config::Config;
+use quorate_deployment::layout::Layout;
+use quorate_deployment::pki::{CertSource, TrustStore};
 use quorate_home_node::custodians::Custodians;
 use quorate_home_node::shard::Clock;
-use quorate_net::config::Config;
-use quorate_net::layout::Layout;
 use quorate_net::peer::{PeerClient, client::PeerClientOptions};
-use quorate_net::pki::{CertSource, TrustStore};
 use quorate_protocol::peer::{
     CustodianRequest, KeyRef, Reason, ReleaseReply, ReleaseRequest, SealingKeyStatement,
     ShareResult, to_custodian,

@@ -17,7 +17,7 @@ use quorate_client::accounts::enrolment::{LocalAuthorities, device_expiry_ms, si
 use quorate_client::{Client, ClientError, Failure, Signer};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, CustodianId, PublicKey, Share};
-use quorate_net::layout::Layout;
+use quorate_deployment::layout::Layout;
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::Access;
 use quorate_protocol::peer::Reason;

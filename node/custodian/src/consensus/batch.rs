@@ -8,7 +8,7 @@ use quorate_core::types::WallMs;
 use quorate_custody::{
     Applied, COMMANDS_PER_PROPOSAL_MAX, Command, Committed, EncodedCommand, HomeCluster, committed,
 };
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;

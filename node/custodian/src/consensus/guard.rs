@@ -15,9 +15,9 @@ use quorate_custody::unlock::propose_command;
 use quorate_custody::{
     KeyAccess, KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding, has_stored_shares,
 };
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
+use quorate_deployment::pki::files::{self, Access, FileError};
 use quorate_net::peer::{NodeGuard, PeerClient, PeerServer};
-use quorate_net::pki::files::{self, Access, FileError};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_raft::cluster::{Cluster, WeakCluster};
 use std::path::PathBuf;

@@ -17,7 +17,7 @@ use quorate_custody::{
     ChatEpochs, Command, Effect, Officers, Operator, Place, RecoverOfficers, ShredOutcome,
 };
 use quorate_log::Log;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::erasures::{ErasureState, PendingErasure};
 use quorate_protocol::releases::ExtraBudgetView;
 use quorate_protocol::reshare::LOST_WITNESS_ADVICE;

@@ -52,6 +52,6 @@ impl LoadedKeys {
             keys.open.store(vault.is_open(), Ordering::Release);
             Ok(result)
         };
-        quorate_net::platform::spawn_blocking(work).await?
+        quorate_platform::spawn_blocking(work).await?
     }
 }

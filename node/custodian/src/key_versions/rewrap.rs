@@ -9,8 +9,8 @@ use crate::metrics::REWRAPPED;
 use crate::options::{TaskResult, ms};
 use parking_lot::MutexGuard;
 use quorate_custody::{Command, Effect, Overview, Rewrap, rewrap_shares, under_other_versions};
-use quorate_net::platform::system_rng;
 use quorate_net::workers::{Next, WorkResult, Workers};
+use quorate_platform::system_rng;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -122,7 +122,7 @@ impl Rotation {
             let (shares, next) = replica.view(|kv| under_other_versions(kv, to, at, rows))?;
             Ok((rewrap_shares(&replica.place, &*ring, to, &shares, &mut system_rng()), next))
         };
-        let ((items, damaged), next) = quorate_net::platform::spawn_blocking(work).await??;
+        let ((items, damaged), next) = quorate_platform::spawn_blocking(work).await??;
         if !items.is_empty() {
             quorate_net::failpoint!("custodian-rewrap-before-propose");
             let commands = items.chunks(KEYS_PER_REQUEST_MAX).map(|items| {

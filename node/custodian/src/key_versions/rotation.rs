@@ -17,7 +17,7 @@ use quorate_custody::{
     AttestKey, Command, DropVersion, KeyKind, Overview, SEALING_LIFE_MS_MAX, UseVersion,
     VersionRow, VersionState,
 };
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::peer::SealingKeyStatement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -28,8 +28,8 @@ use quorate_log::publish::{
     Checkpoint, Note, SignatureLine, Submission, WitnessRefusal, log_vkey, signature_lines,
 };
 use quorate_log::{Log, consistency_proof};
-use quorate_net::join::join_few;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
+use quorate_platform::join_few;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -233,7 +233,7 @@ impl Publisher {
         read: impl FnOnce(&dyn KvRead) -> Result<T, KvError> + Send + 'static,
     ) -> AuditResult<T> {
         let replica = self.replica.clone();
-        let work = quorate_net::platform::spawn_blocking(move || replica.view(read));
+        let work = quorate_platform::spawn_blocking(move || replica.view(read));
         let done = work.await.map_err(|e| AuditError::Unavailable(e.to_string()))?;
         done.map_err(unavailable)
     }

@@ -25,8 +25,7 @@ pub(crate) fn start(proposer: &Arc<Proposer>, workers: &Workers, config: [u8; 32
 impl Worker for Recorder {
     async fn work(&mut self, _: &Step) -> WorkResult {
         let Self { ref proposer, config, run } = *self;
-        let binary =
-            quorate_net::platform::spawn_blocking(quorate_net::program::running_hash).await??;
+        let binary = quorate_platform::spawn_blocking(quorate_net::program::running_hash).await??;
         let node = proposer.replica.consensus.node();
         // Check the state, because the reply to a successful attempt may have been lost.
         let same = |(of, row): &(_, StartedRow)| *of == node && row.run == run;

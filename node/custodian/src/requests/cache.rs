@@ -77,7 +77,7 @@ mod tests {
     use quorate_core::crypto::seal::{RecipientKey, Sender};
     use quorate_core::types::{CustodianId, DeploymentId};
     use quorate_custody::Place;
-    use quorate_net::platform::system_rng;
+    use quorate_platform::system_rng;
 
     #[test]
     fn leases_age_and_sessions_go_with_their_version() {

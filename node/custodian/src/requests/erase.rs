@@ -14,7 +14,7 @@ use quorate_core::types::kv::KvError;
 use quorate_custody::{
     Command, Effect, KeepDeletions, add_remaining_keys, answer_erase, prepare_erase, purged_before,
 };
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::backup::HandedStatement;
 use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
 use std::collections::BTreeSet;

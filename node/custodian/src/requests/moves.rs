@@ -18,7 +18,7 @@ use quorate_core::types::{WallMs, WrappingKey};
 use quorate_custody::{
     Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, PeerLogKeys, Place, Route,
 };
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::peer::{
     KEYS_PER_REQUEST_MAX, KeyRef, ReshareCall, ReshareReply, ReshareRequest, SealingKeyStatement,
 };

@@ -1,6 +1,6 @@
 //! Runs cryptography on shares outside raft's threads, with one task per core.
 
-use quorate_net::platform::try_at_low_priority;
+use quorate_platform::try_at_low_priority;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -55,9 +55,7 @@ impl Pool {
             return Ok(work());
         }
         let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
-        quorate_net::platform::spawn_blocking(work)
-            .await
-            .map_err(|e| format!("a worker failed: {e}"))
+        quorate_platform::spawn_blocking(work).await.map_err(|e| format!("a worker failed: {e}"))
     }
 }
 

@@ -32,11 +32,11 @@ use quorate_custody::{
     WrappingKeys, check_store, finish_release, open_session, prepare_abandon,
     prepare_mandate_release, prepare_order_release, prepare_release, prepare_store,
 };
+use quorate_deployment::config::ClusterRole;
 use quorate_log::Log;
-use quorate_net::config::ClusterRole;
 use quorate_net::grants::GrantCache;
 use quorate_net::peer::{Answer, PeerIdentity, Service, ServiceError};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::order_chats::SealedChats;
 use quorate_protocol::peer::{
@@ -72,7 +72,7 @@ pub(crate) struct RequestLimits {
 }
 
 impl RequestLimits {
-    pub(crate) fn new(limits: &quorate_net::config::Limits) -> Self {
+    pub(crate) fn new(limits: &quorate_deployment::config::Limits) -> Self {
         Self {
             requests: Semaphore::new(limits.home_requests_max),
             requests_max: limits.home_requests_max,

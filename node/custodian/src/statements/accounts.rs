@@ -11,7 +11,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, CustodianId};
 use quorate_custody::ChainTip;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;

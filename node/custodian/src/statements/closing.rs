@@ -11,8 +11,8 @@ use crate::trust::messages::to_peer;
 use futures::future::join_all;
 use quorate_authz::identity::agree_to_close;
 use quorate_custody::{CloseAccount, ClosingKey, Command};
-use quorate_net::join::join_few;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
+use quorate_platform::join_few;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

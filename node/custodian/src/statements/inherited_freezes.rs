@@ -13,7 +13,7 @@ use futures::future::join_all;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, PolicyId};
 use quorate_custody::{COMMANDS_PER_PROPOSAL_MAX, Command, FreezeReport};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

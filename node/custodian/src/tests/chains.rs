@@ -12,7 +12,7 @@ use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY};
 use quorate_core::crypto::seal::{parts_info, seal_parts};
 use quorate_core::types::KeyEpoch;
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::peer::{ReshareReply, ReshareRequest};
 use quorate_protocol::reshare::{
     self, Batch, Dealing, Delivery, MoveRefusal, MovedKey, SealedParts,

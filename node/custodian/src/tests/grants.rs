@@ -250,7 +250,7 @@ async fn forms(s: &mut Stage) {
 fn token_of_a_service() -> String {
     let claims = ServiceClaims {
         account: account_of(1),
-        deployment: quorate_net::pki::testkit::DEPLOYMENT,
+        deployment: quorate_deployment::pki::testkit::DEPLOYMENT,
         home: HomeId::new("ae").unwrap(),
         chats: vec![chat()],
         not_before_s: 1,

@@ -37,12 +37,12 @@ use quorate_core::sharing::commitment;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::*;
 use quorate_custody::{KeyKind, Place};
+use quorate_deployment::config::ClusterRole;
 use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::clock::NodeClock;
-use quorate_net::config::ClusterRole;
 use quorate_net::peer::{PeerIdentity, Service};
-use quorate_net::platform::system_rng;
 use quorate_net::workers::Workers;
+use quorate_platform::system_rng;
 use quorate_protocol::peer::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -105,7 +105,7 @@ impl Drop for Bench {
 
 fn place() -> Place {
     Place {
-        deployment: quorate_net::pki::testkit::DEPLOYMENT,
+        deployment: quorate_deployment::pki::testkit::DEPLOYMENT,
         custodian: CustodianId::new("ch").unwrap(),
     }
 }

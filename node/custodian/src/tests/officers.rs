@@ -9,7 +9,7 @@ use quorate_authz::officers::{
 use quorate_authz::orders::{OrderStatus, order_id};
 use quorate_core::crypto::labels;
 use quorate_custody::Command;
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 
 fn officer_key(n: u8) -> SigningKey {
     SigningKey::from_seed(&Secret::take(&mut [n; 32]))

@@ -4,14 +4,14 @@ mod impostors;
 
 use super::*;
 use quorate_core::types::codec;
+use quorate_deployment::config::{Config, RaftOptions};
+use quorate_deployment::pki::Entity;
+use quorate_deployment::pki::approvals;
+use quorate_deployment::pki::testkit::{certs, entity, trust};
 use quorate_net::clock::system_clock;
-use quorate_net::config::{Config, RaftOptions};
 use quorate_net::peer::{
     PeerClient, PeerClientOptions, PeerServer, PeerTarget, ServerOptions, services,
 };
-use quorate_net::pki::Entity;
-use quorate_net::pki::approvals;
-use quorate_net::pki::testkit::{certs, entity, trust};
 use quorate_net::workers::Workers;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_raft::cluster::{Cluster, ClusterOptions};
@@ -90,7 +90,7 @@ impl RaftWorld {
         let ae = make(ClusterRole::Home, "ae", 4);
         let (is, br) =
             (make(ClusterRole::Custodian, "is", 1), make(ClusterRole::Custodian, "br", 1));
-        let facts = quorate_net::pki::charter::facts(
+        let facts = quorate_deployment::pki::charter::facts(
             [&ch, &ae, &is, &br].map(|e| &e.descriptor).into_iter(),
         );
         let file = quorate_core::policy::load(POLICY, &facts).unwrap();
@@ -225,7 +225,8 @@ fn a_node_stores_only_the_signing_keys_of_its_descriptor() {
     let ch = entity(dir.path(), ClusterRole::Custodian, "ch", 1);
     let config = Config::load(&ch.config_path(1)).unwrap();
     let paths = ["log.key", "witness.key"].map(|file| ch.node_dir(1).join(file));
-    let seeds = paths.each_ref().map(|path| quorate_net::pki::files::read_secret32(path).unwrap());
+    let seeds =
+        paths.each_ref().map(|path| quorate_deployment::pki::files::read_secret32(path).unwrap());
     paths.iter().for_each(|path| std::fs::remove_file(path).unwrap());
     assert!(check_files(&config, Some(&ch.descriptor)).is_empty());
 

@@ -5,7 +5,7 @@ use crate::key_versions::vault::draw;
 use quorate_core::types::KeyEpoch;
 use quorate_custody::{VersionState, WrappingKeys};
 use quorate_log::{Entry, EntryKind, Event};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::api::keys::{KeysStep, RotateRequest};
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, EraseRequest};
 use quorate_protocol::peer::StoreRequest;

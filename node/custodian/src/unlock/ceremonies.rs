@@ -24,7 +24,7 @@ use quorate_custody::unlock::{
     SlotPublic, approval_steps, propose_command,
 };
 use quorate_custody::{KeyAccess, KeyEvent, KeyEventKind, KeyKind, Operator};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::api::keys::{
     CollectRequest, ConfirmRequest, GatheringView, KeyKindName, KeysReply, KeysStep, KeysView,
     NamedRequest, OpenRequest, Purpose, RekeyRequest, RekeyView, SecretText, SlotView,
@@ -312,7 +312,7 @@ impl Unlocking {
         let found = self.keys.vault.lock().slots().find(fits).cloned();
         let found = found.ok_or_else(|| refused("this node's provider opens no such slot"))?;
         let name = found.name.to_string();
-        let asked = quorate_net::platform::spawn_blocking(move || own.unlock_key(&found)).await;
+        let asked = quorate_platform::spawn_blocking(move || own.unlock_key(&found)).await;
         Ok((name, asked.map_err(refused)?.map_err(refused)?))
     }
 
@@ -419,7 +419,7 @@ impl Unlocking {
             (None, None, true) => {
                 let slot = slot(r.slot)?;
                 let own = self.keys.provider.clone().ok_or_else(no_provider)?;
-                let made = quorate_net::platform::spawn_blocking(move || own.new_slot(slot)).await;
+                let made = quorate_platform::spawn_blocking(move || own.new_slot(slot)).await;
                 made.map_err(refused)?.map_err(refused)?
             }
             _ => return Err(refused("give exactly one of holders, public and own")),

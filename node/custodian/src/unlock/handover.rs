@@ -14,7 +14,7 @@ use crate::options::TaskResult;
 use crate::unlock::transfer::{Recipient, SentKeys, Transfers};
 use quorate_core::types::NodeId;
 use quorate_custody::is_key_in_use;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

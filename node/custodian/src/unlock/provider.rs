@@ -2,7 +2,7 @@
 
 use quorate_core::types::{CustodianId, Secret};
 use quorate_custody::unlock::{KeyProvider, Provider, SlotPublic};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use std::path::PathBuf;
 
 /// The default name of the slot that a key file opens.

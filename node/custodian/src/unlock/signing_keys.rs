@@ -11,7 +11,7 @@ use crate::signing::Signing;
 use quorate_core::crypto::labels::SEAL_SIGNING_KEYS;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic, open_parts, seal_parts};
 use quorate_core::types::{NodeId, codec};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -52,7 +52,7 @@ async fn fetch_from(signing: &Arc<Signing>, replica: &Replica, node: NodeId) -> 
     let plain = open_parts(&key, &sent.encapsulated, INFO, &sent.sealed)?;
     let seeds: [KeyBytes; 2] = codec::decode("signing keys", FORMAT, &plain)?;
     let (signing, seeds) = (signing.clone(), seeds.map(KeyBytes::take));
-    quorate_net::platform::spawn_blocking(move || signing.store(&seeds)).await??;
+    quorate_platform::spawn_blocking(move || signing.store(&seeds)).await??;
     tracing::info!(from = node, "fetched the log and witness keys");
     Ok(())
 }

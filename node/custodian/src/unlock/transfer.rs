@@ -19,7 +19,7 @@ use quorate_core::crypto::seal::{RecipientPublic, open_parts, seal_parts};
 use quorate_core::types::{NodeId, Secret, codec};
 use quorate_custody::unlock::{SlotPublic, propose_command};
 use quorate_custody::{AttestKey, KeyAccess, accepts_unproven_key, is_key_in_use};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quorate_authz::grant::Grant;
 use quorate_core::types::{AccountId, NodeId, WallMs};
 use quorate_http::home_api::Session;
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use rand::RngExt;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

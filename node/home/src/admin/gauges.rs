@@ -8,9 +8,9 @@ use crate::error::{Result, not_done};
 use crate::forward::Home;
 use metrics::gauge;
 use quorate_core::types::CustodianId;
+use quorate_deployment::pki::Descriptor;
 use quorate_home::deletion::read::retired_ids;
 use quorate_home::deletion::rows::EraseQueue;
-use quorate_net::pki::Descriptor;
 use quorate_protocol::api::Condition;
 
 /// Keys that one scrape counts in one queue.

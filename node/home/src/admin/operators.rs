@@ -11,7 +11,7 @@ use quorate_core::types::CustodianId;
 use quorate_home::command::ServiceChange;
 use quorate_home::rows::ServiceRow;
 use quorate_http::home_api::{HomeError, HomeResult};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::disclosure::{ExecuteOrder, Part};
 use quorate_protocol::api::journal::JournalPage;
 use quorate_protocol::api::operator::{MoveObjects, PlacementView};

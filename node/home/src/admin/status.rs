@@ -12,8 +12,8 @@ use quorate_home::objects::Placement;
 use quorate_home::quorum::join_names;
 use quorate_home::rows::Meta;
 use quorate_http::health::Scope;
-use quorate_net::join::join_few;
 use quorate_net::workers::problems;
+use quorate_platform::join_few;
 use quorate_protocol::api::{
     ClusterRoleName, ClusterStatus, Condition, LeaseStatus, NodeStatus, PolicyStatus, Status,
 };

@@ -2,7 +2,7 @@
 
 use quorate_core::policy::{NamedPolicy, Policy};
 use quorate_core::types::CustodianId;
-use quorate_net::pki::charter::Charter;
+use quorate_deployment::pki::charter::Charter;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

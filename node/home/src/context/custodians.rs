@@ -8,15 +8,15 @@ use crate::shard::{Clock, Shard, sleep_ms};
 use futures::future::{BoxFuture, select_all};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use quorate_core::types::{CustodianId, DeploymentId, NodeId, codec};
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::attest::{AttestError, Attestation};
 use quorate_home::condition::Observations;
 use quorate_home::quorum::Hint;
-use quorate_net::config::ClusterRole;
-use quorate_net::join::join_few;
 use quorate_net::peer::{
     CallError, PeerClient, PeerTarget, RefusedCertificate, ServiceId, services,
 };
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::attest::{AttestError, Attestation};
+use quorate_platform::join_few;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::api::Condition;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest, SealingKeyStatement, to_custodian};

@@ -30,13 +30,13 @@ use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
     ChatId, CustodianId, DataKey, DeploymentId, EpochNo, HomeId, NodeId, PolicyId,
 };
+use quorate_deployment::config::{ClusterRole, Limits};
 use quorate_home::deletion::list::{Ciphertext, Opener};
 use quorate_home::feed::ChangeView;
 use quorate_home::lease::{LeaseLimits, LeaseRefusal, NewLease};
 use quorate_home::quorum::NoQuorum;
 use quorate_home::read;
 use quorate_home::rows::Meta;
-use quorate_net::config::{ClusterRole, Limits};
 use quorate_net::peer::PeerTarget;
 use quorate_net::workers::{Signal, Workers};
 use quorate_protocol::peer::{CustodianRequest, FreezeScope, KeyRef, Receipt, Refusal};

@@ -18,7 +18,7 @@ use quorate_core::types::{
 };
 use quorate_home::condition::is_withheld;
 use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::peer::{
     MandateReleaseRequest, OrderReleaseRequest, Reason, ReleaseReply, ReleaseRequest, ShareResult,
     to_custodian,

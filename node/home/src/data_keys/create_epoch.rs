@@ -24,7 +24,7 @@ use quorate_home::quorum::{NoQuorum, join_names};
 use quorate_home::rows::ChatRow;
 use quorate_home::{Command, EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, read};
 use quorate_http::home_api::HomeError;
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::api::QuorumProblem;
 use quorate_protocol::peer::{KeyRef, SealSession, StoreOutcome};
 use std::collections::BTreeMap;

@@ -17,7 +17,7 @@ use quorate_home::deletion::admin_list::UnsealedKeys;
 use quorate_home::opening::{self, EpochTarget};
 use quorate_home::rows::LeafState;
 use quorate_home::{ADMIN_LIST_MS, Command};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::peer::SealedItem;
 use std::collections::BTreeSet;
 use std::sync::Arc;

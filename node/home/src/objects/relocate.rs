@@ -16,7 +16,7 @@ use quorate_home::objects::{
 };
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::operator::MoveObjects;
 use quorate_protocol::code::StatementCode;
 use std::future::ready;

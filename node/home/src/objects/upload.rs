@@ -20,7 +20,7 @@ use quorate_home::objects::{
 use quorate_home::read::shown_object;
 use quorate_home::{Command, read};
 use quorate_http::home_api::{HomeError, UploadRefusal};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::api::objects::{BeginUpload, CHUNK_BYTES, CHUNK_BYTES_MIN, Object, Upload};
 use quorate_protocol::peer::{KeyRef, Reason};
 use std::sync::Arc;

@@ -265,7 +265,7 @@ pub fn prefetch(
 ) {
     let (data_keys, grant) = (data_keys.clone(), grant.clone());
     // Best effort: the reader requests any key that is still missing.
-    quorate_net::platform::spawn_blocking(move || {
+    quorate_platform::spawn_blocking(move || {
         let cx = &data_keys.cx;
         let headers = cx.shard(&chat).view(|kv| {
             let ids = from..read::page_end(kv, &chat, from, limit, PAGE_BYTES_MAX)?;

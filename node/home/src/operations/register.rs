@@ -8,7 +8,7 @@ use crate::shard::Shard;
 use quorate_core::types::CustodianId;
 use quorate_home::command::{RegisterStep, Reply};
 use quorate_home::{Command, register};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::register::{HomeEvent, RegisterPage};
 use quorate_protocol::peer::{RegisterCheckpoint, RegisterRequest, RegisterSeen, to_custodian};
 use serde::{Deserialize, Serialize};

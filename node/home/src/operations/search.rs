@@ -15,7 +15,7 @@ use quorate_home::deletion::Opener;
 use quorate_home::read;
 use quorate_home::search::{BuiltBlock, Search, SearchedEpoch, TextBlock};
 use quorate_http::home_api::HomeError;
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::api::{
     SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX, SEARCH_KEYS_MAX, SearchCursor, SearchMessages,
     SearchPage, SearchStop, SkippedEpoch,

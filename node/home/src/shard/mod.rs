@@ -240,7 +240,7 @@ pub(crate) fn sleep_ms(ms: u64) -> tokio::time::Sleep {
 
 /// Runs file I/O or heavy cryptography outside the async runtime.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    quorate_net::platform::spawn_blocking(work).await.map_err(not_done)
+    quorate_platform::spawn_blocking(work).await.map_err(not_done)
 }
 
 #[cfg(test)]

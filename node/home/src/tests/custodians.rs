@@ -15,13 +15,13 @@ use quorate_core::types::{
 use quorate_custodian_node::testkit::{Nobody, OneLog, SharedLog, operator, signed_by_quorum};
 use quorate_custodian_node::{Custodian, CustodianOptions, Dependencies, SigningKeys, Vault};
 use quorate_custody::{ACCOUNT_BUDGET, HOME_NODE_BUDGET, Held, Place, ReleaseBudget};
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::descriptor::{Body, PublicKey};
 use quorate_net::clock::NodeClock;
-use quorate_net::config::ClusterRole;
 use quorate_net::peer::PeerIdentity;
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::descriptor::{Body, PublicKey};
-use quorate_net::platform::system_rng;
 use quorate_net::workers::Workers;
+use quorate_platform::system_rng;
 use quorate_protocol::erasure::{Attestation, EraseOutcome};
 use quorate_protocol::peer::*;
 use std::path::Path;

@@ -5,13 +5,13 @@ use crate::shard::Clock;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::types::{CustodianId, codec};
-use quorate_net::config::ClusterRole;
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::testkit::{DEPLOYMENT, certs, entity, forged, source, trust};
+use quorate_deployment::pki::{CertRole, Entity, Issued};
 use quorate_net::peer::{
     Allow, PeerClient, PeerClientOptions, PeerIdentity, PeerServer, ServerOptions, Service,
     ServiceError, services,
 };
-use quorate_net::pki::testkit::{DEPLOYMENT, certs, entity, forged, source, trust};
-use quorate_net::pki::{CertRole, Entity, Issued};
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::{CustodianReply, Feed, to_custodian};
 use std::sync::Arc;

@@ -30,7 +30,7 @@ use quorate_home::opening::{self, EpochTarget};
 use quorate_home::read;
 use quorate_home::rows::table;
 use quorate_http::home_api::{HomeApi, HomeError};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::api::CreateChat;
 use quorate_protocol::peer::FreezeScope;
 use std::sync::Arc;

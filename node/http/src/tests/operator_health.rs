@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::routing::{any, get, post};
 use axum::{Extension, Router};
 use quorate_core::types::{DeploymentId, Outcome};
-use quorate_net::pki::CertRole;
+use quorate_deployment::pki::CertRole;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpStream;
 

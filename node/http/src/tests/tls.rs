@@ -1,4 +1,4 @@
-//! TLS configurations for the listeners in these tests. Nodes use `quorate_net::pki::tls`.
+//! TLS configurations for the listeners in these tests. Nodes use `quorate_deployment::pki::tls`.
 
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;

@@ -5,7 +5,7 @@
 
 use super::owner::{Origin, Owner, Principal};
 use super::pool::{Activity, FairPool, Place, PoolLimits};
-use crate::platform::{TcpListener, TcpStream};
+use quorate_platform::{TcpListener, TcpStream};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;

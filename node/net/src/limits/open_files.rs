@@ -1,11 +1,11 @@
 //! Divides the limit of open files between listeners and storage.
 
+use quorate_deployment::config::CONNECTIONS_MAX;
+
 /// With fewer open files, a node has no room for its peers and its stores.
 const OPEN_FILES_MIN: u64 = 512;
 /// From this limit on, every listener has its full number of connections.
-const OPEN_FILES_WANTED: u64 = 4_096;
-/// The default for the connections of a public listener.
-pub const CONNECTIONS_MAX: usize = OPEN_FILES_WANTED as usize / 4;
+const OPEN_FILES_WANTED: u64 = 4 * CONNECTIONS_MAX as u64;
 /// The default for the sync streams of one node.
 pub const SYNC_STREAMS_MAX: usize = 10_000;
 

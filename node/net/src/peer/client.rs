@@ -3,8 +3,8 @@
 use super::frame::BODY_BYTES_MAX;
 use super::link::{self, Dialer, Link, Outgoing, Ticket};
 use super::{CallError, NodeGuard, PeerIdentity, PeerTarget, RefusedCertificate, ServiceId};
-use crate::pki::{CertSource, TrustStore};
 use parking_lot::{Mutex, RwLock};
+use quorate_deployment::pki::{CertSource, TrustStore};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;

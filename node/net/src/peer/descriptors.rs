@@ -1,4 +1,4 @@
-//! Spreads [updates of descriptors](crate::pki::trust::updates) among the nodes of all companies.
+//! Spreads [updates of descriptors](quorate_deployment::pki::trust::updates) among the nodes of all companies.
 //!
 //! ```text
 //!  caller ── its revisions ─────────────────────────▶ peer
@@ -10,15 +10,15 @@
 //! on the descriptors of all companies, so no single node can hold back a revocation.
 
 use super::{Allow, PeerClient, PeerIdentity, PeerServer, Service, ServiceError, services};
-use crate::join::join_few;
-use crate::pki::{Descriptor, TrustStore};
-use crate::platform::spawn_blocking;
-use crate::platform::system_rng;
 use crate::workers::{Next, Step, WorkResult, Worker, Workers};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_core::types::{NodeId, codec};
+use quorate_deployment::pki::{Descriptor, TrustStore};
+use quorate_platform::join_few;
+use quorate_platform::spawn_blocking;
+use quorate_platform::system_rng;
 use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -158,7 +158,8 @@ pub fn start(
     let mut announced = revisions(client.trust());
     // The others may not know this node's address, if the descriptor has ever changed.
     announced.remove(&client.own().cluster);
-    let worker = workers.add("exchange-descriptors").woken_by([client.trust().changed.wakeup(0)]);
+    let worker =
+        workers.add("exchange-descriptors").woken_by([client.trust().changed.subscribe().into()]);
     worker.spawn(Exchanges { client, members, announced, turns: BTreeMap::new() });
 }
 

@@ -9,12 +9,11 @@ use super::guard::{Check, NodeGuard};
 use super::{
     CallError, PeerTarget, RefusedCertificate, ServiceError, ServiceId, WRITE_WAIT_MAX, flush,
 };
-use crate::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
-use crate::platform::TcpStream;
-use crate::platform::system_rng;
 use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::codec;
+use quorate_deployment::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
+use quorate_platform::{TcpStream, system_rng};
 use rand::RngExt;
 use rustls_pki_types::ServerName;
 use std::collections::{BTreeMap, HashMap};

@@ -20,11 +20,11 @@ pub use client::{PeerClient, PeerClientOptions};
 pub use guard::NodeGuard;
 pub use server::{PeerServer, ServerOptions};
 
-use crate::config::ClusterRole;
-use crate::pki::CertIdentity;
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use quorate_core::types::NodeId;
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::CertIdentity;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -90,7 +90,7 @@ impl PeerIdentity {
     ///
     /// A restore drill has the identity of a node of its home. See [`Service::answer_drill`].
     pub fn from_cert(id: &CertIdentity) -> Option<Self> {
-        use crate::pki::CertRole;
+        use quorate_deployment::pki::CertRole;
         let role = match id.role {
             CertRole::Home | CertRole::Drill => ClusterRole::Home,
             CertRole::Custodian => ClusterRole::Custodian,

@@ -7,13 +7,13 @@ use super::{Allow, Answer, PeerIdentity, Service, ServiceError, ServiceId, WRITE
 use crate::limits::{
     Acceptor, Activity, FairPool, Incoming, Owner, PoolLimits, Principal, count_dropped,
 };
-use crate::pki::{CertIdentity, CertRole, CertSource, TrustStore, ca, tls};
-use crate::platform::TcpListener;
 use crate::warn_throttled;
 use bytes::BytesMut;
 use futures::FutureExt;
 use parking_lot::RwLock;
 use quorate_core::types::codec;
+use quorate_deployment::pki::{CertIdentity, CertRole, CertSource, TrustStore, ca, tls};
+use quorate_platform::TcpListener;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;

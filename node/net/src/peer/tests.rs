@@ -4,9 +4,9 @@ mod answers;
 mod spreading;
 
 use super::*;
-use crate::pki::testkit::{certs, entity, forged, source, trust};
-use crate::pki::verify::{Accept, Verifier};
-use crate::pki::{CertRole, CertSource, Entity, TrustStore, tls};
+use quorate_deployment::pki::testkit::{certs, entity, forged, source, trust};
+use quorate_deployment::pki::verify::{Accept, Verifier};
+use quorate_deployment::pki::{CertRole, CertSource, Entity, TrustStore, tls};
 use rustls_pki_types::ServerName;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -348,7 +348,7 @@ impl rustls::client::ResolvesClientCert for Shows {
 /// Builds a TLS client configuration with arbitrary parameters.
 fn raw_config(
     w: &World,
-    issued: Option<&crate::pki::Issued>,
+    issued: Option<&quorate_deployment::pki::Issued>,
     provider: rustls::crypto::CryptoProvider,
     version: &'static rustls::SupportedProtocolVersion,
 ) -> rustls::ClientConfig {
@@ -484,7 +484,7 @@ async fn rotation_under_traffic_and_an_expired_connection() {
     ask(&home).await.unwrap();
     let before = ch1.ends();
     tokio::time::sleep(Duration::from_millis(1_100)).await; // X.509 counts seconds.
-    crate::pki::renewal::issue_leaves(&w.ch.node_dir(1)).unwrap();
+    quorate_deployment::pki::renewal::issue_leaves(&w.ch.node_dir(1)).unwrap();
     assert!(ch1.reload().unwrap());
     assert!(ch1.ends() > before);
     ask(&home).await.expect("the connection made before lives on");

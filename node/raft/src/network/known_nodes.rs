@@ -7,7 +7,7 @@
 
 use parking_lot::Mutex;
 use quorate_core::types::NodeId;
-use quorate_net::pki::files::{self, Access, FileError};
+use quorate_deployment::pki::files::{self, Access, FileError};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

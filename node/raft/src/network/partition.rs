@@ -7,7 +7,7 @@ use crate::acknowledged::Standing;
 use crate::group::Group;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use quorate_net::config::RaftOptions;
+use quorate_deployment::config::RaftOptions;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 

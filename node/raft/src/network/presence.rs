@@ -9,8 +9,8 @@ use super::router::Router;
 use super::service::{Groups, other_members};
 use crate::wal::Fatal;
 use quorate_core::types::NodeId;
-use quorate_net::join::join_few;
 use quorate_net::peer::CallError;
+use quorate_platform::join_few;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

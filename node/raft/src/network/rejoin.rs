@@ -7,7 +7,7 @@ use crate::GroupId;
 use crate::acknowledged::{LogEnds, Standing};
 use crate::group::Group;
 use quorate_core::types::NodeId;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -28,7 +28,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, String> {
-    match quorate_net::platform::spawn_blocking(work).await {
+    match quorate_platform::spawn_blocking(work).await {
         Ok(done) => done.map_err(|e| e.to_string()),
         Err(e) => Err(format!("the file task stopped: {e}")),
     }

@@ -115,7 +115,7 @@ impl LogStore {
             return read(&self.wal);
         }
         let wal = self.wal.clone();
-        quorate_net::platform::spawn_blocking(move || read(&wal)).await.map_err(io::Error::other)?
+        quorate_platform::spawn_blocking(move || read(&wal)).await.map_err(io::Error::other)?
     }
 }
 

@@ -28,7 +28,7 @@ use crate::wal::{Wal, WalError, WalOptions};
 use parking_lot::Mutex;
 use quorate_core::types::machine::Machine;
 use quorate_core::version::{Build, FeatureLevel, VersionMismatch};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use state_error::StateError;
 use std::fs::{File, TryLockError};
 use std::io;

@@ -8,7 +8,7 @@ use crate::store::{StoreError, View, walk};
 use crate::{GroupId, LogId, SnapshotFile, SnapshotMeta, StoredMembership};
 use quorate_core::types::codec;
 use quorate_core::types::kv::{KvError, Row};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};

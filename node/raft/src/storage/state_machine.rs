@@ -488,7 +488,7 @@ impl MachineState {
     /// Limits the replay after a crash while a transfer postpones snapshots.
     fn sync_if_due(self: Arc<Self>) {
         if self.synced.try_lock().is_some_and(|at| at.elapsed() >= SYNC_EVERY) {
-            quorate_net::platform::spawn_blocking(move || {
+            quorate_platform::spawn_blocking(move || {
                 // A failure has been reported to the fatal handler.
                 if let Some(mut at) = self.synced.try_lock()
                     && self.sync().is_ok()
@@ -526,7 +526,7 @@ fn remove(file: Option<SnapshotFile>) {
 async fn off_runtime<R: Send + 'static>(
     f: impl FnOnce() -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
-    quorate_net::platform::spawn_blocking(f).await.map_err(io::Error::other)?
+    quorate_platform::spawn_blocking(f).await.map_err(io::Error::other)?
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {

@@ -29,7 +29,7 @@ mod tests;
 
 pub use self::layers::Rows;
 pub use self::txn::Txn;
-pub use quorate_net::config::StoreKind;
+pub use quorate_deployment::config::StoreKind;
 
 use crate::wal::disk::create_dir_durably;
 use quorate_core::types::kv::{KvError, KvRead, Row};

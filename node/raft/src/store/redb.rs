@@ -153,7 +153,7 @@ impl RedbStore {
                 std::fs::remove_file(&new).map_err(backend(path, "creating"))?;
             }
             drop(Backend::open(&new, cache_bytes)?);
-            quorate_net::pki::files::rename_durably(&new, path)
+            quorate_deployment::pki::files::rename_durably(&new, path)
                 .map_err(backend(path, "creating"))?;
         }
         let shared = Arc::new(Backend::open(path, cache_bytes)?);
@@ -175,7 +175,7 @@ impl RedbStore {
             // An error stays in `writing`, where `Store::failure` finds it.
             let _ = shared.flush(false);
         };
-        if quorate_net::platform::simulator().is_some() {
+        if quorate_platform::simulator().is_some() {
             work();
             return Ok(());
         }
@@ -195,7 +195,7 @@ fn divide_cache(cache_bytes: usize, disk: Option<Space>) -> (usize, usize) {
 /// Shrinks a write buffer as the disk fills, because admitting a write counts no buffered rows.
 fn fit_buffer(buffer_bytes: usize, disk: Option<Space>) -> usize {
     // A simulation must not depend on the free space of the real disk.
-    let disk = disk.filter(|_| quorate_net::platform::simulator().is_none());
+    let disk = disk.filter(|_| quorate_platform::simulator().is_none());
     let fitting = disk.map_or(u64::MAX, |disk| disk.usable_bytes() / DISK_BYTES_PER_BUFFERED_BYTE);
     (fitting.min(buffer_bytes as u64) as usize).max(RECENT_BYTES_MIN)
 }

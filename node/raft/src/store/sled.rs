@@ -14,7 +14,7 @@ use super::{
 use crate::space::Space;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead, Row};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

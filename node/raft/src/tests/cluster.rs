@@ -11,10 +11,10 @@ use crate::{GroupId, recover};
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::{Kv, KvError};
 use quorate_core::types::machine::{Machine, Position};
-use quorate_net::config::{ClusterRole, RaftOptions};
+use quorate_deployment::config::{ClusterRole, RaftOptions};
+use quorate_deployment::pki::entity::Entity;
+use quorate_deployment::pki::{TrustStore, testkit};
 use quorate_net::peer::{PeerClient, PeerClientOptions, PeerServer, ServerOptions};
-use quorate_net::pki::entity::Entity;
-use quorate_net::pki::{TrustStore, testkit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -180,7 +180,7 @@ impl World {
 
     pub(super) fn add_entity_node(&mut self, id: NodeId) {
         let spec = testkit::node(&self.entity.dir, ClusterRole::Custodian, id);
-        let like = quorate_net::config::Config::load(&self.entity.config_path(1)).unwrap();
+        let like = quorate_deployment::config::Config::load(&self.entity.config_path(1)).unwrap();
         self.entity.add_node(&spec, &like).unwrap();
     }
 }

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesResponse;
-use quorate_net::config::StoreKind;
+use quorate_deployment::config::StoreKind;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

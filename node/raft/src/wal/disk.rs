@@ -68,7 +68,7 @@ impl Disk for RealDisk {
         create_dir_durably(dir)
     }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        quorate_net::pki::files::sync(dir)
+        quorate_deployment::pki::files::sync(dir)
     }
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         let mut out = Vec::new();
@@ -100,5 +100,5 @@ pub fn create_dir_durably(dir: &Path) -> io::Result<()> {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
         _ => {}
     }
-    quorate_net::pki::files::sync_parent(dir)
+    quorate_deployment::pki::files::sync_parent(dir)
 }

@@ -37,7 +37,7 @@ impl Fatal {
         let handler = Arc::new(move |reason: &str| {
             let advice = advice(reason, shared.load(Ordering::Relaxed));
             tracing::error!(reason, "stopping: {summary}");
-            if let Some(simulator) = quorate_net::platform::simulator() {
+            if let Some(simulator) = quorate_platform::simulator() {
                 return simulator.exit(code, reason);
             }
             quorate_net::logging::write_and_flush(&format!(

@@ -377,7 +377,7 @@ impl Wal {
         shared.files = RwLock::new(r.files);
         let shared = Arc::new(shared);
         let writer = Writer::new(shared.clone(), &start)?;
-        let thread = if quorate_net::platform::simulator().is_some() {
+        let thread = if quorate_platform::simulator().is_some() {
             tokio::spawn(writer.run_as_task());
             None
         } else {

@@ -8,11 +8,11 @@ use quorate_authz::grant::GrantHash;
 use quorate_core::crypto::seal::{ReleaseBinding, Sender, ShareBinding, release_info};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, KeyPurpose, PolicyId, Share, codec};
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
+use quorate_deployment::pki::{CertSource, TrustStore};
 use quorate_net::peer::server::ServerOptions;
 use quorate_net::peer::{Allow, PeerIdentity, PeerServer, Service, ServiceError, services};
-use quorate_net::pki::{CertSource, TrustStore};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, Feed, Receipt, ReleaseReply, ReleaseRequest, ShareResult,
@@ -46,8 +46,7 @@ impl FalseShares {
         let server = PeerServer::new(trust, certs, ServerOptions::default());
         server.register(services::CUSTODIAN, Allow::Homes, 64, service.clone());
         let failed = |source| StartError::Listen { address, plane: Plane::Peer, source };
-        server
-            .serve(quorate_net::platform::TcpListener::bind(address).await.map_err(failed)?, stop);
+        server.serve(quorate_platform::TcpListener::bind(address).await.map_err(failed)?, stop);
         Ok(service)
     }
 

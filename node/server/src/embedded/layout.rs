@@ -11,15 +11,17 @@
 use super::officers::LocalOfficers;
 use super::topology::{self, Topology};
 use quorate_core::types::{DeploymentId, NodeId};
+use quorate_deployment::config::{
+    ClusterRole, HomeOptions, KeyProvider, Listen, RaftOptions, StoreKind,
+};
+use quorate_deployment::layout::SIGN_IN_FILE;
+pub use quorate_deployment::layout::{AuthorityLayout, ClusterLayout, Layout, NodeLayout};
+use quorate_deployment::pki::charter::{Charter, CharterError, Terms};
+use quorate_deployment::pki::enrolment;
+use quorate_deployment::pki::entity::{self, Entity, EntityError, NodeSpec};
+use quorate_deployment::pki::files::{self, FileError};
+use quorate_deployment::trust_file::{TRUST_FILE, TrustFile};
 use quorate_net::clock::system_clock;
-use quorate_net::config::{ClusterRole, HomeOptions, KeyProvider, Listen, RaftOptions, StoreKind};
-use quorate_net::layout::SIGN_IN_FILE;
-pub use quorate_net::layout::{AuthorityLayout, ClusterLayout, Layout, NodeLayout};
-use quorate_net::pki::charter::{Charter, CharterError, Terms};
-use quorate_net::pki::enrolment;
-use quorate_net::pki::entity::{self, Entity, EntityError, NodeSpec};
-use quorate_net::pki::files::{self, FileError};
-use quorate_net::trust_file::{TRUST_FILE, TrustFile};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
@@ -96,7 +98,7 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
     let options = &topology.options;
     for origin in &options.origins {
         let invalid = |advice| LayoutError::Option(format!("origin {origin:?}: {advice}"));
-        quorate_net::config::check_origin(origin).map_err(invalid)?;
+        quorate_deployment::config::check_origin(origin).map_err(invalid)?;
     }
     let host = options.host.as_deref().unwrap_or("127.0.0.1");
     let mut ports = Ports::new(address(host)?, options.base_port);
@@ -295,8 +297,8 @@ fn entity_of(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_net::config::Config;
-    use quorate_net::pki::TrustStore;
+    use quorate_deployment::config::Config;
+    use quorate_deployment::pki::TrustStore;
 
     #[test]
     fn a_laid_out_deployment_loads_and_everyone_trusts_everyone() {

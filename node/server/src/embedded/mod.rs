@@ -7,13 +7,13 @@ pub mod layout;
 mod officers;
 
 pub use false_shares::FalseShares;
-pub use quorate_net::topology;
+pub use quorate_deployment::topology;
 
 use crate::server::{Node, StartError};
 use layout::{Layout, NodeLayout};
 use quorate_core::types::PolicyId;
-use quorate_net::config::{Config, ConfigError};
-use quorate_net::join::join_few;
+use quorate_deployment::config::{Config, ConfigError};
+use quorate_platform::join_few;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

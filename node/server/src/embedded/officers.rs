@@ -4,11 +4,11 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Bootstrap, Officer, OfficerKey};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::CustodianId;
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
-use quorate_net::pki::charter::{Charter, CharterError};
-use quorate_net::pki::files::{self, Access, FileError};
-use quorate_net::platform::system_rng;
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::approvals::{LOCAL_OFFICERS, LOCAL_OFFICERS_DIR};
+use quorate_deployment::pki::charter::{Charter, CharterError};
+use quorate_deployment::pki::files::{self, Access, FileError};
+use quorate_platform::system_rng;
 use std::path::Path;
 
 const QUORUM: u8 = 2;

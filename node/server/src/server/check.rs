@@ -3,12 +3,12 @@
 //! It writes and locks nothing, so it is safe beside a running node.
 
 use super::{check_certificate, check_descriptor, data_owner, policies};
-use quorate_net::config::{ClusterRole, Config};
-use quorate_net::pki::renewal::{self, ISSUER_CERT, ISSUER_KEY, NodeIssuer};
-use quorate_net::pki::rotate::RotateError;
-use quorate_net::pki::trust::bundle::Bundle;
-use quorate_net::pki::trust::json_files;
-use quorate_net::pki::{CertSource, Descriptor, TrustStore, files};
+use quorate_deployment::config::{ClusterRole, Config};
+use quorate_deployment::pki::renewal::{self, ISSUER_CERT, ISSUER_KEY, NodeIssuer};
+use quorate_deployment::pki::rotate::RotateError;
+use quorate_deployment::pki::trust::bundle::Bundle;
+use quorate_deployment::pki::trust::json_files;
+use quorate_deployment::pki::{CertSource, Descriptor, TrustStore, files};
 use quorate_raft::storage;
 use std::fmt::Display;
 use std::path::Path;

@@ -3,8 +3,10 @@
 use super::state::NodeState;
 use quorate_authz::service::service_id;
 use quorate_core::types::WallMs;
+use quorate_deployment::pki::expiry::{
+    self, CredentialExpiry, CredentialKind, DAY_MS, NOTICE_DAYS,
+};
 use quorate_net::clock::system_clock;
-use quorate_net::pki::expiry::{self, CredentialExpiry, CredentialKind, DAY_MS, NOTICE_DAYS};
 use quorate_protocol::api::operator::CredentialStatus;
 use std::collections::BTreeMap;
 

@@ -23,6 +23,10 @@ use futures::future::BoxFuture;
 use quorate_core::types::HomeId;
 use quorate_core::types::machine::Machine;
 use quorate_custodian_node::{Custodian, OpenProblem, PeerGuard};
+use quorate_deployment::config::{ClusterRole, Config};
+use quorate_deployment::pki::rotate::RotateError;
+use quorate_deployment::pki::trust::TrustError;
+use quorate_deployment::pki::{CertRole, CertSource, Descriptor, TrustStore, renewal, tls};
 use quorate_home::HomeMachine;
 use quorate_home::lease::LeaseLimits;
 use quorate_home_node::{CHUNKS_IN_FLIGHT_MAX, Home, HomeConfig};
@@ -31,17 +35,13 @@ use quorate_http::middleware::Limits;
 use quorate_http::operator::OwnCluster;
 use quorate_http::serve::{self, Listener, ServeLimits};
 use quorate_http::{audit, registry};
-use quorate_net::config::{ClusterRole, Config};
-use quorate_net::join::join_few;
+use quorate_net::certificates::{spawn_reloader, spawn_renewer, spawn_trust_reloader};
 use quorate_net::limits::{ConnectionLimits, TooFewFiles, raise_open_files};
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::server::ServerOptions;
 use quorate_net::peer::{Allow, PeerClient, PeerServer, services};
-use quorate_net::pki::rotate::RotateError;
-use quorate_net::pki::trust::TrustError;
-use quorate_net::pki::{CertRole, CertSource, Descriptor, TrustStore, renewal, tls};
-use quorate_net::platform::TcpListener;
 use quorate_net::workers::Workers;
+use quorate_platform::{TcpListener, join_few};
 use quorate_protocol::api::operator::WorkerStatus;
 use quorate_raft::cluster::{Cluster, ClusterError, ClusterOptions, count_known_nodes};
 use quorate_raft::recover::{self, RecoverError, Recovered};
@@ -237,9 +237,9 @@ impl Node {
             trust_sync.exchange_descriptors(&server, &workers);
         }
         let peer_task = server.serve(listener, stop.clone());
-        certs.watch(&workers, config.limits.cert_warn_days);
-        trust.watch(&workers);
-        renewal::watch(&config, &trust, &workers);
+        spawn_reloader(&certs, &workers, config.limits.cert_warn_days);
+        spawn_trust_reloader(&trust, &workers);
+        spawn_renewer(&config, &trust, &workers);
         let state = Arc::new(NodeState {
             backups: Default::default(),
             config,
@@ -510,7 +510,7 @@ async fn start_planes(
             }
         };
         for source in &node.client_certs {
-            source.watch(&node.workers, config.limits.cert_warn_days);
+            spawn_reloader(source, &node.workers, config.limits.cert_warn_days);
         }
         let limits = Limits::configured(&config.limits, connections.public);
         let mut router = quorate_home_node::client_plane().router(home.clone(), limits);

@@ -1,9 +1,9 @@
 //! Gives a home the policies of the charter in its accepted bundle.
 
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::files::{self, FileError};
+use quorate_deployment::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
 use quorate_home_node::charter::{CharterPolicies, CharterSource};
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::files::{self, FileError};
-use quorate_net::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -1,9 +1,9 @@
 //! The parts of a running node that the operator and health planes use.
 
 use quorate_custodian_node::Custodian;
+use quorate_deployment::config::Config;
+use quorate_deployment::pki::{CertSource, TrustStore};
 use quorate_home_node::{Backups, Home};
-use quorate_net::config::Config;
-use quorate_net::pki::{CertSource, TrustStore};
 use quorate_net::workers::Workers;
 use quorate_raft::cluster::Cluster;
 use std::sync::Arc;

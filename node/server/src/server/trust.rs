@@ -5,12 +5,12 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::types::WallMs;
+use quorate_deployment::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
+use quorate_deployment::pki::{TrustError, TrustStore, files};
 use quorate_http::registry::signed_descriptors;
 use quorate_net::peer::{
     PeerClient, PeerIdentity, PeerServer, Service, ServiceError, descriptors, services,
 };
-use quorate_net::pki::trust::bundle::{ACCEPTED_FILE, Bundle};
-use quorate_net::pki::{TrustError, TrustStore, files};
 use quorate_net::workers::{Next, WorkResult, Workers};
 use quorate_protocol::api::officers::CharterView;
 use quorate_protocol::api::operator::TrustView;
@@ -47,7 +47,7 @@ impl TrustSync {
 
     pub async fn install(&self, bundle: Bundle) -> Result<(), TrustError> {
         let (store, issued_ms) = (self.peers.trust().clone(), bundle.issued_ms);
-        let installed = quorate_net::platform::spawn_blocking(move || bundle.install(&store)).await;
+        let installed = quorate_platform::spawn_blocking(move || bundle.install(&store)).await;
         installed.map_err(|e| TrustError::Bundle(e.to_string()))??;
         tracing::info!(issued_ms, "installed a trust bundle");
         Ok(())

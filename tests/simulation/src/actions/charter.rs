@@ -5,7 +5,7 @@ use super::repair::repair;
 use crate::deployment::{DIR, HOMES, MINUTE_MS, Reply, SECOND_MS};
 use crate::violation::Invariant;
 use crate::world::World;
-use quorate_net::pki::charter::Charter;
+use quorate_deployment::pki::charter::Charter;
 use std::path::Path;
 
 const NEWEST_FILE: &str = "newest.charter";

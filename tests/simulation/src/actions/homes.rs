@@ -14,9 +14,9 @@ use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::Keystore;
 use quorate_client::deployment::ClientFile;
-use quorate_net::config::{ClusterRole, Config};
-use quorate_net::layout::{ClusterLayout, Layout, NodeLayout};
-use quorate_net::pki::enrolment::{self, Token};
+use quorate_deployment::config::{ClusterRole, Config};
+use quorate_deployment::layout::{ClusterLayout, Layout, NodeLayout};
+use quorate_deployment::pki::enrolment::{self, Token};
 use std::net::SocketAddr;
 use std::path::Path;
 

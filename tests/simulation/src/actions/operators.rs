@@ -15,8 +15,8 @@ use crate::model::{Home, MoveStage, Replacement};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::deployment::ClientFile;
-use quorate_net::layout::Layout;
-use quorate_net::pki::charter::CHARTER_FILE;
+use quorate_deployment::layout::Layout;
+use quorate_deployment::pki::charter::CHARTER_FILE;
 use std::fs;
 use std::path::Path;
 

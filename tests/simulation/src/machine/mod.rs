@@ -54,7 +54,7 @@ impl Machines {
     /// Turns this process into a simulation. Call it once, as the first thing on a new thread.
     pub fn new(seed: u64) -> Self {
         libc_overrides::take_over(seed);
-        quorate_net::platform::simulate(&network::Sockets);
+        quorate_platform::simulate(&network::Sockets);
         let (processes, runnable, skews_ms) = Default::default();
         Self { processes, runnable, last_pid: 0, skews_ms }
     }

@@ -7,7 +7,7 @@ use super::{Pid, now_ms};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_net::platform::{SimulatedListener, SimulatedStream, Simulator};
+use quorate_platform::{SimulatedListener, SimulatedStream, Simulator};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
@@ -210,7 +210,7 @@ impl Network {
     }
 }
 
-/// Connects `quorate_net::platform` to [`NETWORK`].
+/// Connects `quorate_platform` to [`NETWORK`].
 pub(super) struct Sockets;
 
 impl Simulator for Sockets {

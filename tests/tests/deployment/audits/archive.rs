@@ -13,7 +13,7 @@ use quorate_client::client::{Client, ClientOptions, NewChat};
 use quorate_core::types::AccountId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::TABLES;
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
 use quorate_net::failpoints::EXIT_FAILPOINT;
 use quorate_protocol::releases::{KeyRelease, ListKeyReleases, ReleasesQuery};
 use quorate_tests::s3::{S3Server, SECRET};

@@ -7,7 +7,7 @@ use crate::custody::officers::Officers;
 use crate::world::{HOME, Slot, World, eventually, node, topology};
 use quorate_cli::audit::AuditorKey;
 use quorate_client::deployment::{ClientFile, Deployment};
-use quorate_net::topology::DEFAULT_TOPOLOGY;
+use quorate_deployment::topology::DEFAULT_TOPOLOGY;
 use quorate_tests::deployment::binary;
 use serde_json::Value;
 use std::fs;

@@ -6,7 +6,7 @@ use quorate_core::types::table::{Key, RowFormat, Table};
 use quorate_core::types::{KeyId, kv::KvRead};
 use quorate_custodian_node::GROUP;
 use quorate_custody::{Held, ShareRow, tables};
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
 use quorate_raft::storage::group_dir;
 use quorate_raft::store::{self, Changes, Store, StoreKind, View};
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use quorate_core::crypto::wrap::unwrap;
 use quorate_core::types::{CustodianId, KeyId, Secret, Share};
 use quorate_custodian_node::{GROUP, Ring, Vault, VaultProblem};
 use quorate_custody::{Place, ShareRow, WrappingKeys, under_other_versions};
-use quorate_net::pki::files;
+use quorate_deployment::pki::files;
 use quorate_protocol::api::operator::OperatorStatus;
 use quorate_raft::storage::VAULT_FILE;
 use quorate_tests::deployment::{NodeName, http_get};

@@ -2,7 +2,7 @@
 
 use crate::custody::officers::Officers;
 use crate::world::{HOME, World, eventually, node, topology};
-use quorate_net::pki::{CertSource, tls};
+use quorate_deployment::pki::{CertSource, tls};
 use serde_json::Value;
 use std::path::Path;
 use std::sync::{Arc, Mutex};

@@ -2,7 +2,7 @@
 
 use crate::load::{Load, check, longest};
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, topology};
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
 use std::time::Duration;
 
 /// Maximum request latency when one node of every cluster crashes. Allows for failure detection,

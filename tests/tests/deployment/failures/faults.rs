@@ -3,10 +3,10 @@
 use crate::world::{HOME, Ran, World, content, message, node, run_node, topology};
 use quorate_client::client::ClientError;
 use quorate_core::types::{Outcome, codec};
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
+use quorate_deployment::pki::{CertRole, CertSource, Entity, Issued, TrustStore, tls};
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::{CallError, PeerClient, PeerTarget, services};
-use quorate_net::pki::{CertRole, CertSource, Entity, Issued, TrustStore, tls};
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest};
 use quorate_tests::deployment::tail;
@@ -203,7 +203,7 @@ fn trust_of(world: &World, cluster: &str) -> Arc<TrustStore> {
 /// Requests ch's sealing key, presenting `certs` and using `cluster`'s trust store.
 fn ask(world: &World, cluster: &str, certs: Arc<CertSource>) -> Result<Vec<u8>, CallError> {
     let target = PeerTarget {
-        role: quorate_net::config::ClusterRole::Custodian,
+        role: quorate_deployment::config::ClusterRole::Custodian,
         cluster: "ch".into(),
         node: 1,
     };

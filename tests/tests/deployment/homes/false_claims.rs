@@ -11,7 +11,7 @@ use quorate_client::client::transport::tls_config;
 use quorate_client::deployment::ClientFile;
 use quorate_client::{ClientError, Keystore};
 use quorate_core::types::AccountId;
-use quorate_net::pki::{CertSource, tls};
+use quorate_deployment::pki::{CertSource, tls};
 use quorate_protocol::api::sync::{InboxRow, SyncEvent};
 use quorate_protocol::api::{SearchCursor, SearchHit, SearchPage};
 use quorate_protocol::code::ErrorCode;

@@ -12,7 +12,7 @@ use quorate_authz::grant::GrantRefusal;
 use quorate_authz::membership::chat_id;
 use quorate_core::types::{ChatId, KeyEpoch, KeyId};
 use quorate_custodian_node::GROUP;
-use quorate_net::pki::{CertSource, Descriptor};
+use quorate_deployment::pki::{CertSource, Descriptor};
 use quorate_protocol::api::{DeletionProof, DeletionTarget};
 use quorate_protocol::erasure::*;
 use quorate_protocol::peer::*;

@@ -1,7 +1,7 @@
 //! A home that answers with JSON which would overflow a client's stack.
 
 use crate::world::{HOME, World, node, topology};
-use quorate_net::pki::{CertSource, tls};
+use quorate_deployment::pki::{CertSource, tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Returns JSON in strings, which `serde_json::Value` would read as 30,000 levels.

@@ -19,10 +19,10 @@ use quorate_core::types::{
     KeyPurpose, Nonce, PolicyId, PublicKey, RequestId, Secret, SessionId, Share, StatementHash,
     codec,
 };
-use quorate_net::config::ClusterRole;
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::pki::{CertSource, Entity, TrustStore};
 use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::{CallError, PeerClient, PeerTarget, services};
-use quorate_net::pki::{CertSource, Entity, TrustStore};
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::*;
 use std::cell::{Cell, RefCell};
@@ -98,7 +98,8 @@ impl<'a> Hostile<'a> {
         let authority = Entity::open(&world.dir().join("id-ee")).unwrap();
         let mut seed = authority.statement_key().unwrap().to_bytes();
         let of_home = world.d.layout.home().nodes[0].config.parent().unwrap();
-        let charter = quorate_net::pki::charter::Charter::in_dir(&of_home.join("trust")).unwrap();
+        let charter =
+            quorate_deployment::pki::charter::Charter::in_dir(&of_home.join("trust")).unwrap();
         let policy = charter.policy().policy.clone();
         let options = PeerClientOptions::default();
         let client = world.wait(async { PeerClient::new(trust, certs.unwrap(), options) });

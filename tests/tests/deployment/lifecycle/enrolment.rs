@@ -3,8 +3,8 @@
 use super::guide::{Shell, script};
 use crate::operators::entities::{free_ports, start_enrolled};
 use crate::world::{HOME, Ran, TESTER, World, eventually, node, topology};
-use quorate_net::config::Config;
-use quorate_net::pki::{Descriptor, renewal};
+use quorate_deployment::config::Config;
+use quorate_deployment::pki::{Descriptor, renewal};
 use std::time::{Duration, SystemTime};
 
 #[track_caller]

@@ -4,7 +4,7 @@ use super::guide::Shell;
 use super::restore::{lose_home, put_object, restore};
 use crate::failures::old_disks::not_ready;
 use crate::world::{CUSTODIANS, HOME, World, all, eventually, node, topology};
-use quorate_net::pki::Descriptor;
+use quorate_deployment::pki::Descriptor;
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(90);

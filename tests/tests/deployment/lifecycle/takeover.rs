@@ -4,7 +4,7 @@ use super::guide::Shell;
 use super::restore::{assert_fails, files_in, restore_args};
 use crate::world::{HOME, Ran, TESTER, World, eventually, node, run, topology};
 use anyhow::ensure;
-use quorate_net::layout::Layout;
+use quorate_deployment::layout::Layout;
 use quorate_tests::deployment::{Deployment, READY_WAIT};
 use std::time::Duration;
 

@@ -6,12 +6,12 @@ use crate::world::{HOME, World, eventually, node, topology};
 use anyhow::ensure;
 use quorate_core::types::codec;
 use quorate_core::version::{Build, NEWEST_LEVEL};
-use quorate_net::config::Config;
-use quorate_net::layout::NodeLayout;
+use quorate_deployment::config::Config;
+use quorate_deployment::layout::NodeLayout;
+use quorate_deployment::pki::{CertSource, TrustStore};
 use quorate_net::peer::{
     CallError, PeerClient, PeerClientOptions, PeerIdentity, ServiceError, services,
 };
-use quorate_net::pki::{CertSource, TrustStore};
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::backup::{BACKUP_VERSION, Manifest, SignedFile};
 use quorate_protocol::peer::CustodianRequest;
@@ -103,7 +103,7 @@ async fn send_unknown_requests(home: &Config) -> anyhow::Result<()> {
     let trust = TrustStore::load(&home.trust.own, &home.trust.dir)?;
     let certs = CertSource::load("peer", &home.tls.cert, &home.tls.key)?;
     let client = PeerClient::new(trust, certs, PeerClientOptions { in_flight_max: 8 });
-    let role = quorate_net::config::ClusterRole::Custodian;
+    let role = quorate_deployment::config::ClusterRole::Custodian;
     let to = PeerIdentity { role, cluster: "sg".into(), node: 1 };
     let call = |service, variant| client.call(&to, service, vec![PROTOCOL_VERSION, variant], WAIT);
     let refused = [call(services::CUSTODIAN, 250).await, call(999, 0).await];

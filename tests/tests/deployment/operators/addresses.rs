@@ -2,7 +2,7 @@
 
 use crate::lifecycle::guide::Shell;
 use crate::world::{HOME, World, all, eventually, node, topology};
-use quorate_net::pki::enrolment;
+use quorate_deployment::pki::enrolment;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;

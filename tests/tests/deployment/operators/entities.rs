@@ -2,7 +2,7 @@
 
 use crate::lifecycle::guide::Shell;
 use crate::world::{HOME, World, all, eventually, message, node, topology};
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
 use quorate_node::embedded::layout::NodeLayout;
 use quorate_tests::deployment::tail;
 use std::net::{SocketAddr, TcpListener};

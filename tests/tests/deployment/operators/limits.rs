@@ -10,7 +10,7 @@ use quorate_cli::local::attacks::home_node::HomeNode;
 use quorate_client::client::NewChat;
 use quorate_client::operation::Access;
 use quorate_custody::Held;
-use quorate_net::config::{Config, Limits};
+use quorate_deployment::config::{Config, Limits};
 use quorate_protocol::peer::{KeyRef, Reason};
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -3,9 +3,9 @@
 use crate::lifecycle::guide::Shell;
 use crate::load::{Load, check};
 use crate::world::{HOME, World, all, eventually, node, run, topology};
-use quorate_net::config::{Config, Listen};
-use quorate_net::pki::entity::NodeSpec;
-use quorate_net::pki::{CertSource, Entity, TrustStore, enrolment, renewal, tls};
+use quorate_deployment::config::{Config, Listen};
+use quorate_deployment::pki::entity::NodeSpec;
+use quorate_deployment::pki::{CertSource, Entity, TrustStore, enrolment, renewal, tls};
 use quorate_node::embedded::layout::NodeLayout;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};

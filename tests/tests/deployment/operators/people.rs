@@ -93,7 +93,7 @@ fn people_act_only_in_their_roles_until_they_expire_or_are_revoked() {
 
     // The root key can replace even the last operator.
     let company = world.dir().join("ch");
-    let first = quorate_net::pki::Entity::open(&company).unwrap().local_operator().unwrap();
+    let first = quorate_deployment::pki::Entity::open(&company).unwrap().local_operator().unwrap();
     ada.set("PERSON", first.name).set("QUORATE_DEPLOYMENT", company.display());
     expect(ada.try_run("people#revoke-a-person"), USAGE, "last person who can operate");
     for _ in 0..2 {

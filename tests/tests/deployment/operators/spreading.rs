@@ -4,10 +4,10 @@ use crate::lifecycle::guide::Shell;
 use crate::world::{HOME, World, eventually, node, run, topology};
 use quorate_client::accounts::keystore::Keystore;
 use quorate_client::deployment::Deployment;
-use quorate_net::config::Config;
-use quorate_net::layout::NodeLayout;
+use quorate_deployment::config::Config;
+use quorate_deployment::layout::NodeLayout;
+use quorate_deployment::pki::{CertSource, Descriptor, TrustStore};
 use quorate_net::peer::{CallError, PeerClient, services};
-use quorate_net::pki::{CertSource, Descriptor, TrustStore};
 use quorate_protocol::api::operator::GetTrust;
 use quorate_tests::deployment::http_get;
 use std::io::{Read, Write};
@@ -122,7 +122,7 @@ fn people_refuse_the_thief(world: &World, ada: &Shell, stolen: &Arc<CertSource>)
     file.operator.get_mut("ch").unwrap().endpoints[0] =
         format!("https://{}", listener.local_addr().unwrap());
     file.write(&dir).unwrap();
-    let config = quorate_net::pki::tls::client_plane_server(stolen);
+    let config = quorate_deployment::pki::tls::client_plane_server(stolen);
     std::thread::spawn(move || {
         for tcp in listener.incoming().flatten() {
             let mut tls = rustls::StreamOwned::new(

@@ -17,7 +17,7 @@ use quorate_client::accounts::enrolment::sign_statement;
 use quorate_client::accounts::service::ServiceFile;
 use quorate_client::{Deployment, Keystore};
 use quorate_core::types::StatementHash;
-use quorate_net::config::Config;
+use quorate_deployment::config::Config;
 use quorate_net::peer::services;
 use quorate_protocol::api::{PostStatement, SubmitAccountStatement};
 use quorate_protocol::operation::Access;

@@ -6,11 +6,11 @@ use crate::world::{World, node};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use quorate_net::config::{ClusterRole, Config};
+use quorate_deployment::config::{ClusterRole, Config};
+use quorate_deployment::pki::{CertSource, TrustStore};
 use quorate_net::peer::{
     CallError, PeerClient, PeerClientOptions, PeerIdentity, ServiceError, services,
 };
-use quorate_net::pki::{CertSource, TrustStore};
 use quorate_tests::source::read;
 use rustls_pki_types::ServerName;
 use serde_json::Value;

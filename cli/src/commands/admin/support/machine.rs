@@ -5,8 +5,8 @@
 use super::redact::REMOVED;
 use super::{ANSWER_MS_MAX, Part};
 use quorate_client::exit::Failure;
-use quorate_net::config::{Config, ConfigError};
-use quorate_net::platform::TcpStream;
+use quorate_deployment::config::{Config, ConfigError};
+use quorate_platform::TcpStream;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read};

@@ -12,7 +12,7 @@ use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{now_ms, private_file};
 use quorate_core::version::full_version;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::archive::GetArchive;
 use quorate_protocol::api::erasures::ListErasures;
 use quorate_protocol::api::keys::GetKeys;

@@ -10,7 +10,7 @@ use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{ChatId, WallMs};
-use quorate_net::pki::Descriptor;
+use quorate_deployment::pki::Descriptor;
 use quorate_protocol::backup::{
     ChatLoss, FORMER_DESCRIPTORS_MAX, Manifest, PartInfo, RestoreRequest,
 };

@@ -7,8 +7,8 @@ use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId};
+use quorate_deployment::pki::files::read_secret32;
 use quorate_log::HexBytes;
-use quorate_net::pki::files::read_secret32;
 use quorate_protocol::backup::{BackupRequest, RunBackupStep};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::takeover::{

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_bucket::{Bucket, BucketError};
 use quorate_log::archive::{ArchiveFile, ArchivedEntry, BundleFiles, EntryMetadata, bundle_range};
 use quorate_log::{Hash, leaf_hash};
-use quorate_net::platform::spawn_blocking;
+use quorate_platform::spawn_blocking;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

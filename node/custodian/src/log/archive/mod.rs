@@ -23,7 +23,7 @@ use quorate_log::archive::{
     ArchivedEntry, BUNDLE_ENTRIES, BundleFiles, EntryMetadata, bundle_range, leaves_needed,
 };
 use quorate_log::{Hash, archived_until};
-use quorate_net::platform::spawn_blocking;
+use quorate_platform::spawn_blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

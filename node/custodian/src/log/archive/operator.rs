@@ -13,7 +13,7 @@ use quorate_custody::{
 };
 use quorate_log::archive::BUNDLE_ENTRIES;
 use quorate_log::{Log, archived_until};
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::archive::{ArchiveState, ArchiveView, VerifiedBundles};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,8 +16,8 @@ use quorate_custody::{
 };
 use quorate_log::archive::{BUNDLE_ENTRIES, BundleFiles, PackedBundle, lacks_leaves};
 use quorate_net::failpoint;
-use quorate_net::platform::spawn_blocking;
 use quorate_net::workers::{Next, WorkResult, Workers};
+use quorate_platform::spawn_blocking;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;

@@ -4,10 +4,10 @@ use super::*;
 use bytes::Bytes;
 use quorate_core::crypto::node_key::NodeKey;
 use quorate_custody::KnownPeers;
+use quorate_deployment::pki::CertRole;
+use quorate_deployment::pki::testkit::{forged, source};
 use quorate_net::peer::{Allow, CallError, NodeGuard, ServiceError};
-use quorate_net::pki::CertRole;
-use quorate_net::pki::testkit::{forged, source};
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_raft::protocol::{Envelope, Message, WIRE_VERSION};
 use serde_json::json;
 

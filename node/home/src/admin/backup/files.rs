@@ -3,9 +3,9 @@
 use crate::context::Context;
 use crate::error::{Result, not_done};
 use quorate_core::types::codec;
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::attest::open_backup_file;
 use quorate_home::objects::{ChunkRef, ObjectRef};
-use quorate_net::pki::Descriptor;
-use quorate_net::pki::attest::open_backup_file;
 use quorate_protocol::backup::{BACKUP_VERSION, ChunkName, FORMER_DESCRIPTORS_MAX, SignedFile};
 use quorate_protocol::binary::Binary;
 

@@ -19,7 +19,7 @@ use quorate_home::moves::state::next_splits;
 use quorate_home::quorum::join_names;
 use quorate_home::read;
 use quorate_home::rows::KvResult;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::backup::{CHATS_PER_PAGE, ChunkName, HeldChats, Inventory, RestoreRequest};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{

@@ -44,7 +44,7 @@ async fn enter_program(home: Arc<Home>) -> WorkResult {
     let (cx, shard) = (&home.parts.cx, &home.parts.cx.shards[0]);
     let binary = match quorate_net::program::known_hash() {
         Some(hash) => hash?,
-        None => quorate_net::platform::spawn_blocking(quorate_net::program::running_hash).await??,
+        None => quorate_platform::spawn_blocking(quorate_net::program::running_hash).await??,
     };
     let (node, version) = (cx.config.node, quorate_core::version::full_version());
     let event = HomeEvent::Program { node, version, binary: HexBytes(binary) };

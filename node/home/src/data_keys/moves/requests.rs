@@ -6,7 +6,7 @@ use crate::shard::{Shard, sleep_ms};
 use quorate_core::types::{CustodianId, KeyId};
 use quorate_home::moves::pace::batch_ms;
 use quorate_home::moves::state;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::moves::KEYS_PER_SECOND_DEFAULT;
 use quorate_protocol::peer::ReshareRequest;
 use quorate_protocol::request::Request;

@@ -27,7 +27,7 @@ use quorate_home::read;
 use quorate_home::rows::RecordRow;
 use quorate_http::home_api::HomeError;
 use quorate_log::HexBytes;
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::api::disclosure::{
     Disclosed, ExecuteOrder, Listed, Listing, Manifest, PART_BYTES_MAX, PART_LOOKED_AT_MAX,
     PART_RECORDS_MAX, Part,

@@ -19,7 +19,7 @@ use quorate_home::deletion::list::Ciphertext;
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
 use quorate_home::read::{self, shown_object};
 use quorate_log::HexBytes;
-use quorate_net::platform::system_rng;
+use quorate_platform::system_rng;
 use quorate_protocol::api::disclosure::objects::{
     DisclosedObject, ListedObject, ObjectsManifest, ObjectsOf, PART_OBJECTS_MAX,
 };

@@ -13,7 +13,7 @@ use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::{ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};
 use quorate_home::quorum::NoQuorum;
-use quorate_net::join::join_few;
+use quorate_platform::join_few;
 use quorate_protocol::api::disclosure::{ExecuteOrder, RecordsOf, read_order};
 use quorate_protocol::order_chats::SealedChats;
 use quorate_protocol::peer::{OrderAccountsReply, OrderAccountsRequest, Refusal, to_custodian};

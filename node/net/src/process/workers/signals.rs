@@ -36,6 +36,12 @@ pub struct Wakeup {
     delay: Duration,
 }
 
+impl From<watch::Receiver<()>> for Wakeup {
+    fn from(raised: watch::Receiver<()>) -> Self {
+        Self { raised, delay: Duration::ZERO }
+    }
+}
+
 impl Wakeup {
     pub(super) fn clear(&mut self) {
         self.raised.mark_unchanged();

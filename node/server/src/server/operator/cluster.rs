@@ -3,12 +3,12 @@
 use super::handler::{Caller, Reply, confirm};
 use crate::server::state::NodeState;
 use quorate_core::types::Outcome;
+use quorate_deployment::pki::TrustError;
+use quorate_deployment::pki::files::FILE_BYTES_MAX;
+use quorate_deployment::pki::trust::bundle::Bundle;
 use quorate_http::operator::OperatorError;
 use quorate_http::problem::{self, Failure};
 use quorate_http::routes::Handle;
-use quorate_net::pki::TrustError;
-use quorate_net::pki::files::FILE_BYTES_MAX;
-use quorate_net::pki::trust::bundle::Bundle;
 use quorate_protocol::api::operator::*;
 use quorate_raft::membership::{FinalizeError, MembershipError};
 use std::time::Duration;

@@ -14,9 +14,9 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Action, Keyring, OfficerKey, Statement};
 use quorate_core::crypto::labels::SIGN_OFFICER;
 use quorate_core::crypto::sign::SigningKey;
-use quorate_net::pki::charter::{Charter, Terms};
-use quorate_net::pki::descriptor::PublicKey;
-use quorate_net::pki::{Descriptor, files};
+use quorate_deployment::pki::charter::{Charter, Terms};
+use quorate_deployment::pki::descriptor::PublicKey;
+use quorate_deployment::pki::{Descriptor, files};
 use std::path::Path;
 
 const FORGED_FILE: &str = "forged.charter";

@@ -25,10 +25,10 @@ use quorate_core::types::{
     ChatId, DeploymentId, EpochNo, HomeId, KeyEpoch, KeyId, KeyPurpose, Nonce, RequestId, Secret,
     SessionId, Share, codec,
 };
+use quorate_deployment::config::Config;
+use quorate_deployment::pki::{CertSource, TrustStore};
 use quorate_home::rows::Incarnation;
-use quorate_net::config::Config;
 use quorate_net::peer::{PeerClient, services};
-use quorate_net::pki::{CertSource, TrustStore};
 use quorate_node::embedded::FalseShares;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::backup::InventoryRequest;

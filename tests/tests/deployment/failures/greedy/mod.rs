@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_client::client::{Client, ClientError, ClientOptions};
 use quorate_client::deployment::Deployment;
 use quorate_client::objects::{self, Source};
-use quorate_net::config::{Config, Limits};
+use quorate_deployment::config::{Config, Limits};
 use quorate_protocol::operation::Access;
 use quorate_tests::deployment::http_get;
 use std::time::Duration;

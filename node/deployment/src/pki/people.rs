@@ -9,7 +9,6 @@ use super::files::{self, Access, FileError};
 use super::identity::{CertIdentity, CertRole};
 use super::person::{Person, PersonKey, Roles, check_name};
 use super::trust::bundle::Bundle;
-use crate::clock::system_clock;
 use rcgen::DnType;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -163,7 +162,7 @@ impl Entity {
         }
         let used = people.iter().map(|p| &p.number).chain(&self.descriptor.revoked_people);
         // With the time, an old copy of this directory does not give out a number again.
-        let number = used.max().map_or(1, |last| last + 1).max(system_clock()() / 1_000);
+        let number = used.max().map_or(1, |last| last + 1).max(quorate_platform::now_ms() / 1_000);
         Ok(self.certify_person(number, name, roles, key)?)
     }
 
@@ -209,7 +208,7 @@ impl Entity {
         let pem = signed.map_err(failed)?.pem();
         let person = Person::of_pem(pem.as_bytes()).ok_or_else(|| failed("it is unreadable"))?;
 
-        let (mut draft, now_ms) = (self.draft()?, system_clock()());
+        let (mut draft, now_ms) = (self.draft()?, quorate_platform::now_ms());
         draft.add(&self.descriptor)?;
         let is_obsolete = |other: &Person| self.has_revoked(other) && other.expires_ms < now_ms;
         draft.people.retain(|other| other.number != number && !is_obsolete(other));

@@ -21,6 +21,8 @@ pub const CONFIG_BYTES_MAX: u64 = 1 << 20;
 pub const CLUSTER_NODES_MAX: usize = 15;
 /// Limited because every shard is a full raft instance.
 pub const SHARDS_MAX: u32 = 64;
+/// The default for the connections of a public listener.
+pub const CONNECTIONS_MAX: usize = 1_024;
 
 /// Returns a custodian's configuration with all defaults written out.
 pub fn example_custodian() -> &'static str {

@@ -262,7 +262,7 @@ pub(super) fn generate_key() -> Result<KeyPair, rcgen::Error> {
     /// The PKCS #8 encoding of an Ed25519 key, up to its seed (RFC 8410 section 7).
     const ED25519_PREFIX: &[u8] =
         b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
-    match crate::platform::simulator() {
+    match quorate_platform::simulator() {
         None => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
         Some(_) => KeyPair::try_from([ED25519_PREFIX, &rand::random::<[u8; 32]>()].concat()),
     }

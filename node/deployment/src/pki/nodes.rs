@@ -5,7 +5,6 @@ use super::descriptor::Body;
 use super::enrolment::{self, CONFIG_FILE, NodeRequest, SHARED_KEYS, Token, TokenBody};
 use super::entity::{Entity, EntityError, EntitySpec, NodeSpec, Skipped, check_distinct};
 use super::files::{self, Access};
-use crate::clock::system_clock;
 use crate::config::{
     CONFIG_FORMAT, ClusterNode, ClusterRole, Config, KeyProvider, Keys, Limits, Store, Tls, Trust,
 };
@@ -148,7 +147,7 @@ impl Entity {
         let path = self.dir.join(FIRST_STATEMENTS_FILE);
         let statements = (!config.nodes.is_empty() && path.exists()).then(|| files::read(&path));
         let body = TokenBody {
-            issued_ms: system_clock()(),
+            issued_ms: quorate_platform::now_ms(),
             issuer_pem: self.authority().certify_node(node, &names, &request.issuer_key)?,
             first_statements: statements.transpose()?.map(|s| String::from_utf8_lossy(&s).into()),
             bundle: self.accepted()?,
@@ -174,7 +173,7 @@ impl Entity {
     fn enrol_if_local(&self, node: NodeId) -> Result<(), EntityError> {
         if self.is_local(node) {
             let token = Token::parse(self.sign_token(node)?.as_bytes())?;
-            enrolment::enrol(&self.node_dir(node), &token, system_clock()())?;
+            enrolment::enrol(&self.node_dir(node), &token, quorate_platform::now_ms())?;
         }
         Ok(())
     }

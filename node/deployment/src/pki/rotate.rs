@@ -8,7 +8,6 @@
 use super::ca::{PkiError, not_after_der};
 use super::files::{self, FileError};
 use super::identity::{CertIdentity, IdentityError};
-use crate::workers::{Next, Step, WorkResult, Worker, Workers};
 use parking_lot::{Mutex, RwLock};
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
@@ -18,12 +17,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
-
-/// How often certificates and trusted descriptors are checked for changes.
-pub const POLL: Duration = Duration::from_millis(1_500);
-/// How often the warning about an expiring certificate is repeated.
-const WARN_EVERY: Duration = Duration::from_secs(6 * 3_600);
+use std::time::SystemTime;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RotateError {
@@ -145,7 +139,6 @@ impl CertSource {
             current: RwLock::new(current),
             seen: Mutex::new(seen),
         };
-        source.publish_expiry();
         Ok(Arc::new(source))
     }
 
@@ -196,60 +189,11 @@ impl CertSource {
         }
         *current = new;
         drop(current);
-        self.publish_expiry();
         Ok(true)
-    }
-
-    /// Updates the metric of the remaining validity and returns its value.
-    fn publish_expiry(&self) -> Duration {
-        let left = self.ends().duration_since(SystemTime::now()).unwrap_or_default();
-        metrics::gauge!("quorate_certificate_expires_seconds", "certificate" => self.label)
-            .set(left.as_secs_f64());
-        left
-    }
-
-    /// Reloads in the background, and warns from `warn_days` before expiry.
-    pub fn watch(self: &Arc<Self>, workers: &Workers, warn_days: u64) {
-        let reloader = Reloader { source: self.clone(), warn_days, warned: None, error: None };
-        workers.scope(&self.label.replace(' ', "-")).add("reload-certificate").spawn(reloader);
     }
 
     pub(super) fn certified(&self) -> Arc<CertifiedKey> {
         self.current.read().key.clone()
-    }
-}
-
-struct Reloader {
-    source: Arc<CertSource>,
-    warn_days: u64,
-    warned: Option<tokio::time::Instant>,
-    /// Why the files are not in use.
-    error: Option<RotateError>,
-}
-
-impl Worker for Reloader {
-    async fn work(&mut self, step: &Step) -> WorkResult {
-        let (source, certificate) = (&self.source, self.source.label);
-        // A few stat calls and small reads are not worth a blocking thread.
-        match source.reload() {
-            Ok(true) => {
-                tracing::info!(certificate, "certificate rotated");
-                self.error = None;
-            }
-            Ok(false) => {}
-            Err(e) => self.error = Some(e),
-        }
-        if let Some(e) = &self.error {
-            step.failed(format!("keeping the old certificate: {e}"));
-            // `chmod` and `chown` repair a pair without changing its stamp.
-            source.mark_changed();
-        }
-        let days_left = source.publish_expiry().as_secs() / 86_400;
-        if days_left < self.warn_days && self.warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
-            tracing::warn!(certificate, days_left, "certificate expires soon; issue a new one");
-            self.warned = Some(tokio::time::Instant::now());
-        }
-        Ok(Next::After(POLL))
     }
 }
 

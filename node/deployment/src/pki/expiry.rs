@@ -172,7 +172,7 @@ mod tests {
         let kinds: Vec<_> = all.iter().map(|one| one.kind).collect();
         assert_eq!(kinds, [Ca, Ca, Authority, Person]);
         for one in &all {
-            assert_eq!(one.warning(crate::clock::system_clock()()), None);
+            assert_eq!(one.warning(quorate_platform::now_ms()), None);
             assert!(one.warning(one.expires_ms - 13 * DAY_MS).unwrap().contains("expires at 2"));
             assert!(one.warning(one.expires_ms + 1).unwrap().contains("expired at 2"));
         }

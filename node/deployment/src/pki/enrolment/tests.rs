@@ -18,7 +18,7 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY: Duration = Duration::from_secs(86_400);
 
 fn now_ms() -> WallMs {
-    crate::clock::system_clock()()
+    quorate_platform::now_ms()
 }
 
 fn custodian(dir: &Path, requests: &[NodeRequest]) -> Result<Entity, EntityError> {

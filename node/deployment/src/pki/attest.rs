@@ -17,7 +17,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// Quorate's CAs issue only P-256 certificates, except in a simulation.
 fn scheme() -> SignatureScheme {
-    match crate::platform::simulator() {
+    match quorate_platform::simulator() {
         None => SignatureScheme::ECDSA_NISTP256_SHA256,
         Some(_) => SignatureScheme::ED25519,
     }
@@ -137,7 +137,7 @@ mod tests {
     use crate::config::ClusterRole;
 
     fn now_ms() -> u64 {
-        (crate::clock::system_clock())()
+        quorate_platform::now_ms()
     }
 
     #[test]

@@ -1,12 +1,14 @@
 //! Sockets and threads, which the deterministic simulation replaces.
 //!
-//! Nodes and clients open sockets and run blocking work only through this module; `clippy.toml`
+//! Nodes and clients open sockets and run blocking work only through this crate; `clippy.toml`
 //! forbids tokio's own functions for that. The simulation replaces clocks, randomness and `fsync`
 //! in the C library, so other code uses them as usual.
 
+mod join;
 mod low_priority;
 mod socket;
 
+pub use join::{JoinFew, join_few};
 pub use low_priority::try_at_low_priority;
 pub use socket::{SimulatedListener, SimulatedStream, TcpListener, TcpStream};
 
@@ -41,6 +43,12 @@ pub fn simulate(simulator: &'static dyn Simulator) {
 /// Returns the simulator, or `None` on a real machine.
 pub fn simulator() -> Option<&'static dyn Simulator> {
     SIMULATOR.get().copied()
+}
+
+/// Returns the system's time in Unix milliseconds.
+pub fn now_ms() -> u64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Returns the operating system's random generator, from which nodes draw all keys but TLS keys.

@@ -6,7 +6,6 @@ pub mod updates;
 use super::descriptor::{Descriptor, DescriptorError, PublicKey};
 use super::files::FileError;
 use crate::config::ClusterRole;
-use crate::workers::{Next, Signal, Workers};
 use bundle::Bundle;
 use parking_lot::{Mutex, RwLock};
 use quorate_authz::envelope::Envelope;
@@ -19,6 +18,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub const TRUST_ENTRIES_MAX: usize = 256;
@@ -74,8 +74,8 @@ pub struct TrustStore {
     state: RwLock<(Arc<Entries>, Stamp)>,
     /// Keeps a reload from seeing half of a rewrite.
     updating: Mutex<()>,
-    /// Raised after the descriptors may have changed.
-    pub changed: Signal,
+    /// Notifies after the descriptors may have changed.
+    pub changed: watch::Sender<()>,
 }
 
 pub(super) fn roots_of(descriptor: &Descriptor) -> Result<RootCertStore, TrustError> {
@@ -192,7 +192,7 @@ impl TrustStore {
         Ok(Arc::new(Self {
             own: entries[&own.id].descriptor.clone(),
             dir: Some(dir.to_owned()),
-            changed: Signal::default(),
+            changed: watch::Sender::default(),
             updating: Mutex::default(),
             state: RwLock::new((Arc::new(entries), stamp)),
         }))
@@ -207,7 +207,7 @@ impl TrustStore {
         Ok(Arc::new(Self {
             own,
             dir: None,
-            changed: Signal::default(),
+            changed: watch::Sender::default(),
             updating: Mutex::default(),
             state: RwLock::new((Arc::new(entries), Stamp::new())),
         }))
@@ -246,7 +246,7 @@ impl TrustStore {
             }
         }
         replace_entries(&mut state.0, entries);
-        self.changed.raise();
+        self.changed.send_replace(());
         Ok(true)
     }
 
@@ -264,21 +264,11 @@ impl TrustStore {
         let mut state = self.state.write();
         replace_entries(&mut state.0, entries);
         state.1 = stamp;
-        self.changed.raise();
+        self.changed.send_replace(());
         Ok(())
     }
 
-    /// Reloads in the background.
-    pub fn watch(self: &Arc<Self>, workers: &Workers) {
-        workers.add("reload-trust").spawn_fn(self, |store| async move {
-            if store.reload().map_err(|e| format!("keeping the old trusted descriptors: {e}"))? {
-                tracing::info!("reloaded the trusted descriptors");
-            }
-            Ok(Next::After(super::rotate::POLL))
-        });
-    }
-
-    pub(crate) fn entries(&self) -> Arc<Entries> {
+    pub fn entries(&self) -> Arc<Entries> {
         self.state.read().0.clone()
     }
 
@@ -302,10 +292,10 @@ impl TrustStore {
     }
 
     /// Waits until [`Self::is_removed`] holds.
-    pub(crate) async fn wait_removed(&self, cluster: &str, node: NodeId) {
-        let mut changed = self.changed.wakeup(0);
+    pub async fn wait_removed(&self, cluster: &str, node: NodeId) {
+        let mut changes = self.changed.subscribe();
         while !self.is_removed(cluster, node) {
-            changed.wait().await;
+            changes.changed().await.expect("the store has the sender");
         }
     }
 

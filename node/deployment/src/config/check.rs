@@ -1,7 +1,8 @@
 //! Validates a parsed configuration.
 
-use super::{CLUSTER_NODES_MAX, CONFIG_FORMAT, ClusterRole, Config, KeyProvider, SHARDS_MAX};
-use crate::limits::CONNECTIONS_MAX;
+use super::{
+    CLUSTER_NODES_MAX, CONFIG_FORMAT, CONNECTIONS_MAX, ClusterRole, Config, KeyProvider, SHARDS_MAX,
+};
 use quorate_core::refusal::require;
 use quorate_core::types::CustodianId;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;

@@ -8,16 +8,13 @@ use super::ca::{self, NODE_CERT_DAYS, PkiError, cert_error};
 use super::descriptor::Descriptor;
 use super::files;
 use super::identity::{CertIdentity, CertRole};
-use super::trust::TrustStore;
 use crate::config::Config;
-use crate::workers::{Next, Step, WorkResult, Worker, Workers};
 use rcgen::{Issuer, KeyPair, PublicKeyData};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -26,8 +23,6 @@ pub const ISSUER_CERT: &str = "issuer.crt";
 pub const ISSUER_KEY: &str = "issuer.key";
 const LIFE: Duration = Duration::from_secs(NODE_CERT_DAYS * 86_400);
 const RENEW_BEFORE: Duration = Duration::from_secs(45 * 86_400);
-/// Also limits how long a node keeps a certificate that it issued with a wrong clock.
-const CHECK_EVERY: Duration = Duration::from_secs(300);
 
 /// A certificate file, and the fields of its first certificate.
 struct CertFile {
@@ -175,25 +170,4 @@ pub fn renew_due(config: &Config, own: &Descriptor, now: SystemTime) -> Result<u
         tracing::info!(file = %leaf.cert.display(), "renewed a certificate");
     }
     Ok(due.len())
-}
-
-/// Renews in the background. The node's certificate sources then reload the files.
-pub fn watch(config: &Config, trust: &Arc<TrustStore>, workers: &Workers) {
-    let renewer = Renewer { config: config.clone(), trust: trust.clone() };
-    workers.add("renew-certificates").spawn(renewer);
-}
-
-struct Renewer {
-    config: Config,
-    trust: Arc<TrustStore>,
-}
-
-impl Worker for Renewer {
-    async fn work(&mut self, step: &Step) -> WorkResult {
-        // A few small writes in 45 days are not worth a blocking thread.
-        if let Err(e) = renew_due(&self.config, &self.trust.newest_own(), SystemTime::now()) {
-            step.failed(format!("cannot renew this node's certificates: {e}"));
-        }
-        Ok(Next::After(CHECK_EVERY))
-    }
 }

@@ -21,7 +21,6 @@ use super::identity::{CertIdentity, CertRole};
 use super::renewal::ISSUER_CERT;
 use super::trust::TrustError;
 use super::trust::bundle::{Bundle, Contents};
-use crate::clock::system_clock;
 use crate::config::{
     CLUSTER_NODES_MAX, ClusterRole, HomeOptions, KeyProvider, Listen, RaftOptions, StoreKind,
 };
@@ -272,7 +271,8 @@ pub fn init(dir: &Path, spec: &EntitySpec) -> Result<Entity, EntityError> {
     let mut first = Contents {
         charter: None,
         issuer: spec.id.clone(),
-        issued_ms: system_clock()().max(interrupted.map_or(0, |bundle| bundle.issued_ms + 1)),
+        issued_ms: quorate_platform::now_ms()
+            .max(interrupted.map_or(0, |bundle| bundle.issued_ms + 1)),
         members: Default::default(),
         people: Vec::new(),
     };
@@ -457,7 +457,7 @@ impl Entity {
     /// Starts the next bundle, with the entities that are trusted now.
     pub fn draft(&self) -> Result<Contents, EntityError> {
         let mut draft = (*self.accepted()?).clone();
-        draft.issued_ms = system_clock()().max(draft.issued_ms + 1);
+        draft.issued_ms = quorate_platform::now_ms().max(draft.issued_ms + 1);
         Ok(draft)
     }
 
