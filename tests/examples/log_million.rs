@@ -13,7 +13,9 @@ use futures::future::BoxFuture;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::testkit;
+use quorate_core::crypto::seal::Place;
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::machine::{Machine, Position};
@@ -24,9 +26,7 @@ use quorate_custodian_node::{
     Consensus, Custodian, CustodianOptions, Dependencies, ExchangeReply, ExchangeRequest, Lead,
     PeerCustodian, Peers, SigningKeys, SubmitError, TrustDirectory, TrustedHome, Vault,
 };
-use quorate_custody::{
-    Command, Custody, KeyKind, Place, Proposal, StoreItem, StoreShares, Wrapped,
-};
+use quorate_custody::{Command, Custody, Proposal, StoreItem, StoreShares, Wrapped};
 use quorate_http::audit::AuditApi;
 use quorate_log::publish::{
     Checkpoint, LogRange, Note, PublishedLog, Submission, Tile, check_entries, check_log, log_vkey,

@@ -10,12 +10,12 @@ use quorate_client::exit::Failure;
 use quorate_core::types::{HomeId, WallMs};
 use quorate_deployment::pki::Descriptor;
 use quorate_protocol::api::journal::{
-    FIRST_PAGE, GetJournal, JournalPage, PageHeader, SignedHeader,
+    FIRST_PAGE, GetJournal, JournalPage, PageHeader, RECEIPTS_PER_FILE, SignedHeader,
 };
 use quorate_protocol::api::register::{GetRegister, RegisterEntry, RegisterPage, register_hash};
 use quorate_review::{
-    Files, HOME_POLICIES, HomePolicies, JOURNAL_HEADERS, RECEIPTS_PER_FILE, REGISTER, ReceiptLine,
-    TAKEDOWNS, home_file, read_json, receipts, receipts_file,
+    Files, HOME_POLICIES, HomePolicies, JOURNAL_HEADERS, REGISTER, ReceiptLine, TAKEDOWNS,
+    home_file, read_json, receipts, receipts_file,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -15,12 +15,12 @@ use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, HomeId, KeyId};
-use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::HexBytes;
 use quorate_platform::join_few;
 use quorate_protocol::api::drills::ShareAnswer;
 use quorate_protocol::api::drills::{Drilled, PostDrill};
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
+use quorate_protocol::possession::{PossessionAnswer, PossessionRequest};
 use quorate_review::{
     ANSWERS_PER_FILE, Check, DecoyShare, HeldKey, Inconclusive, PossessionReport, possession_file,
 };

@@ -2,9 +2,9 @@
 
 use crate::commands::Context;
 use crate::output::remark;
+use quorate_authz::unlock::propose_command;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::NodeId;
-use quorate_custody::unlock::propose_command;
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
 use quorate_deployment::pki::enrolment::{NodeRequest, TOKEN_HOURS};

@@ -1,10 +1,12 @@
 //! Authorisation: signed statements, and the rules that decide who may obtain keys.
 //!
 //! A peer's certificate only identifies the calling home. A release also needs a [`grant`], a
-//! [`deletion`] statement or an approved order (see [`orders`]).
+//! [`deletion`] statement or an approved order (see [`orders`]), and stays within a [`budget`].
+//! [`unlock`] decides who can open a custodian's own keys.
 #![forbid(unsafe_code)]
 
 pub mod auditor;
+pub mod budget;
 pub mod chain;
 pub mod deletion;
 pub mod envelope;
@@ -17,6 +19,7 @@ pub mod officers;
 pub mod orders;
 pub mod service;
 pub mod standing;
+pub mod unlock;
 #[cfg(test)]
 mod vectors;
 

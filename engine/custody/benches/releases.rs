@@ -25,8 +25,9 @@ use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload, chat_id};
 use quorate_authz::officers::{Action, testkit};
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
-use quorate_core::crypto::seal::RecipientKey;
+use quorate_core::crypto::seal::{Place, RecipientKey};
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::machine::{Machine, Position};
@@ -35,9 +36,10 @@ use quorate_core::types::{
     PolicyId, PublicKey, RequestId, Secret, Structure,
 };
 use quorate_custody::{
-    AttestKey, Chained, Command, Custody, Effect, KeyKind, Officers, Operator, Place, Proposal,
-    RequestError, StoreItem, StoreShares, UseVersion, Voters, Wrapped, committed, prepare_release,
+    AttestKey, Chained, Command, Custody, Effect, Officers, Proposal, RequestError, StoreItem,
+    StoreShares, UseVersion, Voters, Wrapped, committed, prepare_release,
 };
+use quorate_log::Operator;
 use quorate_protocol::peer::{KeyRef, Reason, ReleaseRequest};
 use rand::SeedableRng;
 use rand_chacha::ChaCha20Rng;

@@ -20,17 +20,16 @@ mod command;
 mod known_peers;
 mod leader;
 mod state;
-pub mod unlock;
 
-pub use apply::{ABANDON_MS_MAX, Custody, DELETION_EVIDENCE_MS, HANDOVER_MS_MIN, REQUEST_KEEP_MS};
+pub use apply::{Custody, HANDOVER_MS_MIN, REQUEST_KEEP_MS};
 pub use command::trust::{CUSTODIANS_MAX, Party, PeerLosses, RecoverOfficers, Unapproved};
 pub use command::{reply::*, *};
 pub use known_peers::{KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding};
-pub use leader::{departure::*, moves::*, possession::*, *};
+pub use leader::{departure::*, moves::*, share_checks::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::signature::StatementError;
 pub use quorate_protocol::statement::SEALING_LIFE_MS_MAX;
-pub use state::retention::{About, Expiry, FIELDS_KEEP_MS, Retention, TableRules};
+pub use state::retention::{About, Expiry, Retention, TableRules};
 pub use state::rows::{
     AccountRow, ArchiveRow, AuditedRow, CharterRow, ChatRow, ClosingKey, CosignedBy, CosignedRow,
     CustodiansRow, DestroyedShare, EpochKey, ForkRow, FreezeOrigin, FreezeReport, FreezeRow,
@@ -40,11 +39,11 @@ pub use state::rows::{
 pub use state::tables::{self, TABLES};
 pub use state::view::{authorities, home_entities as homes};
 pub use state::{
-    accounts::*, archive::*, audits::*, budget::decided::*, budget::storage::*, budget::*,
-    chains::*, charter::*, erasure::budget::*, erasure::holds::*, erasure::kept_deletions::*,
-    erasure::pending::*, erasure::remaining::*, erasure::*, homes::*, inventory::*, key_access::*,
-    losses::*, memberships::*, moves::held_retirements::*, moves::inherited_freezes::*, moves::*,
-    releases::*, standings::*, view::*, waiting::*, witness::*,
+    accounts::*, allowances::*, archive::*, audits::*, chains::*, charter::*, erasure::budget::*,
+    erasure::holds::*, erasure::kept_deletions::*, erasure::pending::*, erasure::remaining::*,
+    erasure::*, homes::*, inventory::*, key_access::*, losses::*, memberships::*,
+    moves::held_retirements::*, moves::inherited_freezes::*, moves::*, releases::*, standings::*,
+    storage::*, view::*, waiting::*, witness::*,
 };
 #[cfg(test)]
 mod tests;

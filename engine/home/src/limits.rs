@@ -8,10 +8,6 @@ pub const EPOCH_RECORDS_MAX: u32 = 4096;
 pub const EPOCH_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// How long an idempotency key is remembered, in entry time.
 pub const IDEMPOTENCY_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
-/// How long receipts stay in the journal: enough for a yearly audit that runs late.
-///
-/// This may exceed [`METADATA_MS_MAX`], because a receipt names no account, device or chat.
-pub const RECEIPT_MS_MAX: u64 = 400 * 24 * 3600 * 1000;
 /// How long rows about past events stay. A day is left to the 12 months, for a late sweep.
 pub const METADATA_MS_MAX: u64 = 364 * 24 * 3600 * 1000;
 /// How long admins of a group or channel can read a text that its author removed.

@@ -2,12 +2,12 @@
 //!
 //! Every shard stores all blocks. So a command about a chat checks them without asking another shard.
 
-use crate::limits::RECEIPT_MS_MAX;
 use crate::read;
 use crate::rows::{ChatRow, KvResult, TakedownRow, table};
 use quorate_authz::membership::ChatRefusal;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, ChatId, WallMs};
+use quorate_protocol::api::journal::RECEIPT_MS_MAX;
 use quorate_protocol::api::moderation::BLOCKS_MAX;
 use std::collections::BTreeMap;
 

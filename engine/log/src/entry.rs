@@ -19,6 +19,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::Sha256;
 use std::fmt;
 
+/// Disclosed fields may be erased at this age, which leaves a day until the limit of 365.
+pub const FIELDS_KEEP_MS: u64 = 364 * 24 * 60 * 60 * 1000;
+/// Ends the text of a refusal, after `(` and the number of earlier ones that got no entry.
+pub const UNLOGGED_SUFFIX: &str = " earlier refusals were not logged)";
 /// The version in the `format` field of new entries.
 pub const FORMAT: u8 = 1;
 /// The `reason` of a release to the node of a restore drill. No caller can state it.
@@ -387,5 +391,19 @@ impl EntryRandomness {
             mac(&self.salt_seed, labels::LOG_SALT, &[&index.to_be_bytes()[..], &[part]].concat())
         };
         Self { blinding: derive(0).as_chunks().0[0], salt_seed: derive(1) }
+    }
+}
+
+/// An operator of a custodian, identified by a client certificate.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Operator {
+    pub name: String,
+    /// Hash of the certificate.
+    pub certificate: [u8; 32],
+}
+
+impl Operator {
+    pub fn mark(&self) -> OperatorMark {
+        OperatorMark { name: self.name.clone(), certificate: HexBytes(self.certificate) }
     }
 }

@@ -27,8 +27,8 @@ pub mod publish;
 
 pub use archive::archived_until;
 pub use entry::{
-    DisclosedField, DisclosedKind, Entry, EntryRandomness, EntryTooLarge, FORMAT, KeyLine,
-    KeyOutcome, OperatorMark, RESTORE_DRILL, SEARCH,
+    DisclosedField, DisclosedKind, Entry, EntryRandomness, EntryTooLarge, FIELDS_KEEP_MS, FORMAT,
+    KeyLine, KeyOutcome, Operator, OperatorMark, RESTORE_DRILL, SEARCH, UNLOGGED_SUFFIX,
 };
 pub use event::{
     ChainLink, EntryKind, Event, InheritedFreeze, MoveBatch, OfficersStatement, Release, Subject,

@@ -5,7 +5,7 @@
 
 use crate::api::schema;
 use crate::signature::{StatementError, check_signature, signed};
-use quorate_authz::deletion::MandateRefusal;
+use quorate_authz::deletion::{ERASURE_LIFE_MS, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::SigningKey;
@@ -16,6 +16,14 @@ use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+/// How often a repeated request for an erasure that waits is stored and logged.
+pub const RENEW_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+/// How long entries can refer to the evidence for a deletion. A later one attaches it again.
+///
+/// Freezes and holds can keep a statement in use until its first entry has lost its fields.
+pub const DELETION_EVIDENCE_MS: u64 = ERASURE_LIFE_MS;
+/// How long after storing a share a home may abandon it.
+pub const ABANDON_MS_MAX: u64 = 60 * 60 * 1000;
 /// How long a custodian keeps a share when it holds no share of the successor key.
 pub const ERASE_DELAY_MS: u64 = 24 * 60 * 60 * 1000;
 

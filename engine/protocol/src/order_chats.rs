@@ -6,6 +6,7 @@
 use crate::signature::{check_signature, signed};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_authz::orders::SCOPE_MAX;
 use quorate_core::crypto::disclosure::chats_info;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::seal::{
@@ -18,6 +19,8 @@ use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Limit for the chats that the accounts of one order resolve to.
+pub const ORDER_CHATS_MAX: usize = 4 * SCOPE_MAX;
 /// A list is padded to a multiple of this, so that its size does not count other homes' chats.
 const PADDED_BYTES: usize = 4096;
 /// Limit for the base64 of a list. An order has at most 320 chats.

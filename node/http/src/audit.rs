@@ -23,15 +23,16 @@ use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::AuditorId;
-use quorate_custody::{
-    AUDIT_NOTE_BYTES_MAX, POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionRequest,
-};
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, Tile, TileKind, WitnessRefusal};
 use quorate_protocol::api::audit::{
-    self, BundleFields, CharterProgress, GetCharter, SubmitRevocation, SubmittedOrders,
+    self, AUDIT_NOTE_BYTES_MAX, BundleFields, CharterProgress, GetCharter, SubmitRevocation,
+    SubmittedOrders,
 };
 use quorate_protocol::api::planes;
 use quorate_protocol::api::registry::AccountTip;
+use quorate_protocol::possession::{
+    POSSESSION_BODY_BYTES_MAX, PossessionAnswer, PossessionRequest,
+};
 use std::sync::Arc;
 
 /// Concurrent requests. The limit is low, so that readers cannot slow down releases.

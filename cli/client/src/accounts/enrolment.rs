@@ -13,13 +13,13 @@ use quorate_authz::identity::{
     AUTHORITIES_MAX, AccountChange, AccountGenesis, AccountPayload, AccountStatement,
     DEVICE_LIFE_MS_MAX,
 };
+use quorate_authz::unlock::Passphrase;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::recovery_code::RecoveryCode;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, HomeId, Nonce, PublicKey, Secret, StatementHash,
 };
-use quorate_custody::unlock::Passphrase;
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::Entity;
 use quorate_protocol::api::StatementAck;

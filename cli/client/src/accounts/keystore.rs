@@ -12,12 +12,12 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
     AUTHORITIES_MAX, AccountChange, AccountPayload, account_id, device_id,
 };
+use quorate_authz::unlock::{Passphrase, PassphraseParams};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::crypto::vault;
 use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, DeviceId, HomeId, PublicKey, RootKey, StatementHash,
 };
-use quorate_custody::unlock::{Passphrase, PassphraseParams};
 use quorate_deployment::pki::files::{self, Access, FileError};
 use quorate_protocol::api::keys::SecretText;
 use serde::{Deserialize, Serialize};

@@ -1,12 +1,12 @@
 //! Reads passphrases and share files. Secrets never come from the command line.
 
 use crate::output::remark;
+use quorate_authz::unlock::{HeldShare, PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::account_secret::derive;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::AccountId;
-use quorate_custody::unlock::{HeldShare, PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase};
 use std::io::Read;
 use std::path::Path;
 use zeroize::Zeroizing;

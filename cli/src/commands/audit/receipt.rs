@@ -11,7 +11,8 @@ use quorate_client::small_file::read_limited;
 use quorate_log::publish::TlogProofError;
 use quorate_protocol::api::journal::GetReceipt;
 use quorate_protocol::code::ErrorCode;
-use quorate_review::{PROOF_MS_MAX, ReceiptLine, ReceiptProof, ReceiptProofError};
+use quorate_protocol::receipt_proof::{ReceiptProof, ReceiptProofError};
+use quorate_review::{PROOF_MS_MAX, ReceiptLine};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

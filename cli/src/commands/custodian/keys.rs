@@ -7,12 +7,12 @@ use crate::commands::Context;
 use crate::commands::accounts::secrets::{PassphraseSource, passphrase, read_share, wrong};
 use crate::commands::args::At;
 use crate::commands::operator::{Outcome, ask_each, show};
+use quorate_authz::unlock::{
+    KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic, approval_steps,
+};
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{CustodianId, Secret};
-use quorate_custody::unlock::{
-    KeyProvider, Passphrase, PassphraseParams, Provider, SlotPublic, approval_steps,
-};
 use quorate_platform::join_few;
 use quorate_protocol::api::keys::{
     CancelCeremony, CollectRequest, ConfirmRequest, FetchShare, GetKeys, KeyKindName, KeysReply,

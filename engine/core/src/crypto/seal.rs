@@ -289,3 +289,29 @@ mod tests;
 
 #[cfg(test)]
 pub(crate) use tests::testing;
+
+/// Identifies a custodian within a deployment. Every ciphertext is bound to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Place {
+    pub deployment: DeploymentId,
+    pub custodian: CustodianId,
+}
+
+impl Place {
+    pub fn binding(
+        &self,
+        chat: ChatId,
+        key_id: KeyId,
+        purpose: KeyPurpose,
+        policy: PolicyId,
+    ) -> ShareBinding {
+        ShareBinding {
+            deployment: self.deployment,
+            custodian: self.custodian.clone(),
+            chat,
+            key_id,
+            purpose,
+            policy,
+        }
+    }
+}

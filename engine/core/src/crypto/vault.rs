@@ -5,6 +5,7 @@
 
 use super::{aead, fields::Fields, labels, subkeys};
 use crate::types::{RootKey, Secret};
+use serde::{Deserialize, Serialize};
 
 /// Bytes of an entry: 24 nonce, 32 secret, 16 tag.
 pub const LOCKED_LEN: usize = 72;
@@ -29,6 +30,27 @@ pub fn lock(root: &RootKey, label: &str, nonce: [u8; 24], secret: &Secret<32>) -
 pub fn unlock(root: &RootKey, label: &str, locked: &[u8]) -> Result<Secret<32>, VaultError> {
     let key = subkeys::derive(labels::VAULT_KEY, root.expose());
     aead::open_secret(key.expose(), &associated_data(label), locked).map_err(|_| VaultError)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyKind {
+    /// Encrypts shares in transit.
+    Sealing,
+    /// Encrypts shares at rest.
+    Wrapping,
+}
+
+crate::key_part! { enum KeyKind { Sealing = 0, Wrapping = 1 } }
+
+impl KeyKind {
+    /// Returns the name used in log entries, vault labels and status.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            KeyKind::Sealing => "sealing",
+            KeyKind::Wrapping => "wrapping",
+        }
+    }
 }
 
 #[cfg(test)]

@@ -11,12 +11,12 @@ use crate::state::homes::key_counts;
 use crate::state::losses::declared_lost;
 use crate::state::moves::homes_that_left;
 use crate::state::rows::{CharterRow, MoveApproval, Withdrawals};
-use crate::state::waiting::{REPLACE_WITNESSES_MS, waiting};
+use crate::state::waiting::waiting;
 use crate::state::{tables, view};
 use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::{
     Action, CharterRevision, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX, Floor, HOMES_MAX, MOVE_MS,
-    Roster,
+    REPLACE_WITNESSES_MS, Roster,
 };
 use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;

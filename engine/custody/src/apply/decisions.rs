@@ -6,9 +6,9 @@ use super::{Draft, Run};
 use crate::command::Officers;
 use crate::command::reply::Effect;
 use crate::command::trust::RecoverOfficers;
-use crate::state::budget::ORDER_BUDGET;
 use crate::state::chains::custodians;
 use crate::state::{memberships, tables, view};
+use quorate_authz::budget::ORDER_BUDGET;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{

@@ -3,15 +3,11 @@
 use super::Draft;
 use crate::state::retention::prune;
 use crate::state::tables;
-use quorate_authz::deletion::{ERASURE_LIFE_MS, Mandate};
+use quorate_authz::deletion::Mandate;
 use quorate_authz::evidence;
 use quorate_core::types::kv::{Kv, KvError};
 use quorate_log::HexBytes;
-
-/// How long entries can refer to the evidence for a deletion. A later one attaches it again.
-///
-/// Freezes and holds can keep a statement in use until its first entry has lost its fields.
-pub const DELETION_EVIDENCE_MS: u64 = ERASURE_LIFE_MS;
+use quorate_protocol::erasure::DELETION_EVIDENCE_MS;
 
 impl Draft<'_> {
     /// Commits to `text`, the evidence for the statement that the entry names by `hash`.

@@ -4,10 +4,11 @@ use super::release::{Denial, Permission, ReleaseCall};
 use super::{Draft, Run};
 use crate::command::Release;
 use crate::command::reply::Effect;
-use crate::state::budget::ReleaseBudget;
+use crate::state::allowances::record_budgets;
 use crate::state::retention::prune;
 use crate::state::rows::{GrantKey, GrantRow, ShareRow};
 use crate::state::{chains, tables};
+use quorate_authz::budget::ReleaseBudget;
 use quorate_authz::evidence;
 use quorate_authz::grant::{self, Grant, GrantAction, GrantContext, GrantHash, GrantRefusal};
 use quorate_authz::standing::MemberStanding;
@@ -167,7 +168,7 @@ impl Permission for ValidGrant {
 
     fn save(&mut self, kv: &mut dyn Kv, draft: &mut Draft<'_>) -> Result<(), KvError> {
         self.budget.save(kv)?;
-        self.budget.record(&mut draft.entry.event);
+        record_budgets(&self.budget, &mut draft.entry.event);
         let key = GrantKey { device: *self.grant.device(), id: self.grant.claims().id };
         if self.is_new {
             draft.attach(self.grant.hash().0, evidence::of_grant(&self.grant, &self.public));

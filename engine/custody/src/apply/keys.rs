@@ -4,14 +4,14 @@
 use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{
-    AttestKey, DropVersion, KeyEvent, KeyEventKind, KeyKind, NodeStarted, Operator, UseVersion,
-    VOTERS_MAX, Voters,
+    AttestKey, DropVersion, KeyEvent, KeyEventKind, NodeStarted, UseVersion, VOTERS_MAX, Voters,
 };
 use crate::state::rows::{VersionRow, VersionState};
 use crate::state::{tables, view};
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{NodeId, WallMs, codec};
-use quorate_log::{Event, HexBytes};
+use quorate_log::{Event, HexBytes, Operator};
 use quorate_protocol::program::StartedRow;
 use quorate_protocol::statement::SEALING_LIFE_MS_MAX;
 use sha2::{Digest, Sha256};

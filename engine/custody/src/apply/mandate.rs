@@ -6,11 +6,12 @@ use super::release::{Denial, Permission, ReleaseCall};
 use super::{Draft, Run};
 use crate::command::MandateRelease;
 use crate::command::reply::Effect;
-use crate::state::budget::ReleaseBudget;
+use crate::state::allowances::record_budgets;
 use crate::state::erasure::pending_deletions::obstacle;
 use crate::state::retention::prune;
 use crate::state::rows::{MandateRow, ShareRow};
 use crate::state::{chains, memberships, tables};
+use quorate_authz::budget::ReleaseBudget;
 use quorate_authz::deletion::{MANDATE_RELEASES_MAX, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::membership::ChatKind;
 use quorate_authz::standing::MemberStanding;
@@ -101,7 +102,7 @@ impl Permission for ValidMandate {
     fn save(&mut self, kv: &mut dyn Kv, draft: &mut Draft<'_>) -> Result<(), KvError> {
         draft.attach_deletion(kv, &self.mandate)?;
         self.budget.save(kv)?;
-        self.budget.record(&mut draft.entry.event);
+        record_budgets(&self.budget, &mut draft.entry.event);
         let id = self.mandate.id();
         tables::MANDATE_AGE.insert(kv, (self.mandate.deletion().ends_ms(), id))?;
         tables::MANDATE.put(kv, id, &self.row)

@@ -30,13 +30,13 @@ pub use {
 
 use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, HomeCluster, Proposal, REASON_BYTES_MAX, Stamped};
-use crate::state::budget::Budget;
-use crate::state::budget::storage::{MeteredKv, Written, charge_storage};
 use crate::state::erasure::charges::HomeErasures;
 use crate::state::erasure::remaining::record_erasure;
 use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
+use crate::state::storage::{MeteredKv, Written, charge_storage};
 use crate::state::{epochs, releases, tables};
+use quorate_authz::budget::Budget;
 use quorate_authz::grant::{Grant, KnownGrants, NoGrantCache};
 use quorate_authz::officers::{COOL_OFF_MS_MIN, Floor};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};

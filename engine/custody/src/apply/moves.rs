@@ -3,9 +3,8 @@
 use super::{Draft, Run, planted};
 use crate::command::reply::Effect;
 use crate::command::{
-    FREEZES_MAX, InheritFreeze, KeyKind, Move, MoveStep, MovedShare, NewerShare, PeerFreezes,
+    FREEZES_MAX, InheritFreeze, Move, MoveStep, MovedShare, NewerShare, PeerFreezes,
 };
-use crate::state::budget::MOVE_BUDGET;
 use crate::state::erasure::{frozen_periods, holds};
 use crate::state::moves::held_retirements::{remember_held, take_held};
 use crate::state::moves::inherited_freezes::{Reports, stored_report};
@@ -16,7 +15,9 @@ use crate::state::rows::{
 };
 use crate::state::view::{self, Held};
 use crate::state::{epochs, tables};
+use quorate_authz::budget::MOVE_BUDGET;
 use quorate_authz::orders::StoredEpoch;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, HomeId, KeyId, PolicyId, WallMs};

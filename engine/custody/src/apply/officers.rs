@@ -3,8 +3,7 @@
 use super::decisions::{ActionResult, impossible};
 use super::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::command::{EraseFields, Freeze, Operator};
-use crate::state::budget::decided::change_budget;
+use crate::command::{EraseFields, Freeze};
 use crate::state::charter::charter;
 use crate::state::erasure::charges::HomeErasures;
 use crate::state::erasure::frozen_periods;
@@ -15,6 +14,7 @@ use crate::state::rows::{
 use crate::state::{chains, releases, tables, view};
 use crate::{FREEZES_MAX, FREEZES_PER_PERSON_MAX};
 use quorate_authz::auditor::AUDITORS_MAX;
+use quorate_authz::budget::change_budget;
 use quorate_authz::officers::{
     Action, EXPORT_BUDGET_MS_MAX, EXTRA_BUDGET_MS_MAX, HOLD_MS, MOVE_MS, NODE_APPROVAL_MS,
     RELEASE_BUDGET_MIN, Roster, ShredKey, ThawScope,
@@ -23,7 +23,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, DeviceId, WallMs};
 use quorate_log::archive::{BUNDLE_ENTRIES, is_archived};
-use quorate_log::{Event, Subject};
+use quorate_log::{Event, Operator, Subject};
 use quorate_protocol::peer::{FreezeScope, KeyRef};
 
 fn record_operator(draft: &mut Draft<'_>, operator: &Operator, reason: &str) {

@@ -7,15 +7,13 @@ use super::officers::freeze_scope;
 use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::state::rows::WaitingRow;
-use crate::state::waiting::{
-    REPLACE_WITNESSES_MS, WAITING_MAX, WaitsFor, is_permission, outdates, revokes, waiting,
-    waits_for,
-};
+use crate::state::waiting::{WAITING_MAX, WaitsFor, outdates, waiting, waits_for};
 use crate::state::witness::lost;
 use crate::state::{tables, view};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::officers::{
-    Action, ErasureScope, Proposal, ProposalId, ProposalOutcome, Roster,
+    Action, ErasureScope, Proposal, ProposalId, ProposalOutcome, REPLACE_WITNESSES_MS, Roster,
+    is_permission, revokes,
 };
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;

@@ -5,14 +5,14 @@
 
 use super::{Draft, Run};
 use crate::command::reply::{Effect, Granted, ReleaseGranted};
-use crate::state::budget::{
-    ACCOUNT_BUDGET, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET, SEARCH_BUDGET,
-};
 use crate::state::erasure::pending::pending;
 use crate::state::retention::prune_some;
 use crate::state::rows::{self, RequestKey, RequestRow, ShareRow, TombstoneCause};
 use crate::state::tables;
 use crate::state::view::{self, Held};
+use quorate_authz::budget::{
+    ACCOUNT_BUDGET, Budget, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET, SEARCH_BUDGET,
+};
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::grant::GrantRefusal;
 use quorate_core::crypto::labels;

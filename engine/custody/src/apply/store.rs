@@ -2,12 +2,13 @@
 
 use super::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::command::{KeyKind, Rewrap, StoreItem, StoreShares};
+use crate::command::{Rewrap, StoreItem, StoreShares};
 use crate::state::erasure::remaining::precedes_erasure;
 use crate::state::moves::homes_that_left;
 use crate::state::rows::{ShareRow, VersionState};
 use crate::state::{epochs, tables, view};
 use quorate_authz::orders::StoredEpoch;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::HomeId;
 use quorate_core::types::kv::KvError;
 use quorate_log::{Event, KeyOutcome};

@@ -1,31 +1,11 @@
 //! Commands about key versions and the nodes that hold them.
 
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::NodeId;
 use quorate_protocol::peer::SealingKeyStatement;
 use quorate_protocol::program::Program;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum KeyKind {
-    /// Encrypts shares in transit.
-    Sealing,
-    /// Encrypts shares at rest.
-    Wrapping,
-}
-
-quorate_core::key_part! { enum KeyKind { Sealing = 0, Wrapping = 1 } }
-
-impl KeyKind {
-    /// Returns the name used in log entries, vault labels and status.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            KeyKind::Sealing => "sealing",
-            KeyKind::Wrapping => "wrapping",
-        }
-    }
-}
 
 /// Records that a node has stored a key version durably.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,8 @@
 //! Commands about checkpoints and audits of logs.
 
-use super::Operator;
 use quorate_core::types::{AuditorId, CustodianId, HomeId, NodeId};
-use quorate_log::Hash;
 use quorate_log::archive::ArchivedEntry;
+use quorate_log::{Hash, Operator};
 use quorate_protocol::peer::RegisterCheckpoint;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

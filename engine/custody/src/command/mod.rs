@@ -23,8 +23,9 @@ use quorate_core::crypto::wrap::WRAPPED_LEN;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{AccountId, ChatId, CustodianId, HomeId, NodeId, PolicyId, WallMs};
 use quorate_log::archive::ArchivedEntry;
-use quorate_log::publish::{CHECKPOINT_BYTES_MAX, PROOF_HASHES_MAX};
-use quorate_log::{EntryRandomness, HexBytes, OperatorMark};
+use quorate_log::publish::PROOF_HASHES_MAX;
+use quorate_log::{EntryRandomness, Operator};
+use quorate_protocol::api::audit::AUDIT_NOTE_BYTES_MAX;
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DUE_KEYS_MAX, HandedStatement};
 use quorate_protocol::erasure::EraseCause;
 use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX, KeyRef};
@@ -38,8 +39,6 @@ pub const COMMANDS_PER_PROPOSAL_MAX: usize = 256;
 pub const REASON_BYTES_MAX: usize = 1024;
 pub const OPERATOR_NAME_BYTES_MAX: usize = 128;
 pub const VOTERS_MAX: usize = 64;
-/// Limit for a checkpoint with the signature of its log and of one auditor.
-pub const AUDIT_NOTE_BYTES_MAX: usize = CHECKPOINT_BYTES_MAX + 1024;
 /// Limit for a checkpoint with all its cosignatures.
 const COSIGNED_BYTES_MAX: usize = 32 << 10;
 /// Limit for the entries of one [`ArchiveStep::RestoreRows`]. The largest entry is much smaller.
@@ -212,20 +211,6 @@ impl Chained {
     /// Wraps a statement that a client, an authority or a home submitted.
     pub fn by_client(envelope: Envelope) -> Self {
         Self { source: Source::Client, senders: BTreeMap::new(), envelope }
-    }
-}
-
-/// An operator of this custodian, identified by a client certificate.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Operator {
-    pub name: String,
-    /// Hash of the certificate.
-    pub certificate: [u8; 32],
-}
-
-impl Operator {
-    pub(crate) fn mark(&self) -> OperatorMark {
-        OperatorMark { name: self.name.clone(), certificate: HexBytes(self.certificate) }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Commands that report on other entities: their decisions, and unapproved descriptors.
 
-use super::{Officers, Operator};
+use super::Officers;
 use quorate_core::types::{AuthorityId, CustodianId, HomeId};
+use quorate_log::Operator;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,7 @@
 pub(crate) mod departure;
 pub(crate) mod moves;
 mod planted;
-pub(crate) mod possession;
+pub(crate) mod share_checks;
 
 use crate::command::reply::{Applied, Committed, Effect, Granted, ReleaseGranted};
 use crate::command::{
@@ -19,7 +19,7 @@ use quorate_authz::grant::{GRANT_BYTES_MAX, GrantHash, KnownGrants};
 use quorate_authz::standing::DeviceStanding;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::seal::{
-    ENCAPSULATED_LEN, Receiver, RecipientKey, RecipientPublic, ReleaseBinding, SEALED_LEN,
+    ENCAPSULATED_LEN, Place, Receiver, RecipientKey, RecipientPublic, ReleaseBinding, SEALED_LEN,
     SealError, Sender, ShareBinding, deal_info, release_info,
 };
 use quorate_core::crypto::sign::SigningKey;
@@ -27,8 +27,8 @@ use quorate_core::crypto::wrap::{unwrap, wrap};
 use quorate_core::sharing::commitment_holds;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EPOCHS_MAX, EpochNo, HomeId, KeyEpoch,
-    KeyId, KeyPurpose, NodeId, PolicyId, Share, WallMs, WrappingKey,
+    AccountId, CustodianId, DeploymentId, DeviceId, EPOCHS_MAX, EpochNo, HomeId, KeyEpoch, KeyId,
+    NodeId, Share, WallMs, WrappingKey,
 };
 use quorate_protocol::erasure::{EraseOutcome, EraseRequest};
 use quorate_protocol::peer::{
@@ -38,32 +38,6 @@ use quorate_protocol::peer::{
 };
 use rand_core::CryptoRng;
 use std::collections::BTreeSet;
-
-/// Identifies a custodian within a deployment. Every ciphertext is bound to it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
-    pub deployment: DeploymentId,
-    pub custodian: CustodianId,
-}
-
-impl Place {
-    pub fn binding(
-        &self,
-        chat: ChatId,
-        key_id: KeyId,
-        purpose: KeyPurpose,
-        policy: PolicyId,
-    ) -> ShareBinding {
-        ShareBinding {
-            deployment: self.deployment,
-            custodian: self.custodian.clone(),
-            chat,
-            key_id,
-            purpose,
-            policy,
-        }
-    }
-}
 
 /// The wrapping key versions a node has loaded.
 pub trait WrappingKeys {

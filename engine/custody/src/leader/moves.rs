@@ -2,11 +2,11 @@
 
 use crate::command::reply::{Applied, Committed, Effect};
 use crate::command::{MoveStep, MovedShare, Wrapped};
-use crate::leader::{Place, WrappingKeys, check_epoch, check_keys, nonce, planted, unwrap_checked};
+use crate::leader::{WrappingKeys, check_epoch, check_keys, nonce, planted, unwrap_checked};
 use crate::state::moves::{MoveError, Route};
 use crate::state::view::Held;
 use quorate_authz::chain::most_reported;
-use quorate_core::crypto::seal::{RecipientKey, open_parts, parts_info, seal_parts};
+use quorate_core::crypto::seal::{Place, RecipientKey, open_parts, parts_info, seal_parts};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::crypto::wrap::wrap;
 use quorate_core::policy::Policy;

@@ -3,7 +3,6 @@
 //! Pruning removes entries and their disclosed fields. Their hashes stay, so all roots and proofs
 //! remain valid, and a saved copy of an entry can still be verified.
 
-use super::retention::FIELDS_KEEP_MS;
 use super::rows::{AuditedRow, PrunedRow, SweepRow};
 use crate::command::Prune;
 use crate::state::tables;
@@ -11,7 +10,7 @@ use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{HomeId, WallMs};
 use quorate_log::archive::{PERIOD_MS_MAX, archived_time};
 use quorate_log::publish::WIDTH;
-use quorate_log::{Entry, Log, entry_bytes};
+use quorate_log::{Entry, FIELDS_KEEP_MS, Log, entry_bytes};
 use quorate_protocol::peer::RegisterSeen;
 
 /// Limit for one [`Prune`] command.

@@ -2,12 +2,12 @@
 //!
 //! The reasons are in `docs/decisions/0022-officers-approve-key-access.md`.
 
-use crate::command::KeyKind;
 use crate::state::rows::VersionState;
 use crate::state::tables;
 use crate::state::view::key_version;
 use crate::state::waiting::has_stored_shares;
 use quorate_authz::officers::KeyHash;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, NodeId, WallMs};
 use serde::{Deserialize, Serialize};

@@ -10,14 +10,12 @@ use quorate_authz::membership::{
     ChatAction, ChatChange, ChatStatement, Member, MembershipDelta, NO_EPOCH,
 };
 use quorate_authz::officers::OrderScope;
-use quorate_authz::orders::SCOPE_MAX;
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, WallMs};
+use quorate_protocol::order_chats::ORDER_CHATS_MAX;
 use std::collections::BTreeSet;
 
-/// Limit for the chats that the accounts of one order resolve to.
-pub const ORDER_CHATS_MAX: usize = 4 * SCOPE_MAX;
 /// Limit for the memberships scanned for one order.
 pub const MEMBERSHIPS_READ_MAX: usize = 16_384;
 

@@ -1,9 +1,9 @@
 //! The replicated state: tables, rows and queries.
 
 pub(crate) mod accounts;
+pub(crate) mod allowances;
 pub(crate) mod archive;
 pub(crate) mod audits;
-pub(crate) mod budget;
 pub(crate) mod chains;
 pub(crate) mod charter;
 pub(crate) mod epochs;
@@ -18,6 +18,7 @@ pub(crate) mod releases;
 pub(crate) mod retention;
 pub(crate) mod rows;
 pub(crate) mod standings;
+pub(crate) mod storage;
 pub mod tables;
 pub(crate) mod view;
 pub(crate) mod waiting;

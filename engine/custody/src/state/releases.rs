@@ -4,8 +4,8 @@
 //! Unlike an index by account, the links are in the order of the log, so they expire with its
 //! disclosed fields. Each home has its own list, because an entry's number tells when it was written.
 
+use crate::state::allowances::account_allowance;
 use crate::state::audits::fields_kept_from;
-use crate::state::budget::decided::account_allowance;
 use crate::state::retention::{Age, Expires};
 use crate::state::rows::LastRelease;
 use crate::state::tables;

@@ -6,13 +6,11 @@
 use quorate_core::types::kv::{Kv, KvError, Row};
 use quorate_core::types::table::{Key, KeyPart, Nothing, RowFormat, StartsWith, Table, TableId};
 use quorate_core::types::{AccountId, ChatId, WallMs};
+use quorate_log::FIELDS_KEEP_MS;
 use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
-
-/// Disclosed fields may be erased at this age, which leaves a day until the limit of 365.
-pub const FIELDS_KEEP_MS: u64 = 364 * 24 * 60 * 60 * 1000;
 
 /// A row's time can be this much later than the entry that wrote it, as a mandate's end is.
 const ROW_LEAD_MS: u64 = 2 * 24 * 60 * 60 * 1000;

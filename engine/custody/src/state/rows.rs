@@ -3,7 +3,8 @@
 //! A field `entry` is the index of the log entry that wrote the row, and all times are entry times.
 
 use super::retention::{Age, Expires, Named, Subject};
-use crate::command::{NewerShare, Operator, Wrapped};
+use crate::command::{NewerShare, Wrapped};
+use quorate_authz::budget::{BucketRow, ExtraBudgets, Spender};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountState;
 use quorate_authz::membership::ChatSummary;
@@ -15,8 +16,8 @@ use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, DeviceId, EpochNo,
     GrantId, HomeId, KeyEpoch, KeyId, NodeId, PolicyId, RequestId, StatementHash, WallMs,
 };
-use quorate_log::Hash;
 use quorate_log::publish::SeenCheckpoint;
+use quorate_log::{Hash, Operator};
 use quorate_protocol::backup::DeletionCursor;
 use quorate_protocol::peer::{FreezeScope, SealingKeyStatement};
 use quorate_protocol::reshare::Generation;
@@ -324,44 +325,6 @@ pub(crate) struct SweepRow {
     pub next: Vec<u8>,
 }
 
-/// Whose bucket of a [`Budget`] pays.
-#[derive(Clone, Debug)]
-pub(crate) enum Spender {
-    /// All who have no bucket of their own.
-    Anybody,
-    Account(AccountId),
-    Home(HomeId),
-    HomeNode(HomeId, NodeId),
-    /// A home's restore drills.
-    Drills(HomeId),
-    /// A home's moves of shares.
-    Moves(HomeId),
-    /// A home's checkpoints of its register.
-    Register(HomeId),
-    /// The releases for an account at one home.
-    Reader(AccountId, HomeId),
-}
-
-quorate_core::key_part! {
-    enum Spender {
-        Anybody = 0,
-        Account(account) = 1,
-        Home(home) = 2,
-        HomeNode(home, node) = 3,
-        Drills(home) = 4,
-        Moves(home) = 5,
-        Register(home) = 6,
-        Reader(account, home) = 7,
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct BucketRow {
-    /// Tokens times [`HOUR_MS`], so that refilling by the millisecond loses nothing.
-    pub(super) level: u64,
-    pub(super) time_ms: WallMs,
-}
-
 /// What one home has paid for rows.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct StorageRow {
@@ -393,6 +356,16 @@ pub(crate) struct UnloggedRow {
 impl Expires for UnloggedRow {
     fn remainder(self, age: Age) -> Option<Self> {
         (self.time_ms >= age.limit_ms()).then_some(self)
+    }
+}
+
+impl Expires for ExtraBudgets {
+    fn remainder(mut self, age: Age) -> Option<Self> {
+        for extra in self.used.values_mut().flatten().chain(&mut self.decided) {
+            *extra = extra.filter(|extra| age.now_ms < extra.until_ms);
+        }
+        self.used.retain(|_, used| used.iter().any(Option::is_some));
+        self.decided.iter().any(Option::is_some).then_some(self)
     }
 }
 
@@ -445,7 +418,7 @@ pub(crate) struct AcceptedErasure {
     pub(crate) epoch: KeyEpoch,
     pub(crate) entry: u64,
     pub(crate) since_ms: WallMs,
-    /// When the home last asked, or up to [`RENEW_MS`] earlier.
+    /// When the home last asked, or up to `RENEW_MS` earlier.
     pub(crate) asked_ms: WallMs,
     pub(crate) statement: Option<StatementHash>,
 }
@@ -632,30 +605,6 @@ pub struct ArchiveRow {
     pub(crate) first_fields_file: u64,
     /// The bundles that the officers last declared lost, and the entry of that decision.
     pub(crate) declared_lost: Option<(std::ops::RangeInclusive<u64>, u64)>,
-}
-
-/// A token bucket that pays for an account's releases before its ordinary budget does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExtraBudget {
-    /// The entry in which the officers decided it.
-    pub entry: u64,
-    /// The device whose export it is for. Such a bucket never refills.
-    pub exporter: Option<DeviceId>,
-    /// The capacity, and for a raised budget also the hourly refill.
-    pub keys: u32,
-    pub until_ms: WallMs,
-    pub level: u64,
-    pub time_ms: WallMs,
-}
-
-/// An account's extra budgets, in the order in which they pay: that for an export, the raised one.
-///
-/// Each home has its own copy, so that it can neither see nor use up what the account has at others.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ExtraBudgets {
-    pub decided: [Option<ExtraBudget>; 2],
-    /// The copies that have paid for a release.
-    pub used: BTreeMap<HomeId, [Option<ExtraBudget>; 2]>,
 }
 
 /// The entry of an account's newest release at one home.

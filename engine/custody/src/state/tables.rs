@@ -9,22 +9,24 @@ use super::retention::{
     About, Rules, TableRules, TimeIndex, a_year_by, a_year_in_order, a_year_with, for_ever, until,
 };
 use super::rows::{
-    AcceptedErasure, AccountRow, ArchiveRow, AuditedRow, BucketRow, Cancellation, CharterRow,
-    ChatRow, ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ExtraBudgets, ForkRow,
-    FormerRoles, FormerWriter, FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow,
-    HomeRow, KeptDeletionKey, LastRelease, LinkRow, LossDeclaration, LossReport, LostRow,
-    MandateRow, MembershipPeriod, MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow,
-    PrunedRow, RequestKey, RequestRow, ShareRow, Spender, StorageRow, SweepRow, Tombstone,
-    UnloggedRow, VersionRow, WaitingRow, Withdrawals, WitnessedRow,
+    AcceptedErasure, AccountRow, ArchiveRow, AuditedRow, Cancellation, CharterRow, ChatRow,
+    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles,
+    FormerWriter, FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow,
+    KeptDeletionKey, LastRelease, LinkRow, LossDeclaration, LossReport, LostRow, MandateRow,
+    MembershipPeriod, MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow,
+    RequestKey, RequestRow, ShareRow, StorageRow, SweepRow, Tombstone, UnloggedRow, VersionRow,
+    WaitingRow, Withdrawals, WitnessedRow,
 };
-use crate::command::{KeyKind, Move};
+use crate::command::Move;
 use quorate_authz::auditor::Auditor;
+use quorate_authz::budget::{self, BucketRow, ExtraBudgets, Spender};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountHistory, AuthorityRecord};
 use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
 use quorate_authz::officers::{ErasureScope, KeyHash, ProposalId, ProposalState, Roster};
 use quorate_authz::orders::OrderState;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, Table};
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CustodianId, EpochNo, HomeId, KeyId, NodeId,
@@ -173,21 +175,22 @@ quorate_core::tables! {
     pub(crate) EVIDENCE_AGE: TimeIndex<StatementHash> = Table::new(0xb7, "evidence-age"),
         { about: About::Chat, kept: a_year_with(EVIDENCE) };
     /// Token buckets by the budget's number, except those of accounts.
-    pub(crate) BUDGET: Table<(u8, Spender), BucketRow> = Table::new(0x1a, "budget"),
+    pub(crate) BUDGET: Table<(u8, Spender), BucketRow> = budget::tables::BUDGET,
         { about: About::Home, kept: for_ever("there are only a few for each home and node") };
     /// An account's token buckets for all homes together, by the budget's number.
     pub(crate) ACCOUNT_BUCKET: Table<(AccountId, u8), BucketRow> =
-        Table::new(0x1c, "account-budget"),
+        budget::tables::ACCOUNT_BUCKET,
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// An account's token buckets for releases at each home, by the budget's number.
     pub(crate) READER_BUCKET: Table<(AccountId, HomeId, u8), BucketRow> =
-        Table::new(0x2f, "reader-budget"),
+        budget::tables::READER_BUCKET,
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// The overall release budget that officers have set, in keys per hour.
-    pub(crate) RELEASE_BUDGET: Table<(), u32> = Table::new(0x1d, "release-budget"),
+    pub(crate) RELEASE_BUDGET: Table<(), u32> = budget::tables::RELEASE_BUDGET,
         { about: About::Custodian, kept: until("officers replace or withdraw it") };
     /// The release budgets that officers gave each account, besides its ordinary one.
-    pub(crate) EXTRA_BUDGET: Table<AccountId, ExtraBudgets> = Table::new(0x1e, "extra-budget"),
+    pub(crate) EXTRA_BUDGET: Table<AccountId, ExtraBudgets> =
+        budget::tables::EXTRA_BUDGET,
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// The number of refusals that got no log entry.
     pub(crate) UNLOGGED: Table<Spender, UnloggedRow> = Table::new(0x2e, "unlogged-refusals"),

@@ -1,10 +1,9 @@
 //! Queries about shares, key versions, freezes, officers and orders.
 
 use super::rows::{EpochKey, HomeChat};
-use crate::command::{FREEZES_MAX, KeyKind, VOTERS_MAX};
+use crate::command::{FREEZES_MAX, VOTERS_MAX};
 use crate::state::chains::chat_home;
 use crate::state::epochs;
-use crate::state::memberships::ORDER_CHATS_MAX;
 use crate::state::rows::{
     FreezeKind, FreezeRow, PolicyRow, ShareRow, Tombstone, VersionRow, VersionState,
 };
@@ -18,6 +17,7 @@ use quorate_authz::officers::{
 };
 use quorate_authz::orders::{EPOCH_RUN_MS_MAX, OrderState, ScopedEpoch, StoredEpoch, in_scope};
 use quorate_core::crypto::seal::RecipientPublic;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
@@ -25,7 +25,7 @@ use quorate_core::types::{
     PolicyId, WallMs,
 };
 use quorate_log::Log;
-use quorate_protocol::order_chats::ChatHomes;
+use quorate_protocol::order_chats::{ChatHomes, ORDER_CHATS_MAX};
 use quorate_protocol::peer::{Feed, FreezeScope, SealingKeyStatement};
 use quorate_protocol::program::StartedRow;
 use serde::{Deserialize, Serialize};

@@ -15,7 +15,8 @@
 //! a custodian can be set up while the others do not run yet.
 //!
 //! There is no deadlock. Cosigning needs only a descriptor, not an approval. A new set of custodians
-//! is cosigned by the old set, or else approved a second time after [`REPLACE_WITNESSES_MS`].
+//! is cosigned by the old set, or else approved a second time after
+//! [`REPLACE_WITNESSES_MS`](quorate_authz::officers::REPLACE_WITNESSES_MS).
 //!
 //! A restriction cancels the waiting permissions that it contradicts. The others are checked again
 //! when they take effect, against the officers, quorum and floor of that moment. An entry
@@ -27,16 +28,13 @@ use crate::state::losses::lost_witnesses;
 use crate::state::tables;
 use crate::state::witness::cosigned;
 use quorate_authz::chain::ChainId;
-use quorate_authz::identity::RECOVERY_WAIT_MS;
-use quorate_authz::officers::{Action, COOL_OFF_MS_MIN, Roster};
+use quorate_authz::officers::{Action, Roster, revokes};
 use quorate_authz::orders::{OrderState, OrderStatus};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, WallMs};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const WAITING_MAX: usize = 256;
-/// A set of custodians that has waited this long takes effect when it is approved again.
-pub const REPLACE_WITNESSES_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
 /// The other custodians, and how much of this log each has cosigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,84 +150,6 @@ pub fn order_status(
         true => status,
         false => OrderStatus::Uncosigned,
     })
-}
-
-/// Returns whether `act` allows more than before, and must wait for cosignatures.
-pub fn is_permission(act: &Action, roster: &Roster) -> bool {
-    match act {
-        Action::Thaw { .. }
-        | Action::Hold { .. }
-        | Action::CancelErasures { .. }
-        | Action::SetErasureBudget { .. }
-        | Action::SetReleaseBudget { .. }
-        | Action::RaiseAccountBudget { .. }
-        | Action::AllowExport { .. }
-        | Action::AcceptCharter(_)
-        | Action::ApprovePolicy { .. }
-        | Action::ApproveMove { .. }
-        | Action::ApproveHome { .. }
-        | Action::ApproveAuthority { .. }
-        | Action::ApproveCustodians { .. }
-        | Action::ApproveNode { .. }
-        | Action::ApproveSlot { .. }
-        | Action::SetWitnesses { .. }
-        | Action::AdmitAuditor { .. }
-        | Action::SettleChat(_)
-        | Action::SettleFork { .. }
-        | Action::DeclareBundlesLost { .. }
-        | Action::AddOfficer { .. }
-        | Action::ReplaceKey { .. } => true,
-        Action::DeclareLost { custodians, .. } => !custodians.is_empty(),
-        Action::SetQuorum { quorum } => usize::from(*quorum) < roster.quorum(),
-        Action::SetWaits { waits } => {
-            let now = roster.waits();
-            let shorter = |new: Option<u64>, old: Option<u64>, unset: u64| {
-                new.is_some_and(|new| new < old.unwrap_or(unset))
-            };
-            shorter(waits.cool_off_ms, now.cool_off_ms, COOL_OFF_MS_MIN)
-                || shorter(waits.recovery_ms, now.recovery_ms, RECOVERY_WAIT_MS)
-        }
-        // Removing an officer can only lower the number of approvals.
-        Action::RemoveOfficer { .. }
-        | Action::RaiseFloor { .. }
-        | Action::Shred { .. }
-        | Action::Leave
-        | Action::EndHold { .. }
-        | Action::WithdrawBudget { .. }
-        | Action::DismissAuditor { .. }
-        | Action::WithdrawHome { .. }
-        | Action::WithdrawAuthority { .. }
-        | Action::EndorseOfficers { .. }
-        | Action::AcceptCheckpoint { .. } => false,
-    }
-}
-
-/// Returns whether `restriction` takes away what `permission` would allow.
-pub fn revokes(restriction: &Action, permission: &Action) -> bool {
-    match (restriction, permission) {
-        (Action::WithdrawHome { home: id }, Action::ApproveHome { home, .. }) => id == home,
-        (Action::WithdrawAuthority { authority: id }, Action::ApproveAuthority { record }) => {
-            *id == record.id
-        }
-        (Action::DismissAuditor { auditor: id }, Action::AdmitAuditor { auditor }) => {
-            *id == auditor.id()
-        }
-        (
-            Action::WithdrawBudget { account },
-            Action::SetReleaseBudget { .. }
-            | Action::RaiseAccountBudget { .. }
-            | Action::AllowExport { .. },
-        ) => *account == permission.budget_account(),
-        (Action::EndHold { chat: id }, Action::Hold { chat }) => id == chat,
-        (Action::DeclareLost { policy: a, .. }, Action::DeclareLost { policy: b, .. }) => {
-            a == b || a.is_none() || b.is_none()
-        }
-        (Action::SetQuorum { .. }, Action::SetQuorum { .. }) => true,
-        (Action::SetWaits { waits: new }, Action::SetWaits { waits: old }) => {
-            new.cool_off_ms.and(old.cool_off_ms).or(new.recovery_ms.and(old.recovery_ms)).is_some()
-        }
-        _ => false,
-    }
 }
 
 /// Returns whether `permission` would undo the decision `later`, which may be a permission, too.

@@ -1,6 +1,9 @@
 //! Accounts and chats at a custodian: rows, log entries, forks, catching up.
 
 use super::*;
+use quorate_authz::budget::{
+    REFUSAL_BUDGET, REPETITION_BUDGET, STATEMENT_BUDGET, STATEMENT_RESERVE, has_statement_budget,
+};
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::*;
@@ -707,7 +710,7 @@ fn the_statement_budget_stops_growth_but_no_removal_and_no_catching_up() {
         !refused(&effect, "budget")
     };
     let spend = |w: &mut World, tokens| {
-        let spender = crate::state::rows::Spender::Account(admin);
+        let spender = quorate_authz::budget::Spender::Account(admin);
         STATEMENT_BUDGET.spend_for(&mut w.b.kv, &spender, w.b.clock, tokens).unwrap().is_ok()
     };
     // Leaves what a statement may cost if 400,000 members have to fit.

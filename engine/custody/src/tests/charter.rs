@@ -6,7 +6,8 @@ use super::waiting::cosign;
 use super::*;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    CharterRevision, DocumentHash, Floor, KeyHash, MOVE_MS, Proposal, ProposalId, Subject, Verdict,
+    CharterRevision, DocumentHash, Floor, KeyHash, MOVE_MS, Proposal, ProposalId,
+    REPLACE_WITNESSES_MS, Subject, Verdict,
 };
 
 pub(super) fn identity(name: &str) -> [u8; 32] {

@@ -1,6 +1,7 @@
 //! Logging of key events, and the limit on key handovers.
 
 use super::*;
+use quorate_core::crypto::seal::Place;
 use quorate_log::{EntryKind, Event, HexBytes};
 
 fn event(what: KeyEventKind, node: NodeId, operator: Option<Operator>) -> Command {

@@ -1,6 +1,7 @@
 //! Every reason to refuse a grant, decided in `apply`, with a log entry of its own.
 
 use super::*;
+use quorate_authz::budget::{ACCOUNT_BUDGET, SEARCH_BUDGET, change_budget, overall_budget};
 use quorate_authz::service::SERVICE_TYP;
 use quorate_core::types::kv::Kv;
 use quorate_log::{DisclosedKind, KeyOutcome};

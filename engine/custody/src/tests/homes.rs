@@ -3,6 +3,7 @@
 use super::chains::{World, of_account, of_chat, public, signed};
 use super::charter::{accept, any_of, ids, moving, revision};
 use super::*;
+use quorate_authz::budget::{ABANDON_BUDGET, ACCOUNT_BUDGET, change_budget};
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};

@@ -31,12 +31,13 @@ use quorate_authz::grant::{
 use quorate_authz::officers::{Action, ShredKey, Statement, ThawScope, testkit as kit};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead, MemKv};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::table::{Key, RowFormat, Table};
 use quorate_core::types::*;
-use quorate_log::{Entry, Log, NodeSource, leaf_hash, testkit::naive};
+use quorate_log::{Entry, Log, NodeSource, Operator, leaf_hash, testkit::naive};
 use quorate_protocol::peer::*;
 use rand::SeedableRng;
 use rand_chacha::ChaCha20Rng;

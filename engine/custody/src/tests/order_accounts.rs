@@ -12,6 +12,7 @@ use quorate_authz::officers::*;
 use quorate_authz::officers::{COOL_OFF_MS_MIN, Order, OrderScope};
 use quorate_authz::orders::*;
 use quorate_log::DisclosedKind;
+use quorate_protocol::order_chats::ORDER_CHATS_MAX;
 
 fn scope(accounts: &[AccountId], from_ms: u64, to_ms: u64) -> OrderScope {
     OrderScope {

@@ -3,7 +3,7 @@
 use super::*;
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{
-    Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
+    Place, Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
 };
 use quorate_core::sharing::commitment;
 

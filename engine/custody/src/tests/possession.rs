@@ -2,9 +2,12 @@
 
 use super::*;
 use quorate_authz::auditor::Auditor;
+use quorate_authz::budget::POSSESSION_BUDGET;
+use quorate_core::crypto::seal::Place;
 use quorate_core::crypto::wrap::{WRAPPED_LEN, wrap};
 use quorate_core::sharing::{commitment, possession};
 use quorate_log::{Event, HexBytes};
+use quorate_protocol::possession::{Found, PossessionAnswer, PossessionRequest};
 
 const NONCE: HexBytes<32> = HexBytes([0x4e; 32]);
 

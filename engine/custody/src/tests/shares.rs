@@ -1,7 +1,9 @@
 //! Storing, releasing and destroying shares.
 
 use super::*;
+use quorate_authz::budget::{ABANDON_BUDGET, SHRED_BUDGET};
 use quorate_log::{EntryKind, KeyOutcome};
+use quorate_protocol::erasure::ABANDON_MS_MAX;
 
 #[test]
 fn stores_are_write_once() {

@@ -2,10 +2,11 @@
 
 use crate::apply::context::Context;
 use crate::command::{Prove, Reply};
-use crate::limits::{BATCH_ITEMS_MAX, RECEIPT_MS_MAX};
+use crate::limits::BATCH_ITEMS_MAX;
 use crate::rows::{KvResult, ProofRow, ReceiptKey, table};
 use quorate_core::types::table::Key;
 use quorate_log::publish::NOTE_BYTES_MAX;
+use quorate_protocol::api::journal::RECEIPT_MS_MAX;
 use quorate_protocol::peer::Receipt;
 
 /// Hashes of a proof for each receipt. No tree has more levels.

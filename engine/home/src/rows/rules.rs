@@ -3,9 +3,10 @@
 //! The code that deletes chats, closes accounts, writes and loads backups, and sweeps reads these
 //! properties from [`TABLES`](super::table::TABLES). It has no list of tables of its own.
 
-use crate::limits::{METADATA_MS_MAX, RECEIPT_MS_MAX};
+use crate::limits::METADATA_MS_MAX;
 use quorate_core::types::table::{StartsWith, Table};
 use quorate_core::types::{AccountId, ChatId, WallMs};
+use quorate_protocol::api::journal::RECEIPT_MS_MAX;
 use quorate_protocol::backup::REMOVED_ROW;
 use std::marker::PhantomData;
 

@@ -3,11 +3,12 @@
 use super::fixtures::{Shard, id};
 use crate::command::Prove;
 use crate::proofs::{self, UnprovenReceipt};
-use crate::{Command, RECEIPT_MS_MAX, Reply};
+use crate::{Command, Reply};
 use quorate_core::types::RequestId;
 use quorate_log::publish::PathHashes;
 use quorate_log::testkit::{Naive, naive};
 use quorate_log::{Hash, leaf_hash};
+use quorate_protocol::api::journal::RECEIPT_MS_MAX;
 use quorate_protocol::peer::Receipt;
 
 fn leaves() -> Vec<Hash> {

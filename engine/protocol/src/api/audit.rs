@@ -4,7 +4,11 @@ pub use quorate_log::publish::{BundleFields, EntryFields};
 
 use super::registry::{AccountTip, Statement};
 use quorate_authz::envelope::Envelope;
+use quorate_log::publish::CHECKPOINT_BYTES_MAX;
 use serde::{Deserialize, Serialize};
+
+/// Limit for a checkpoint with the signature of its log and of one auditor.
+pub const AUDIT_NOTE_BYTES_MAX: usize = CHECKPOINT_BYTES_MAX + 1024;
 
 /// The path of a route that is no operation, because it has its own format or takes a token.
 ///

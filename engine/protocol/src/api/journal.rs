@@ -11,6 +11,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+pub const RECEIPTS_PER_FILE: usize = 4096;
+/// How long receipts stay in the journal: enough for a yearly audit that runs late.
+///
+/// This may exceed the limit for metadata, because a receipt names no account, device or chat.
+pub const RECEIPT_MS_MAX: u64 = 400 * 24 * 3600 * 1000;
+
 /// All policies that a home reports to have split keys under.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

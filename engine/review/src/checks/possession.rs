@@ -11,9 +11,9 @@ use crate::finding::{Code, Finding, Notes};
 use crate::input::{self, AuditInfo, AuditRequest, PoliciesByHome};
 use crate::replay::{ReplayedLogs, Share, moves};
 use quorate_core::types::{CustodianId, HomeId, KeyId, WallMs};
-use quorate_custody::{Found, PossessionAnswer};
 use quorate_log::HexBytes;
 use quorate_protocol::api::drills::ShareAnswer;
+use quorate_protocol::possession::{Found, PossessionAnswer};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

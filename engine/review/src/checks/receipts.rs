@@ -7,7 +7,7 @@ use crate::finding::{Code, Notes, disputants};
 use crate::input::{AuditInfo, Party, ReceiptLine};
 use crate::replay::{ReleaseRecord, Replay, ReplayedLogs};
 use quorate_core::types::{CustodianId, HomeId, WallMs};
-use quorate_home::RECEIPT_MS_MAX;
+use quorate_protocol::api::journal::RECEIPT_MS_MAX;
 use quorate_protocol::peer::Receipt;
 use std::collections::{BTreeMap, BTreeSet};
 

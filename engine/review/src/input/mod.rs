@@ -7,7 +7,7 @@
 //! | `logs/CUSTODIAN/…` | `checkpoint`, `tile/…` and `openings/N` as the audit plane serves them, `orders`, and `former`: the checkpoint of the last audit |
 //! | `logs/CUSTODIAN/witnessed/NAME` | [`WitnessAnswer`](crate::WitnessAnswer) |
 //! | `homes/HOME/policies.json` | [`HomePolicies`] |
-//! | `homes/HOME/receipts/N.json` | up to [`RECEIPTS_PER_FILE`] of [`ReceiptLine`] |
+//! | `homes/HOME/receipts/N.json` | up to [`RECEIPTS_PER_FILE`](quorate_protocol::api::journal::RECEIPTS_PER_FILE) of [`ReceiptLine`] |
 //! | `possession/N.json` | [`PossessionReport`](crate::PossessionReport) |
 //! | `logs/CUSTODIAN/expired` | [`Expiry`](crate::Expiry) |
 //! | `acknowledgements.json` | [`Acknowledgements`](crate::Acknowledgements) |
@@ -40,7 +40,6 @@ pub const REGISTER: &str = "register.json";
 pub const JOURNAL_HEADERS: &str = "journal.json";
 pub const TAKEDOWNS: &str = "takedowns.json";
 const HOMES: &str = "homes/";
-pub const RECEIPTS_PER_FILE: usize = 4096;
 /// Enough for 400 days of a busy home.
 const RECEIPT_FILES_MAX: usize = 100_000;
 

@@ -5,8 +5,8 @@
 use crate::finding::Severity;
 use crate::replay::changes::list;
 use crate::words::{counted, of_home, time};
+use quorate_authz::budget::{ACCOUNT_BUDGET, ReleaseBudget, SEARCH_BUDGET};
 use quorate_core::types::{AccountId, HomeId, KeyId, WallMs};
-use quorate_custody::{ACCOUNT_BUDGET, ReleaseBudget, SEARCH_BUDGET};
 use quorate_log::{Entry, Event, KeyLine, KeyOutcome, LoggedName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -186,7 +186,7 @@ fn is_refusal(line: &KeyLine) -> bool {
 
 /// Reads how many refusals before this one got no entry of their own.
 fn unlogged(entry: &Entry) -> Option<u64> {
-    let text = entry.refused.as_deref()?.strip_suffix(quorate_custody::UNLOGGED_SUFFIX)?;
+    let text = entry.refused.as_deref()?.strip_suffix(quorate_log::UNLOGGED_SUFFIX)?;
     text.rsplit_once('(')?.1.parse().ok()
 }
 

@@ -2,10 +2,10 @@
 
 use super::Replay;
 use crate::finding::Code;
+use quorate_authz::budget::{ReleaseBudget, change_budget, set_overall_budget};
 use quorate_authz::officers::{Action, EXTRA_BUDGET_MS_MAX};
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{AccountId, DeviceId, WallMs};
-use quorate_custody::{ReleaseBudget, change_budget, set_overall_budget};
 use quorate_log::{Entry, EntryKind, LoggedName, RESTORE_DRILL, Release, SEARCH};
 use std::collections::BTreeMap;
 

@@ -7,9 +7,8 @@ use crate::finding::{Code, Findings};
 use crate::words::{counted, of_home, time};
 use quorate_authz::deletion::Mandate;
 use quorate_core::types::{KeyId, WallMs};
-use quorate_custody::{ABANDON_MS_MAX, FIELDS_KEEP_MS};
-use quorate_log::{Entry, EntryKind, KeyLine, KeyOutcome, LoggedName};
-use quorate_protocol::erasure::ERASE_DELAY_MS;
+use quorate_log::{Entry, EntryKind, FIELDS_KEEP_MS, KeyLine, KeyOutcome, LoggedName};
+use quorate_protocol::erasure::{ABANDON_MS_MAX, ERASE_DELAY_MS};
 use std::collections::BTreeMap;
 
 /// A deletion may wait a day each for the write margin, the home's voters and the successor.

@@ -15,8 +15,8 @@ use quorate_authz::grant::{
 use quorate_authz::membership::ChatKind;
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::{AccountId, DeviceId, GrantId, KeyId, RequestId, WallMs};
-use quorate_custody::DELETION_EVIDENCE_MS;
 use quorate_log::{Entry, EntryKind, Hash, KeyLine, Release, SEARCH};
+use quorate_protocol::erasure::DELETION_EVIDENCE_MS;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

@@ -11,14 +11,13 @@ use super::disclosed_fields::DisclosedFields;
 use quorate_authz::envelope::{Envelope, Signature};
 use quorate_authz::officers::{
     self, Action, Bootstrap, CharterRevision, Context, Decision, ErasureScope, OFFICERS_MIN,
-    OfficerKey, OfficerRefusal, ProposalOutcome, ProposalState, Roster, Statement, Subject,
-    ThawScope, Verdict,
+    OfficerKey, OfficerRefusal, ProposalOutcome, ProposalState, REPLACE_WITNESSES_MS, Roster,
+    Statement, Subject, ThawScope, Verdict, is_permission, revokes,
 };
 use quorate_core::crypto::labels;
 use quorate_core::types::{
     ChatId, CheckpointRef, CustodianId, DeploymentId, OfficerId, PolicyId, WallMs,
 };
-use quorate_custody::{REPLACE_WITNESSES_MS, is_permission, revokes};
 use quorate_log::{Entry, EntryKind, Hash, LoggedName, OfficersStatement};
 use std::collections::{BTreeMap, BTreeSet};
 

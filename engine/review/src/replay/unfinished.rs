@@ -14,8 +14,8 @@ use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::evidence::read_cancellation;
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, HomeId, KeyId, WallMs};
-use quorate_custody::RENEW_MS;
 use quorate_log::{Entry, Event, HexBytes, KeyOutcome, LoggedName, Subject};
+use quorate_protocol::erasure::RENEW_MS;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How far the clocks of a signing device and a home may differ.

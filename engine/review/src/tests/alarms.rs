@@ -61,7 +61,7 @@ fn refusals_are_summed_up_by_hour_so_that_a_stranger_cannot_flood_the_events() {
     assert_eq!(watch.kinds(|log| refuse(log, LATE, 4, &text)), [""; 0]);
     assert_eq!(watch.kinds(|log| refuse(log, LATE, 91, &text)), ["WARNING refusals"]);
     assert_eq!(watch.kinds(|log| refuse(log, LATE + HOUR, 1, &text)), ["note refusals"]);
-    let text = format!("no member (5000{}", quorate_custody::UNLOGGED_SUFFIX);
+    let text = format!("no member (5000{}", quorate_log::UNLOGGED_SUFFIX);
     assert_eq!(watch.kinds(|log| refuse(log, LATE + HOUR, 1, &text)), ["WARNING refusals"]);
     let alarms = &watch.w.audit().logs[&custodian("ch")].tally.alarms;
     assert_eq!(alarms.refusals(), [("grant_not_member", 102), ("unlogged", 5000)].into());

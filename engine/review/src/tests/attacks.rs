@@ -2,8 +2,8 @@
 
 use super::super::*;
 use super::world::*;
+use quorate_authz::budget::{ACCOUNT_BUDGET, SEARCH_BUDGET};
 use quorate_core::types::*;
-use quorate_custody::{ACCOUNT_BUDGET, SEARCH_BUDGET};
 use quorate_log::publish::{TlogPolicy, log_vkey, witness_vkey};
 use quorate_log::{Event, *};
 use quorate_protocol::peer::Receipt;

@@ -4,6 +4,7 @@ use super::super::*;
 use super::world::*;
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{Checkpoint, TileSource, TlogPolicy, tiles_of};
+use quorate_protocol::receipt_proof::ReceiptProof;
 
 fn pack(files: &Named) -> Vec<u8> {
     let listed = files.0.iter().map(|(name, b)| ManifestEntry::of(name.clone(), b));

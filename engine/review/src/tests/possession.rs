@@ -6,9 +6,9 @@ use quorate_authz::officers::DocumentHash;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::sharing::{commitment, possession};
 use quorate_core::types::*;
-use quorate_custody::{Found, PossessionAnswer, PossessionRequest, ShareFound};
 use quorate_log::{Event, *};
 use quorate_protocol::api::drills::ShareAnswer;
+use quorate_protocol::possession::{Found, PossessionAnswer, PossessionRequest, ShareFound};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NONCE: HexBytes<32> = HexBytes([0x4e; 32]);

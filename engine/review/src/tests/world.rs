@@ -12,12 +12,12 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::*;
-use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::publish::*;
 use quorate_log::{Event, *};
 use quorate_protocol::api::audit::SubmittedOrders;
 use quorate_protocol::api::register::RegisterEntry;
 use quorate_protocol::peer::Receipt;
+use quorate_protocol::possession::{PossessionAnswer, PossessionRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const D: DeploymentId = kit::D;

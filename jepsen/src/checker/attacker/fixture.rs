@@ -3,12 +3,12 @@
 use super::*;
 use crate::checker::simulate::SplitMix64;
 use crate::checker::testing::Directory;
-use quorate_core::crypto::seal::ShareBinding;
+use quorate_authz::unlock::{Provider, SlotPublic, SlotTable};
+use quorate_core::crypto::seal::{Place, ShareBinding};
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::crypto::{vault, wrap};
 use quorate_core::sharing::split;
 use quorate_core::types::{KeyPurpose, RootKey, Secret, WrappingKey, codec};
-use quorate_custody::unlock::{Provider, SlotPublic, SlotTable};
-use quorate_custody::{KeyKind, Place};
 use rand_core::{TryCryptoRng, TryRng};
 use serde_json::{Value as Json, json};
 use std::convert::Infallible;

@@ -4,14 +4,14 @@
 //! are tried on raw bytes, so shares are found in the store, the log, snapshots and freed blocks.
 
 use super::{VaultFile, read};
-use quorate_core::crypto::seal::ShareBinding;
+use quorate_authz::unlock::{Provider, SlotTable};
+use quorate_core::crypto::seal::{Place, ShareBinding};
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::crypto::{vault, wrap};
 use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, KeyId, KeyPurpose, PolicyId, Secret, Share, WrappingKey,
     codec,
 };
-use quorate_custody::unlock::{Provider, SlotTable};
-use quorate_custody::{KeyKind, Place};
 use serde::Deserialize;
 use std::path::Path;
 

@@ -9,9 +9,9 @@ use crate::key_versions::vault::{VaultProblem, load_transfer_key};
 use crate::open_problem::OpenProblem;
 use parking_lot::Mutex;
 use quorate_authz::officers::KeyHash;
+use quorate_authz::unlock::propose_command;
 use quorate_core::crypto::node_key::NodeKey;
 use quorate_core::types::{NodeId, codec};
-use quorate_custody::unlock::propose_command;
 use quorate_custody::{
     KeyAccess, KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding, has_stored_shares,
 };

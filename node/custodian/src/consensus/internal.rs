@@ -6,10 +6,9 @@ use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{PEER_WAIT_MAX, Peers, unexpected};
 use crate::options::TaskResult;
 use quorate_core::crypto::seal::RecipientPublic;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::{NodeId, Secret, WallMs, codec};
-use quorate_custody::{
-    AttestKey, Command, Effect, KeyAccess, KeyEvent, KeyEventKind, KeyKind, NodeStarted,
-};
+use quorate_custody::{AttestKey, Command, Effect, KeyAccess, KeyEvent, KeyEventKind, NodeStarted};
 use quorate_log::publish::WitnessRefusal;
 use quorate_protocol::request::Request;
 use serde::{Deserialize, Serialize};

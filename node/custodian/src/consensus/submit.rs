@@ -5,10 +5,11 @@ use crate::consensus::batch::Batcher;
 use crate::consensus::{Consensus, Lead, Peers, SubmitError, busy, view};
 use crate::metrics::Metrics;
 use parking_lot::{Mutex, RwLock};
+use quorate_core::crypto::seal::Place;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{HomeId, NodeId, WallMs};
 use quorate_custody::{
-    Applied, Command, Committed, Effect, HomeCluster, Place, StorageAdmission, StorageLimit,
+    Applied, Command, Committed, Effect, HomeCluster, StorageAdmission, StorageLimit,
 };
 use quorate_net::clock::NodeClock;
 use std::collections::{BTreeMap, BTreeSet};

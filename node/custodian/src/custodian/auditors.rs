@@ -9,7 +9,6 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Action;
 use quorate_core::types::AuditorId;
 use quorate_core::types::kv::KvRead;
-use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_http::audit::{AuditApi, AuditError, AuditResult};
 use quorate_http::registry::RegistryResult;
 use quorate_log::Log;
@@ -17,6 +16,7 @@ use quorate_log::publish::{Tile, WitnessRefusal};
 use quorate_protocol::api::audit::{BundleFields, CharterProgress, SubmittedOrders};
 use quorate_protocol::api::officers::CharterView;
 use quorate_protocol::api::registry::AccountTip;
+use quorate_protocol::possession::{PossessionAnswer, PossessionRequest};
 use std::sync::atomic::Ordering;
 
 impl AuditApi for Custodian {

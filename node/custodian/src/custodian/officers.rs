@@ -11,12 +11,11 @@ use quorate_authz::officers::{
     Roster, Statement, Subject,
 };
 use quorate_authz::orders::{OrderState, OrderStatus};
+use quorate_core::crypto::seal::Place;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, OrderId, WallMs};
-use quorate_custody::{
-    ChatEpochs, Command, Effect, Officers, Operator, Place, RecoverOfficers, ShredOutcome,
-};
-use quorate_log::Log;
+use quorate_custody::{ChatEpochs, Command, Effect, Officers, RecoverOfficers, ShredOutcome};
+use quorate_log::{Log, Operator};
 use quorate_platform::join_few;
 use quorate_protocol::api::erasures::{ErasureState, PendingErasure};
 use quorate_protocol::releases::ExtraBudgetView;
@@ -237,8 +236,8 @@ impl Custodian {
     /// Returns the overall release budget in keys per hour, and the extra budgets of accounts.
     pub fn release_budgets(&self) -> Result<(u64, Vec<ExtraBudgetView>), String> {
         let seen = self.seen(|kv, now_ms| {
-            let overall = quorate_custody::overall_budget(kv)?;
-            let overall = overall.map_or(quorate_custody::OVERALL_BUDGET.per_hour, u64::from);
+            let overall = quorate_authz::budget::overall_budget(kv)?;
+            let overall = overall.map_or(quorate_authz::budget::OVERALL_BUDGET.per_hour, u64::from);
             Ok((overall, quorate_custody::extra_budgets(kv, now_ms)?))
         })?;
         Ok(seen.value)

@@ -6,13 +6,15 @@ use crate::log::cosigning::WitnessLag;
 use crate::log::waiting::Waiting;
 use crate::problem::OperatorProblem;
 use quorate_authz::RELEASE_AUTHORITY;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::machine::Position;
 use quorate_core::types::{KeyId, NodeId};
 use quorate_custody::{
-    AuditedRow, Audits, Command, Effect, Freeze, FreezeRow, KeyKind, Operator, Overview, PrunedRow,
-    SetArchive, StartedRow,
+    AuditedRow, Audits, Command, Effect, Freeze, FreezeRow, Overview, PrunedRow, SetArchive,
+    StartedRow,
 };
+use quorate_log::Operator;
 use quorate_protocol::api::archive::{ArchiveTarget, ArchiveView, VerifiedBundles};
 use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::api::keys::{KeysReply, KeysStep, KeysView};

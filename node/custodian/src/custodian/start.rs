@@ -37,7 +37,7 @@ use crate::unlock::provider::OwnProvider;
 use crate::unlock::transfer::{Restart, Transfers};
 use crate::{log, statements};
 use parking_lot::Mutex;
-use quorate_custody::Place;
+use quorate_core::crypto::seal::Place;
 use quorate_net::clock::NodeClock;
 use quorate_net::grants::GrantCache;
 use quorate_net::workers::Workers;

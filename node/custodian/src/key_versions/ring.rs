@@ -2,8 +2,9 @@
 
 use crate::key_versions::vault::Vault;
 use quorate_core::crypto::seal::RecipientKey;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::{Secret, WrappingKey};
-use quorate_custody::{KeyKind, WrappingKeys, wrapping_fingerprint};
+use quorate_custody::{WrappingKeys, wrapping_fingerprint};
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -12,10 +12,11 @@ use crate::requests::cache::Cache;
 use crate::signing::Signing;
 use crate::unlock::transfer::Transfers;
 use parking_lot::Mutex;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::{KeyId, NodeId};
 use quorate_custody::{
-    AttestKey, Command, DropVersion, KeyKind, Overview, SEALING_LIFE_MS_MAX, UseVersion,
-    VersionRow, VersionState,
+    AttestKey, Command, DropVersion, Overview, SEALING_LIFE_MS_MAX, UseVersion, VersionRow,
+    VersionState,
 };
 use quorate_platform::join_few;
 use quorate_protocol::peer::SealingKeyStatement;

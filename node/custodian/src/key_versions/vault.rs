@@ -9,12 +9,12 @@
 //! new root key, so the secret of an old slot opens only old files.
 
 use crate::unlock::provider::{KEY_FILE_SLOT, OwnProvider};
+use quorate_authz::unlock::{Provider, SlotError, SlotPublic, SlotTable};
 use quorate_core::crypto::node_key::NodeKey;
-use quorate_core::crypto::seal::RecipientKey;
+use quorate_core::crypto::seal::{Place, RecipientKey};
 use quorate_core::crypto::vault as seal;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::{CustodianId, DataKey, NodeId, RootKey, Secret, codec};
-use quorate_custody::unlock::{Provider, SlotError, SlotPublic, SlotTable};
-use quorate_custody::{KeyKind, Place};
 use quorate_deployment::pki::files::{self, Access, FileError};
 use quorate_net::locked::{LockedKey, LockedSlab};
 use quorate_platform::system_rng;

@@ -74,9 +74,9 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_core::crypto::seal::Place;
     use quorate_core::crypto::seal::{RecipientKey, Sender};
     use quorate_core::types::{CustodianId, DeploymentId};
-    use quorate_custody::Place;
     use quorate_platform::system_rng;
 
     #[test]

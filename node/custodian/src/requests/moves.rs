@@ -13,11 +13,11 @@ use crate::statements::exchange::Exchange;
 use crate::trust::approved::Trust;
 use crate::trust::messages::to_peer;
 use quorate_authz::AuthorisedPeer;
+use quorate_core::crypto::seal::Place;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{WallMs, WrappingKey};
-use quorate_custody::{
-    Command, Effect, KeyKind, Move, MoveError, MoveStep, Mover, PeerLogKeys, Place, Route,
-};
+use quorate_custody::{Command, Effect, Move, MoveError, MoveStep, Mover, PeerLogKeys, Route};
 use quorate_platform::system_rng;
 use quorate_protocol::peer::{
     KEYS_PER_REQUEST_MAX, KeyRef, ReshareCall, ReshareReply, ReshareRequest, SealingKeyStatement,

@@ -15,10 +15,9 @@ use crate::signing::Signing;
 use parking_lot::Mutex;
 use quorate_authz::auditor::{AuditorRefusal, AuditorToken};
 use quorate_core::types::KeyId;
-use quorate_custody::{
-    CheckPossession, Command, Effect, Held, PossessionAnswer, PossessionRequest, is_whole, look_for,
-};
+use quorate_custody::{CheckPossession, Command, Effect, Held, is_whole, look_for};
 use quorate_http::audit::{AuditError, AuditResult};
+use quorate_protocol::possession::{PossessionAnswer, PossessionRequest};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;

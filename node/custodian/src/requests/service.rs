@@ -25,12 +25,13 @@ use quorate_authz::deletion::Mandate;
 use quorate_authz::officers::COOL_OFF_MS_MIN;
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{Receiver, RecipientPublic};
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, DeploymentId, DeviceId, HomeId, NodeId, OrderId, codec};
 use quorate_custody::{
-    Audits, Command, Effect, KeyKind, LeaseSender, PreparedStore, RegisterTip, StoreDecision,
-    WrappingKeys, check_store, finish_release, open_session, prepare_abandon,
-    prepare_mandate_release, prepare_order_release, prepare_release, prepare_store,
+    Audits, Command, Effect, LeaseSender, PreparedStore, RegisterTip, StoreDecision, WrappingKeys,
+    check_store, finish_release, open_session, prepare_abandon, prepare_mandate_release,
+    prepare_order_release, prepare_release, prepare_store,
 };
 use quorate_deployment::config::ClusterRole;
 use quorate_log::Log;

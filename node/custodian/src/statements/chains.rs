@@ -380,7 +380,7 @@ impl Chains {
             let account = quorate_custody::account(kv, &r.account)?;
             let record = account.as_ref().and_then(|state| state.devices.get(&r.device));
             Ok(LookupReply {
-                has_budget: quorate_custody::has_statement_budget(kv, r.account, now)?,
+                has_budget: quorate_authz::budget::has_statement_budget(kv, r.account, now)?,
                 expires_ms: record.map_or(0, |record| record.expires_ms),
                 position: quorate_log::Log::load(kv)?.size(),
                 device: account.map_or(DeviceStanding::Unknown, |s| s.device(&r.device, now)),

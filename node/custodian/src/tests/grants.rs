@@ -5,11 +5,11 @@ use super::*;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as B64;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use quorate_authz::budget::ACCOUNT_BUDGET;
 use quorate_authz::chain::Source;
 use quorate_authz::grant::{GRANT_BYTES_MAX, GrantRefusal};
 use quorate_authz::identity::AccountChange;
 use quorate_authz::service::{ServiceClaims, ServiceToken};
-use quorate_custody::ACCOUNT_BUDGET;
 use quorate_log::Entry;
 
 const HOUR: u64 = 60 * 60 * 1000;

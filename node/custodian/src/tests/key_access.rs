@@ -3,7 +3,7 @@
 use super::*;
 use crate::consensus::internal;
 use crate::consensus::internal::to_node;
-use quorate_custody::unlock::{Provider, SlotPublic};
+use quorate_authz::unlock::{Provider, SlotPublic};
 use quorate_protocol::api::keys::{KeysStep, LockRequest, NamedRequest, RekeyRequest};
 use quorate_protocol::request::Request;
 

@@ -29,14 +29,14 @@ use quorate_authz::officers::{
     Action, ApprovedCustodian, KeyHash, ShredKey, ThawScope, testkit as kit,
 };
 use quorate_core::crypto::seal::{
-    Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
+    Place, Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
 };
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::policy::Policy;
 use quorate_core::sharing::commitment;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::*;
-use quorate_custody::{KeyKind, Place};
 use quorate_deployment::config::ClusterRole;
 use quorate_log::publish::{log_vkey, witness_vkey};
 use quorate_net::clock::NodeClock;

@@ -6,7 +6,8 @@ use crate::trust::approved::Trust;
 use parking_lot::Mutex;
 use quorate_authz::identity::AuthorityKeys;
 use quorate_authz::officers::{ProposalId, Statement};
-use quorate_custody::{Command, Effect, Officers, Operator, Unapproved};
+use quorate_custody::{Command, Effect, Officers, Unapproved};
+use quorate_log::Operator;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

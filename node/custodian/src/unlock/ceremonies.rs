@@ -18,12 +18,14 @@ use crate::problem::OperatorProblem;
 use crate::requests::cache::Cache;
 use crate::unlock::transfer::Transfers;
 use parking_lot::Mutex;
-use quorate_core::types::{CustodianId, Secret, WallMs};
-use quorate_custody::unlock::{
+use quorate_authz::unlock::{
     Gathered, Gathering, HeldShare, HolderTree, Provider, REKEY_MS_MAX, Rekey, SLOTS_MAX,
     SlotPublic, approval_steps, propose_command,
 };
-use quorate_custody::{KeyAccess, KeyEvent, KeyEventKind, KeyKind, Operator};
+use quorate_core::crypto::vault::KeyKind;
+use quorate_core::types::{CustodianId, Secret, WallMs};
+use quorate_custody::{KeyAccess, KeyEvent, KeyEventKind};
+use quorate_log::Operator;
 use quorate_platform::system_rng;
 use quorate_protocol::api::keys::{
     CollectRequest, ConfirmRequest, GatheringView, KeyKindName, KeysReply, KeysStep, KeysView,

@@ -1,7 +1,7 @@
 //! Key providers that unlock a node without an operator.
 
+use quorate_authz::unlock::{KeyProvider, Provider, SlotPublic};
 use quorate_core::types::{CustodianId, Secret};
-use quorate_custody::unlock::{KeyProvider, Provider, SlotPublic};
 use quorate_deployment::pki::files;
 use std::path::PathBuf;
 

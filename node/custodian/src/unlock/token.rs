@@ -14,8 +14,8 @@ use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHan
 use cryptoki::session::{Session, UserType};
 use cryptoki::types::AuthPin;
 use parking_lot::Mutex;
+use quorate_authz::unlock::{KeyProvider, Provider, SlotPublic, TokenParams};
 use quorate_core::types::{CustodianId, Secret};
-use quorate_custody::unlock::{KeyProvider, Provider, SlotPublic, TokenParams};
 use quorate_deployment::config::Pkcs11 as Configured;
 use quorate_deployment::pki::files;
 use rand::TryRng;

@@ -12,12 +12,11 @@ use quorate_home::moves::state;
 use quorate_home::rows::ServiceRow;
 use quorate_home::{Command, moderation, read, register};
 use quorate_protocol::api::journal::{
-    HomePolicies, JournalPage, PageHeader, PolicyLine, ReceiptLine, SignedHeader,
+    HomePolicies, JournalPage, PageHeader, PolicyLine, RECEIPTS_PER_FILE, ReceiptLine, SignedHeader,
 };
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::api::register::register_hash;
 use quorate_protocol::binary::Binary;
-use quorate_review::RECEIPTS_PER_FILE;
 use serde::{Deserialize, Serialize};
 
 /// Changes a service credential in one shard.

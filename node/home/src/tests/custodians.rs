@@ -4,9 +4,10 @@
 
 use super::accounts::{PEOPLE, Person, authority};
 use super::fixtures::{DEPLOYMENT, policy, until, wall};
+use quorate_authz::budget::{ACCOUNT_BUDGET, HOME_NODE_BUDGET, ReleaseBudget};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Action, testkit as officers};
-use quorate_core::crypto::seal::{ReleaseBinding, Sender, ShareBinding, release_info};
+use quorate_core::crypto::seal::{Place, ReleaseBinding, Sender, ShareBinding, release_info};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{
@@ -14,7 +15,7 @@ use quorate_core::types::{
 };
 use quorate_custodian_node::testkit::{Nobody, OneLog, SharedLog, operator, signed_by_quorum};
 use quorate_custodian_node::{Custodian, CustodianOptions, Dependencies, SigningKeys, Vault};
-use quorate_custody::{ACCOUNT_BUDGET, HOME_NODE_BUDGET, Held, Place, ReleaseBudget};
+use quorate_custody::Held;
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
 use quorate_deployment::pki::descriptor::{Body, PublicKey};

@@ -6,6 +6,7 @@ use super::fixtures::{DEPLOYMENT, content, policy, until, wall};
 use super::world::{Mode, PATIENCE, World, append, caller};
 use crate::OperationError;
 use crate::access::directory::{Directory, Subject};
+use quorate_authz::budget::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, Grant, GrantAction, GrantRefusal};
 use quorate_authz::membership::{ChatChange, Invite};
@@ -14,7 +15,6 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     ChatId, DeploymentId, EpochNo, HomeId, Outcome, PublicKey, RequestId, Secret, StatementHash,
 };
-use quorate_custody::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET};
 use quorate_home::command::ChatStatement;
 use quorate_home::{Command, read};
 use quorate_http::home_api::{Caller, HomeError, HomeResult};

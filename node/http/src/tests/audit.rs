@@ -8,10 +8,10 @@ use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::AuditorId;
-use quorate_custody::{PossessionAnswer, PossessionRequest};
 use quorate_log::publish::{Tile, WitnessRefusal};
 use quorate_protocol::api::audit::{BundleFields, CharterProgress, SubmittedOrders};
 use quorate_protocol::api::registry::AccountTip;
+use quorate_protocol::possession::{PossessionAnswer, PossessionRequest};
 use std::sync::Arc;
 use tower::ServiceExt;
 

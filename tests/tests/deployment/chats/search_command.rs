@@ -2,10 +2,11 @@
 
 use crate::simulated;
 use crate::world::{CUSTODIANS, TESTER, World, topology};
+use quorate_authz::budget::SEARCH_BUDGET;
 use quorate_authz::grant::Claims;
 use quorate_cli::local::attacks::home_node::HomeNode;
 use quorate_client::operation::Access;
-use quorate_custody::{Held, SEARCH_BUDGET};
+use quorate_custody::Held;
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, Reason};
 use quorate_protocol::releases::{ListKeyReleases, ReleasesQuery};
 use serde_json::{Value, json};

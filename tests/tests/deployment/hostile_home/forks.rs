@@ -5,6 +5,7 @@ use crate::lifecycle::guide::Shell;
 use crate::simulated;
 use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, run, topology};
 use anyhow::ensure;
+use quorate_authz::budget::REFUSAL_BUDGET;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
     AccountChange, AccountPayload, AccountState, AccountStatement, device_id,
@@ -15,7 +16,6 @@ use quorate_client::deployment::Deployment;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, DeviceId};
-use quorate_custody::REFUSAL_BUDGET;
 use quorate_protocol::api::{
     GetChatTip, PostStatement, SubmitAccountStatement, SubmitChatStatement, TipQuery,
 };

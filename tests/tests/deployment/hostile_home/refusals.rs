@@ -2,10 +2,10 @@
 
 use super::taken::{Dealt, Hostile, draw, share};
 use crate::world::{World, topology};
+use quorate_authz::budget::REFUSED_RELEASE_BUDGET;
 use quorate_authz::membership::chat_id;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::types::KeyId;
-use quorate_custody::REFUSED_RELEASE_BUDGET;
 use quorate_protocol::peer::{CustodianReply, ShareResult};
 
 #[test]

@@ -3,14 +3,14 @@
 use crate::apply::{Draft, Run};
 use crate::command::Erase;
 use crate::command::reply::Effect;
-use crate::state::budget::ERASE_REFUSAL_BUDGET;
 use crate::state::erasure::charges::HomeErasures;
 use crate::state::erasure::pending::accepted;
 use crate::state::erasure::remaining::record_erasure;
 use crate::state::erasure::{ErasePlan, EraseStep, blocked};
 use crate::state::moves;
-use crate::state::rows::{AcceptedErasure, PendingRow, ShareRow, Spender, TombstoneCause};
+use crate::state::rows::{AcceptedErasure, PendingRow, ShareRow, TombstoneCause};
 use crate::state::{chains, tables};
+use quorate_authz::budget::{ERASE_REFUSAL_BUDGET, Spender};
 use quorate_authz::deletion::Mandate;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{KeyId, StatementHash, WallMs};

@@ -7,16 +7,16 @@
 use crate::apply::{Draft, Run};
 use crate::command::KeepDeletions;
 use crate::command::reply::Effect;
-use crate::state::budget::{KEPT_DELETION_BUDGET, LOGGED_DELETION_BUDGET};
 use crate::state::erasure::kept_deletions::kept_deletions_are_due;
 use crate::state::erasure::pending::accepted;
 use crate::state::erasure::pending_deletions::{PERIOD_KEPT_MS, cancel, obstacle};
 use crate::state::erasure::{ValidDeletion, verify_deletion};
 use crate::state::homes::is_foreign_chat;
 use crate::state::retention::prune;
-use crate::state::rows::{KeptDeletionKey, PendingPeriod, PeriodKey, Spender};
+use crate::state::rows::{KeptDeletionKey, PendingPeriod, PeriodKey};
 use crate::state::tables;
 use crate::state::view::{self, Held};
+use quorate_authz::budget::{KEPT_DELETION_BUDGET, LOGGED_DELETION_BUDGET, Spender};
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{ERASURE_LIFE_MS, Mandate};
 use quorate_authz::envelope::Envelope;

@@ -8,13 +8,13 @@
 use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::state::audits::{due_sweep, entry_time, fields_kept_from};
-use crate::state::retention::{Age, Expiry, FIELDS_KEEP_MS, Named, Retention};
+use crate::state::retention::{Age, Expiry, Named, Retention};
 use crate::state::rows::SweepRow;
 use crate::state::tables;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, WallMs};
-use quorate_log::{DisclosedField, DisclosedKind, Event};
+use quorate_log::{DisclosedField, DisclosedKind, Event, FIELDS_KEEP_MS};
 
 /// Limit for the entries of one command.
 const ENTRIES_MAX: u64 = 2048;

@@ -7,20 +7,19 @@ mod metadata;
 use super::{Draft, Run};
 use crate::command::reply::{Effect, ShredOutcome};
 use crate::command::{Abandon, ExpireShares};
-use crate::state::budget::{ABANDON_BUDGET, SHRED_BUDGET};
 use crate::state::erasure::holds::hold;
 use crate::state::erasure::pending::pending;
 use crate::state::erasure::{blocked, is_frozen};
 use crate::state::rows::{PendingRow, ShareRow, TombstoneCause};
 use crate::state::tables;
 use crate::state::view::{self, Held};
+use quorate_authz::budget::{ABANDON_BUDGET, SHRED_BUDGET};
 use quorate_core::types::kv::KvError;
 use quorate_log::{Event, KeyOutcome};
+use quorate_protocol::erasure::ABANDON_MS_MAX;
 use quorate_protocol::peer::{AbandonOutcome, KeyRef};
 use std::collections::BTreeSet;
 
-/// How long after storing a share a home may abandon it.
-pub const ABANDON_MS_MAX: u64 = 60 * 60 * 1000;
 /// How often the sweep returns to a share that a hold or freeze keeps.
 const SWEEP_AGAIN_MS: u64 = 60 * 60 * 1000;
 /// When a home repeats a request to abandon that a freeze has stopped.

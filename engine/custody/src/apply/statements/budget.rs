@@ -1,8 +1,7 @@
 //! Limits the storage that the accepted chat statements of one account take.
 
 use crate::apply::Run;
-use crate::state::budget::{STATEMENT_BUDGET, has_statement_budget};
-use crate::state::rows::Spender;
+use quorate_authz::budget::{STATEMENT_BUDGET, Spender, has_statement_budget};
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::ChatPayload;

@@ -3,16 +3,16 @@
 use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{Audits, Command};
-use crate::state::budget::{
-    Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET, UNLOGGED_SUFFIX,
-};
-use crate::state::rows::{RequestKey, Spender, UnloggedRow};
+use crate::state::rows::{RequestKey, UnloggedRow};
 use crate::state::{chains, tables};
+use quorate_authz::budget::{
+    Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET, Spender,
+};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_core::types::AccountId;
 use quorate_core::types::kv::KvError;
-use quorate_log::{DisclosedKind, Event, RESTORE_DRILL};
+use quorate_log::{DisclosedKind, Event, RESTORE_DRILL, UNLOGGED_SUFFIX};
 
 /// Rounds a count of refusals beyond the budget down to 0, 100, 1,000 and so on.
 ///

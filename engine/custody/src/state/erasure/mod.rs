@@ -12,7 +12,7 @@ pub(crate) mod pending_deletions;
 pub(crate) mod remaining;
 
 use super::rows::AcceptedErasure;
-use crate::command::{Erase, KeyKind};
+use crate::command::Erase;
 use crate::state::erasure::budget::{Affordable, Charge, Payer};
 use crate::state::erasure::pending::{accepted, pending};
 use crate::state::rows::{ShareRow, Tombstone, TombstoneCause, VersionState};
@@ -26,6 +26,7 @@ use quorate_authz::deletion::{
     Deletion, DeletionScope, ERASURE_LIFE_MS, Mandate, MandateContext, MandateRefusal,
 };
 use quorate_authz::envelope::Envelope;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyId, WallMs,

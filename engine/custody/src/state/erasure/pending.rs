@@ -13,11 +13,10 @@ use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{KeyId, WallMs};
 use quorate_log::Log;
 use quorate_protocol::api::erasures::{ErasureState, ErasuresView, PendingErasure};
+use quorate_protocol::erasure::RENEW_MS;
 
 /// Limit for a page of erasures, and for those that `status` counts.
 const PAGE_MAX: usize = 4096;
-/// How often a repeated request for an erasure that waits is stored and logged.
-pub const RENEW_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
 impl AcceptedErasure {
     pub(crate) fn load(kv: &dyn KvRead, id: &KeyId) -> Result<Option<Self>, KvError> {

@@ -6,6 +6,7 @@ use crate::tests::chains::{World, of_chat};
 use crate::tests::officers::DAY;
 use crate::tests::waiting::{cosign, watched};
 use crate::tests::witness::beside;
+use quorate_authz::budget::LOGGED_DELETION_BUDGET;
 use quorate_authz::chain::Source;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::identity::device_id;
@@ -313,7 +314,8 @@ fn one_account_cannot_fill_the_log_with_deletions_and_a_restore_still_gets_them(
         logged.len()
     };
     assert_eq!(hand(&mut b, 1), 1);
-    let (budget, signer) = (LOGGED_DELETION_BUDGET, crate::state::rows::Spender::Account(person()));
+    let (budget, signer) =
+        (LOGGED_DELETION_BUDGET, quorate_authz::budget::Spender::Account(person()));
     // With 256 keys, a statement costs more than 40 tokens.
     assert!(budget.spend_for(&mut b.kv, &signer, b.clock, budget.capacity - 40).unwrap().is_err());
     budget.spend_for(&mut b.kv, &signer, b.clock, budget.capacity - 80).unwrap().unwrap();
@@ -325,8 +327,10 @@ fn one_account_cannot_fill_the_log_with_deletions_and_a_restore_still_gets_them(
 #[test]
 fn a_home_that_has_filled_its_part_of_the_log_must_repeat_a_deletion_later() {
     let (mut b, statement) = (stored(), sign(&good()));
-    let (budget, spender) =
-        (crate::state::budget::KEPT_DELETION_BUDGET, crate::state::rows::Spender::Home(home("ae")));
+    let (budget, spender) = (
+        quorate_authz::budget::KEPT_DELETION_BUDGET,
+        quorate_authz::budget::Spender::Home(home("ae")),
+    );
     budget.spend_for(&mut b.kv, &spender, b.clock, budget.capacity - 40).unwrap().unwrap();
     let handed = quorate_protocol::backup::HandedStatement {
         statement: statement.clone(),

@@ -7,7 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as B64;
 use quorate_authz::envelope::Signature;
 use quorate_authz::evidence;
-use quorate_protocol::erasure::{EraseCause, KeptReason};
+use quorate_log::FIELDS_KEEP_MS;
+use quorate_protocol::erasure::{DELETION_EVIDENCE_MS, EraseCause, KeptReason};
 
 /// Returns the evidence of the newest entry, after comparing it with the commitment.
 fn last_evidence(b: &Bench) -> Option<String> {

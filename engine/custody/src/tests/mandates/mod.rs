@@ -8,6 +8,7 @@ mod signers;
 mod timers;
 
 use super::*;
+use quorate_authz::budget::ACCOUNT_BUDGET;
 use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels::SIGN_DELETION;

@@ -7,7 +7,7 @@ mod repairs;
 mod rules;
 
 use super::*;
-use quorate_core::crypto::seal::RecipientKey;
+use quorate_core::crypto::seal::{Place, RecipientKey};
 use quorate_core::crypto::wrap::{unwrap, wrap};
 use quorate_core::sharing::{combine, commitment, reshare, split};
 use quorate_protocol::request::Replied;

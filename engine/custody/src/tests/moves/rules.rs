@@ -1,6 +1,7 @@
 //! Moves that are interrupted, and restrictions that meet a move.
 
 use super::*;
+use quorate_authz::budget::MOVE_BUDGET;
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome};
 
 #[test]

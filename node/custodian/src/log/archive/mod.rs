@@ -17,8 +17,9 @@ use crate::options::{CustodianOptions, TaskResult};
 use folder::{Folder, unavailable};
 use parking_lot::Mutex;
 use quorate_bucket::{Access, Bucket};
+use quorate_core::crypto::seal::Place;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_custody::{ArchiveStep, Command, Place, bundle_declared_lost, bundle_files};
+use quorate_custody::{ArchiveStep, Command, bundle_declared_lost, bundle_files};
 use quorate_log::archive::{
     ArchivedEntry, BUNDLE_ENTRIES, BundleFiles, EntryMetadata, bundle_range, leaves_needed,
 };

@@ -13,8 +13,9 @@ use quorate_home::command::Prove;
 use quorate_home::proofs::{self, UnprovenReceipt};
 use quorate_log::publish::{Checkpoint, Note, VerifierKey, log_vkey, witness_vkey};
 use quorate_protocol::api::LogStatus;
+use quorate_protocol::api::journal::ReceiptLine;
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, LogProof, ProveRequest, Receipt, to_custodian};
-use quorate_review::{ReceiptLine, ReceiptProof};
+use quorate_protocol::receipt_proof::ReceiptProof;
 
 /// A custodian must prove a receipt within this time.
 pub const PROOF_MS_MAX: u64 = 60_000;

@@ -74,7 +74,8 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId) -> Result<Accounts> {
     let devices = believed.collect();
     let chats: BTreeSet<ChatId> = replies.values().flat_map(|t| &t.chats).copied().collect();
     // Each custodian has a limit, so more chats than this mean a dishonest answer.
-    let most = policy.custodians().len() * (quorate_custody::ORDER_CHATS_MAX + SCOPE_MAX);
+    let most =
+        policy.custodians().len() * (quorate_protocol::order_chats::ORDER_CHATS_MAX + SCOPE_MAX);
     if chats.len() > most {
         return Err(invalid(format!(
             "order {id} covers {} chats; the limit is {most}",

@@ -1,12 +1,12 @@
 //! Inclusion proofs for receipts, which can be verified offline against a log policy.
 
-use crate::input::ReceiptLine;
+use crate::api::journal::ReceiptLine;
+use crate::peer::Receipt;
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_log::publish::{
     Note, NoteError, TlogPolicy, TlogProof, TlogProofError, TrustedCheckpoint, log_name,
 };
 use quorate_log::{NodeSource, ProofError, inclusion_proof};
-use quorate_protocol::peer::Receipt;
 use std::fmt;
 
 /// A C2SP tlog-proof that carries a receipt as its extra data.

@@ -6,16 +6,12 @@
 //! The auditor has no shares and cannot verify a proof, but a home that obtains the key through a
 //! release can. Auditors use decoy chats of their own to catch a custodian that invents proofs.
 
-use crate::leader::{Place, WrappingKeys, open_row, planted};
-use crate::state::rows::ShareRow;
-use crate::state::view::Held;
+use crate::peer::KEYS_PER_REQUEST_MAX;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, SigningKey};
-use quorate_core::sharing::possession;
 use quorate_core::types::codec;
 use quorate_core::types::{AuditorId, CustodianId, DeploymentId, KeyId, WallMs};
 use quorate_log::{EntryRef, HexBytes};
-use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -70,7 +66,7 @@ pub enum Found {
 pub struct ShareFound {
     pub key: KeyId,
     pub found: Found,
-    /// The [`possession`] proof of an intact share.
+    /// The [`possession`](quorate_core::sharing::possession) proof of an intact share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<HexBytes<32>>,
     /// The proofs of later generations, while the key moves.
@@ -152,35 +148,4 @@ impl PossessionAnswer {
         out.extend(codec::encode(SIGNED_VERSION, &fields));
         out
     }
-}
-
-/// Checks each share and computes its proof. Only one share is unwrapped at a time.
-pub fn look_for(
-    place: &Place,
-    keys: &dyn WrappingKeys,
-    nonce: &HexBytes<32>,
-    held: &[(KeyId, Held)],
-) -> Vec<ShareFound> {
-    let one = |(key, held): &(KeyId, Held)| {
-        let prove = |row: ShareRow| {
-            let share = open_row(place, keys, key, &row).or_else(|| planted::forged_share(&row))?;
-            Some(HexBytes(possession(&nonce.0, key, &place.custodian, &share)))
-        };
-        let (found, proofs, destroyed) = match held {
-            Held::Nothing => (Found::Missing, Vec::new(), None),
-            Held::Tombstone(stone) => (Found::Destroyed, Vec::new(), Some(stone.entry)),
-            Held::Share(row) => match row.generations().map(prove).collect() {
-                None => (Found::Damaged, Vec::new(), None),
-                Some(proofs) => (Found::Whole, proofs, None),
-            },
-        };
-        let mut proofs = proofs.into_iter();
-        ShareFound { key: *key, found, proof: proofs.next(), newer: proofs.collect(), destroyed }
-    };
-    held.iter().map(one).collect()
-}
-
-/// Returns whether a share unwraps and matches its commitment.
-pub fn is_whole(place: &Place, keys: &dyn WrappingKeys, key: &KeyId, row: &ShareRow) -> bool {
-    row.generations().all(|row| open_row(place, keys, key, &row).is_some())
 }

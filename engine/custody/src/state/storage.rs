@@ -6,13 +6,13 @@
 //! A home gets bytes back only for rows whose payer is known: its shares, its kept deletions, and
 //! its log entries once they are archived or pruned. Any other removed row stays counted.
 
-use super::HOUR_MS;
 use crate::command::{Command, Stamped};
 use crate::state::audits::kept_from;
 use crate::state::homes::{first_foreign_key, taken_over_ms};
 use crate::state::rows::StorageRow;
 use crate::state::view::{self, Held};
 use crate::state::{chains, epochs, tables};
+use quorate_authz::budget::HOUR_MS;
 use quorate_authz::membership::ChatPayload;
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::{HomeId, WallMs};

@@ -1,14 +1,14 @@
-//! Token buckets in replicated state, refilled by entry time.
+//! Token buckets in a custodian's replicated state, refilled by entry time.
 
-pub(crate) mod decided;
-pub(crate) mod storage;
+mod decided;
+pub mod tables;
 
-use crate::state::rows::{BucketRow, ExtraBudget, ExtraBudgets, Spender};
-use crate::state::tables;
-use decided::{overall_budget, shared_budgets};
+pub use decided::{change_budget, overall_budget, set_overall_budget};
+pub use tables::{BucketRow, ExtraBudget, ExtraBudgets, Spender};
+
+use decided::shared_budgets;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, DeviceId, HomeId, NodeId, WallMs};
-use quorate_log::Event;
 
 /// The capacity and refill rate of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,8 +77,6 @@ pub const REFUSAL_BUDGET: Budget =
 /// Log entries for the requests of one home that release no share.
 pub const REFUSED_RELEASE_BUDGET: Budget =
     Budget { name: "refused releases", capacity: 1024, per_hour: 1024, id: 0x6c };
-/// Ends the text of a refusal, after `(` and the number of earlier ones that got no entry.
-pub const UNLOGGED_SUFFIX: &str = " earlier refusals were not logged)";
 /// Log entries for the repeated statements of one account.
 pub const REPETITION_BUDGET: Budget = Budget { name: "repetitions", id: 0x21, ..REFUSAL_BUDGET };
 
@@ -91,7 +89,7 @@ pub const STATEMENT_BUDGET: Budget =
 /// block its chat's chain, and with it the next removal.
 pub const STATEMENT_RESERVE: u64 = 1 << 18;
 
-const HOUR_MS: u64 = 60 * 60 * 1000;
+pub const HOUR_MS: u64 = 60 * 60 * 1000;
 
 /// Whether a home may begin another charged statement of the account.
 pub fn has_statement_budget(
@@ -133,14 +131,20 @@ impl Budget {
         }
     }
 
-    fn level(&self, kv: &dyn KvRead, spender: &Spender, time_ms: WallMs) -> Result<u64, KvError> {
+    /// Returns the tokens of `spender`, times [`HOUR_MS`].
+    pub fn level(
+        &self,
+        kv: &dyn KvRead,
+        spender: &Spender,
+        time_ms: WallMs,
+    ) -> Result<u64, KvError> {
         let full = self.capacity * HOUR_MS;
         let row = self.load(kv, spender)?;
         Ok(row.map_or(full, |r| self.refilled(r.level, time_ms.saturating_sub(r.time_ms))))
     }
 
     /// Takes `n` tokens, or returns how many milliseconds to wait for them.
-    pub(crate) fn spend(
+    pub fn spend(
         &self,
         kv: &mut dyn Kv,
         time_ms: WallMs,
@@ -150,7 +154,7 @@ impl Budget {
     }
 
     /// Like [`Self::spend`], from the bucket of `spender`.
-    pub(crate) fn spend_for(
+    pub fn spend_for(
         &self,
         kv: &mut dyn Kv,
         spender: &Spender,
@@ -325,12 +329,9 @@ impl ReleaseBudget {
         all.map(|(of, level)| (of, 100 - 100 * level / (of.capacity * HOUR_MS)))
     }
 
-    /// Writes the officers' budgets into a release's event, for audits that lack the decisions.
-    pub(crate) fn record(&self, event: &mut Event) {
-        if let Event::Release(release) | Event::MandateRelease(release) = event {
-            release.extra_budget = self.extra.map(|(_, extra)| extra.entry);
-            release.overall_budget = self.overall;
-        }
+    /// Returns the entry that decided the extra budget, and the overall budget that officers set.
+    pub fn decided(&self) -> (Option<u64>, Option<u32>) {
+        (self.extra.map(|(_, extra)| extra.entry), self.overall)
     }
 
     pub fn save(&self, kv: &mut dyn Kv) -> Result<(), KvError> {

@@ -2,20 +2,17 @@
 //!
 //! An audit applies the same functions to its own rows, so both count alike.
 
+use super::tables::{self, ExtraBudget, ExtraBudgets};
 use super::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET, HOUR_MS, OVERALL_BUDGET};
-use crate::state::retention::{Age, Expires};
-use crate::state::rows::{ExtraBudget, ExtraBudgets, Spender};
-use crate::state::tables;
-use quorate_authz::officers::{Action, RELEASE_BUDGET_MIN};
+use crate::officers::{Action, RELEASE_BUDGET_MIN};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, WallMs};
-use quorate_protocol::releases::{AccountAllowance, ExtraBudgetView};
 
-/// Limit for the buckets of homes' nodes, and for a list of accounts with an extra budget.
+/// Limit for the buckets of homes' nodes.
 const ROWS_MAX: usize = 4_096;
 
 impl ExtraBudget {
-    pub(super) fn budget(&self) -> Budget {
+    pub fn budget(&self) -> Budget {
         let capacity = self.keys.into();
         let per_hour = if self.exporter.is_some() { 0 } else { capacity };
         Budget { name: "raised account", capacity, per_hour, ..ACCOUNT_BUDGET }
@@ -27,29 +24,19 @@ impl ExtraBudget {
     }
 
     /// Returns the bucket as it is at `time_ms`, unless it has ended.
-    fn at(self, time_ms: WallMs) -> Option<Self> {
+    pub fn at(self, time_ms: WallMs) -> Option<Self> {
         let level = self.budget().refilled(self.level, time_ms.saturating_sub(self.time_ms));
         (time_ms < self.until_ms).then_some(Self { level, time_ms, ..self })
-    }
-
-    fn view(&self, account: &AccountId) -> ExtraBudgetView {
-        ExtraBudgetView {
-            account: account.to_string(),
-            export_device: self.exporter.map(|device| device.to_string()),
-            keys: self.level / HOUR_MS,
-            keys_per_hour: self.budget().per_hour,
-            until_ms: self.until_ms,
-        }
     }
 }
 
 impl ExtraBudgets {
-    pub(super) fn load(kv: &dyn KvRead, account: &AccountId) -> Result<Self, KvError> {
+    pub fn load(kv: &dyn KvRead, account: &AccountId) -> Result<Self, KvError> {
         Ok(tables::EXTRA_BUDGET.get(kv, account)?.unwrap_or_default())
     }
 
     /// Returns the budgets that have not ended and are not used up at `home`.
-    pub(super) fn in_force(
+    pub fn in_force(
         mut self,
         home: &HomeId,
         time_ms: WallMs,
@@ -83,16 +70,6 @@ impl ExtraBudgets {
         let mut all = Self::load(kv, account)?;
         all.used.entry(home.clone()).or_default()[extra.slot()] = Some(extra);
         tables::EXTRA_BUDGET.put(kv, account, &all)
-    }
-}
-
-impl Expires for ExtraBudgets {
-    fn remainder(mut self, age: Age) -> Option<Self> {
-        for extra in self.used.values_mut().flatten().chain(&mut self.decided) {
-            *extra = extra.filter(|extra| age.now_ms < extra.until_ms);
-        }
-        self.used.retain(|_, used| used.iter().any(Option::is_some));
-        self.decided.iter().any(Option::is_some).then_some(self)
     }
 }
 
@@ -156,35 +133,4 @@ pub fn change_budget(
         }
         _ => Ok(()),
     }
-}
-
-/// Lists the extra budgets that are in force, of up to 4,096 accounts.
-///
-/// Each shows what is left at the home that has used most of it.
-pub fn extra_budgets(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<ExtraBudgetView>, KvError> {
-    let mut views = Vec::new();
-    for (account, all) in tables::EXTRA_BUDGET.all().rows(kv, ROWS_MAX)? {
-        for (slot, decided) in all.decided.into_iter().enumerate() {
-            let copies = all.used.values().map(|used| used[slot]).chain([decided]);
-            let lowest =
-                copies.filter_map(|extra| extra?.at(now_ms)).min_by_key(|extra| extra.level);
-            views.extend(lowest.map(|extra| extra.view(&account)));
-        }
-    }
-    Ok(views)
-}
-
-/// Returns how many keys the account can have released to `home` now, and how fast that grows.
-pub fn account_allowance(
-    kv: &dyn KvRead,
-    (account, home): (&AccountId, &HomeId),
-    now_ms: WallMs,
-) -> Result<AccountAllowance, KvError> {
-    let extra = ExtraBudgets::load(kv, account)?.in_force(home, now_ms);
-    let reader = Spender::Reader(*account, home.clone());
-    Ok(AccountAllowance {
-        keys: ACCOUNT_BUDGET.level(kv, &reader, now_ms)? / HOUR_MS,
-        keys_per_hour: ACCOUNT_BUDGET.per_hour,
-        extra: extra.map(|extra| extra.view(account)).collect(),
-    })
 }

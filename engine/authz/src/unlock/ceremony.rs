@@ -6,8 +6,8 @@
 use super::share::HeldShare;
 use super::slot::{Provider, ShareParams, SlotError, SlotPublic};
 use super::tree::HolderTree;
-use crate::leader::Place;
 use quorate_core::crypto::keyslot;
+use quorate_core::crypto::seal::Place;
 use quorate_core::sharing::{self, SharingError};
 use quorate_core::types::{CustodianId, DataKey, Secret, Share, WallMs};
 use rand_core::CryptoRng;

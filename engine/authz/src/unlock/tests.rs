@@ -1,8 +1,8 @@
 //! Holder trees, key slots and ceremonies.
 
 use super::*;
-use crate::Place;
 use proptest::prelude::*;
+use quorate_core::crypto::seal::Place;
 use quorate_core::types::{CustodianId, DeploymentId, RootKey};
 use rand::SeedableRng;
 use rand_chacha::ChaCha20Rng;

@@ -1,10 +1,9 @@
 //! The table of key slots in which a node stores its root key.
 
 use super::tree::HolderTree;
-use crate::leader::Place;
-use quorate_authz::officers::KeyHash;
+use crate::officers::KeyHash;
 use quorate_core::crypto::keyslot::{self, KeyslotError, SealedRoot, SlotBinding};
-use quorate_core::crypto::seal::{PUBLIC_LEN, RecipientKey, RecipientPublic};
+use quorate_core::crypto::seal::{PUBLIC_LEN, Place, RecipientKey, RecipientPublic};
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{CustodianId, NodeId, RootKey, Secret};
 use rand_core::CryptoRng;
