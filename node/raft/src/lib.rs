@@ -8,7 +8,6 @@
 pub mod acknowledged;
 pub mod cluster;
 mod contact;
-pub mod dump;
 pub mod group;
 pub mod membership;
 mod migrate;

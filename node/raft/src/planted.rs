@@ -7,6 +7,7 @@ use crate::wal::error::WriteCallback;
 use parking_lot::Mutex;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::KvError;
+use quorate_core::types::machine::Machine;
 use std::time::Duration;
 
 /// Whether a fault loses data. Nodes must not detect that, because the chaos checkers have to.
@@ -37,16 +38,18 @@ pub(crate) fn skips_entry(is_proposer: bool) -> bool {
 
 /// Acts as if a custodian's snapshot had omitted the tombstones.
 pub(crate) fn forget_tombstones(
+    machine: &dyn Machine,
     store: &dyn Store,
     state: &Mutex<AppliedState>,
 ) -> Result<(), StateError> {
     if !planted(Fault::TombstoneForgotten) {
         return Ok(());
     }
+    // A home has no such table.
+    let tombstones = machine.tables().into_iter().find(|table| table.name == "tombstone");
     let mut changes = Changes { meta: Some(state.lock().encode()), ..Changes::default() };
     walk::<KvError>(&*store.view()?, |key, _| {
-        // A home's keys with this number are longer, so they do not decode.
-        if quorate_custody::tables::TOMBSTONE.decode_key(key).is_ok() {
+        if tombstones.is_some_and(|table| key.first() == Some(&table.number)) {
             changes.rows.insert(key.to_vec(), None);
         }
         Ok(())

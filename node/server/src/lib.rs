@@ -9,5 +9,6 @@
 //! The node crates never decide who may read what. The engine does, so that these decisions can be
 //! tested without sockets or disks.
 
+pub mod dump;
 pub mod embedded;
 pub mod server;

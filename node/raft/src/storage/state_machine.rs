@@ -176,7 +176,7 @@ impl StateMachine {
             *inner.durable.lock() = Some(s.clone());
             *inner.file.lock() = Some((s, file));
         }
-        planted::forget_tombstones(&*inner.store, &inner.state)?;
+        planted::forget_tombstones(&*inner.machine, &*inner.store, &inner.state)?;
         let applied = inner.state.lock().applied.map(|l| l.index);
         if let (Some(purged), _) = inner.wal.bounds()
             && applied.is_none_or(|a| a < purged.index)

@@ -4,12 +4,14 @@
 //! bug report.
 
 mod names;
+#[cfg(test)]
+mod tests;
 
-use crate::storage::{self, VAULT_FILE, group_dir, snapshot};
-use crate::store::{redb, walk};
-use crate::wal;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::table::TableId;
+use quorate_raft::storage::{self, VAULT_FILE, group_dir, snapshot};
+use quorate_raft::store::{redb, walk};
+use quorate_raft::wal;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -2,7 +2,6 @@
 //!
 //! Never prints a share, a key or content, not even in encrypted form.
 
-use crate::store::View;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{ChatId, KeyId, PolicyId};
@@ -11,6 +10,7 @@ use quorate_home::deletion::read::{retired, retired_ids};
 use quorate_home::read;
 use quorate_home::rows::{KeySplitRow, table};
 use quorate_log::{Entry, KeyOutcome, leaf_hash};
+use quorate_raft::store::View;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
