@@ -89,22 +89,57 @@ fn the_engine_links_no_runtime_store_or_network() {
     }));
 }
 
-/// The harness is a black-box test: it uses the public client and no node code.
-#[test]
-fn the_harness_links_no_node() {
-    let node = root().join("node");
-    let all = dependencies();
-    let nodes: BTreeSet<&String> =
-        all.iter().filter(|(_, p, _)| p.starts_with(&node)).map(|(n, ..)| n).collect();
-    let (_, _, used) = all.iter().find(|(name, ..)| name == "quorate-jepsen").unwrap();
-    none(used.iter().filter(|d| nodes.contains(d)));
-}
-
 /// Lists the crates that cargo compiles for `selection`, each with its features.
 fn compiled_crates(selection: &[&str]) -> BTreeSet<String> {
     let tree = ["tree", "--offline", "--prefix", "none", "--format", "{p} {f}"];
     let output = cargo(&[&tree, selection].concat());
     output.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+/// Names the crates that `cargo tree` reaches, also through others, without dev-dependencies.
+fn reached_crates(selection: &[&str]) -> BTreeSet<String> {
+    let crates = compiled_crates(&[selection, &["--edges", "no-dev"]].concat());
+    crates.iter().filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
+}
+
+/// The harness is a black-box test: wrong server code must not judge its own result.
+#[test]
+fn the_harness_and_the_sdk_link_no_server_code() {
+    let allowed =
+        ["core", "log", "authz", "protocol", "signin", "platform", "deployment", "client"];
+    let of_servers = ["fail", "metrics", "metrics-exporter-prometheus", "openraft", "redb", "sled"];
+    let forbidden = |package: &str| {
+        let mut linked = reached_crates(&["-p", package]);
+        assert!(linked.remove(package));
+        linked.retain(|name| match name.strip_prefix("quorate") {
+            Some(ours) => !allowed.contains(&ours.trim_start_matches('-')),
+            None => of_servers.contains(&name.as_str()),
+        });
+        linked
+    };
+    none(forbidden("quorate-client"));
+    none(forbidden("quorate-jepsen"));
+
+    // The program `quorate` links these only through other crates.
+    let found = forbidden("quorate");
+    none(of_servers.into_iter().chain(["quorate-custody"]).filter(|name| !found.contains(*name)));
+}
+
+/// If this fails, move the names that the new dependent needs to a crate below the large one.
+#[test]
+fn an_edit_to_a_large_crate_rebuilds_only_the_crates_that_run_it() {
+    // The lists must match exactly, and `quorate` reaches the first crate only through others.
+    let embedders = ["quorate", "quorate-simulation", "quorate-tests"];
+    for (large, dependents) in [
+        ("quorate-custody", &["quorate-custodian-node", "quorate-node"][..]),
+        ("quorate-home", &["quorate-home-node", "quorate-node"]),
+        ("quorate-raft", &["quorate-custodian-node", "quorate-home-node", "quorate-node"]),
+        ("quorate-review", &[]),
+    ] {
+        let expected = [&[large], dependents, &embedders].concat();
+        let expected = BTreeSet::from_iter(expected.into_iter().map(str::to_owned));
+        assert_eq!(reached_crates(&["--workspace", "--invert", large]), expected, "{large}");
+    }
 }
 
 /// If this fails, add the new dependency to `tests/features/Cargo.toml`.
