@@ -253,6 +253,7 @@ pub struct SealedItem {
     pub key_id: KeyId,
     pub policy: PolicyId,
     /// Commitment to this leaf's share.
+    #[serde(with = "serde_bytes")]
     pub commitment: [u8; 32],
     /// Keeps a share that a home invents later out of a move of this key.
     pub origin: Origin,

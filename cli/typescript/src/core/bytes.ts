@@ -23,7 +23,7 @@ export const derive = (label: string, ...parts: Uint8Array[]) =>
 /** Makes an idempotency key that sorts by time. */
 export const newKey = (): string => Date.now().toString(16).padStart(12, "0") + hex(random(10));
 
-/** The parts of the binary encoding in `docs/format.md`. Ids and hashes are their bytes alone. */
+/** The parts of the binary encoding in `docs/format.md`. A hash is its bytes alone. */
 export const codec = {
   integer(value: number): Bytes {
     if (value <= 250) return Uint8Array.of(value);
@@ -33,6 +33,7 @@ export const codec = {
     return bytes.slice(0, 1 + length);
   },
   flag: (value: boolean): Bytes => Uint8Array.of(value ? 1 : 0),
+  id: (id: string): Bytes => concat(codec.integer(id.length / 2), unhex(id)),
   text: (text: string): Bytes => concat(codec.integer(utf8(text).length), utf8(text)),
   list: (items: Uint8Array[]): Bytes => concat(codec.integer(items.length), ...items),
   optional: (value: Uint8Array | undefined): Bytes =>

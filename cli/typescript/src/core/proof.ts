@@ -3,7 +3,7 @@
 // It covers deletions of messages and files that this device has signed. So it needs no signature
 // of the home, which only shows third parties that the statement was accepted.
 
-import { codec, unhex } from "./bytes.ts";
+import { codec } from "./bytes.ts";
 import { type Policy, policyShape, without } from "./policy.ts";
 import * as s from "./shape.ts";
 import { verify } from "./statement.ts";
@@ -79,23 +79,23 @@ export interface Verdict {
 }
 
 export function attestationBytes(deployment: string, a: Omit<Attestation, "signature">) {
-  const { flag, integer, list, optional } = codec;
+  const { flag, id, integer, list, optional } = codec;
   const { of_epoch, has_more, first_epochs } = a.remaining;
   return codec.signed(
     "quorate/erasure/1",
-    unhex(deployment),
+    id(deployment),
     codec.text(a.custodian),
-    unhex(a.chat),
+    id(a.chat),
     flag(a.epoch >= ADMIN),
     integer(a.epoch % ADMIN),
-    unhex(a.key_id),
-    optional(a.policy === undefined ? undefined : unhex(a.policy)),
-    list(a.earlier.map((id) => unhex(id))),
-    list(a.dealt_into.map((id) => unhex(id))),
+    id(a.key_id),
+    optional(a.policy === undefined ? undefined : id(a.policy)),
+    list(a.earlier.map(id)),
+    list(a.dealt_into.map(id)),
     integer(a.entry),
     integer(a.time_ms),
     flag(a.purged),
-    list(of_epoch.map((id) => unhex(id))),
+    list(of_epoch.map(id)),
     flag(has_more),
     optional(first_epochs && list(first_epochs.map(integer))),
   );

@@ -67,12 +67,12 @@ export const acksShape = s.list(ackShape, 64);
 export type Ack = s.Of<typeof ackShape>;
 
 export function tipBytes(deployment: string, chain: Chain, ack: Omit<Ack, "signature">) {
-  const { integer, text } = codec;
+  const { id, integer, text } = codec;
   return codec.signed(
     "quorate/head/1",
-    unhex(deployment),
+    id(deployment),
     text(ack.custodian),
-    unhex("account" in chain ? `00${chain.account}` : `01${chain.chat}`),
+    ...("account" in chain ? [integer(0), id(chain.account)] : [integer(1), id(chain.chat)]),
     integer(ack.number),
     unhex(ack.hash),
     integer(ack.entry),

@@ -1,6 +1,5 @@
 //! Identifiers. Each is its own type; bytes print as lowercase hex.
 
-use crate::types::codec::serialize_array;
 use crate::types::table::KeyPart;
 use rand_core::CryptoRng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -104,7 +103,8 @@ macro_rules! byte_ids {
                 if s.is_human_readable() {
                     s.serialize_str(to_hex(&self.0, &mut [0; 2 * $len]))
                 } else {
-                    serialize_array(&self.0, s)
+                    // bincode copies a byte string in one step, but an array byte by byte.
+                    s.serialize_bytes(&self.0)
                 }
             }
         }
@@ -114,7 +114,7 @@ macro_rules! byte_ids {
                     let parsed = d.deserialize_str(HexVisitor(stringify!($name)))?;
                     parsed.map(Self).map_err(serde::de::Error::custom)
                 } else {
-                    <[u8; $len]>::deserialize(d).map(Self)
+                    serde_bytes::deserialize(d).map(Self)
                 }
             }
         }
@@ -315,12 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_encoded_as_its_bytes_alone() {
+    fn an_id_is_encoded_as_a_byte_string_of_exactly_its_length() {
         use crate::types::codec::{decode, encode};
         let bytes = std::array::from_fn(|index| index as u8);
         let encoded = encode(1, &(7u8, ChatId(bytes), 9u8));
-        assert_eq!(encoded, [&[1, 7][..], &bytes, &[9]].concat());
+        assert_eq!(encoded, [&[1, 7, 32][..], &bytes, &[9]].concat());
         assert_eq!(decode("id", 1, &encoded), Ok((7u8, ChatId(bytes), 9u8)));
+        assert!(decode::<KeyId>("id", 1, &encode(1, &ChatId(bytes))).is_err());
+        assert!(decode::<ChatId>("id", 1, &encode(1, &KeyId([1; 16]))).is_err());
     }
 
     #[test]

@@ -138,8 +138,10 @@ pub struct ReleaseGranted {
     pub request: RequestId,
     pub node: NodeId,
     /// Hash of the grant, deletion statement or order.
+    #[serde(with = "serde_bytes")]
     pub authority: [u8; 32],
     /// Hash of the lease key.
+    #[serde(with = "serde_bytes")]
     pub lease_key: [u8; 32],
     /// One result per key, in request order.
     pub results: Vec<Result<Granted, Refusal>>,
@@ -153,6 +155,7 @@ pub struct Granted {
     pub key_id: KeyId,
     pub purpose: KeyPurpose,
     pub policy: PolicyId,
+    #[serde(with = "serde_bytes")]
     pub commitment: [u8; 32],
     pub version: u32,
     pub wrapped: Wrapped,

@@ -28,6 +28,7 @@ impl fmt::Debug for Wrapped {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreShares {
     pub home: HomeId,
+    #[serde(with = "serde_bytes")]
     pub ca: [u8; 32],
     /// The wrapping key version of all items.
     pub version: u32,
@@ -41,6 +42,7 @@ pub struct StoreItem {
     pub key_id: KeyId,
     pub policy: PolicyId,
     /// The leader checks the share against this before wrapping it.
+    #[serde(with = "serde_bytes")]
     pub commitment: [u8; 32],
     pub wrapped: Wrapped,
     pub origin: Origin,
@@ -55,6 +57,7 @@ pub struct StoreItem {
 pub struct Release {
     pub request: RequestId,
     pub home: HomeId,
+    #[serde(with = "serde_bytes")]
     pub ca: [u8; 32],
     pub node: NodeId,
     /// The grant in compact form.
@@ -62,6 +65,7 @@ pub struct Release {
     /// Whether the device's signature is valid. The leader also proposes requests with a bad
     /// signature, so that the refusal is logged.
     pub signature_holds: bool,
+    #[serde(with = "serde_bytes")]
     pub lease_key: [u8; 32],
     pub reason: Reason,
     pub keys: Vec<KeyRef>,
@@ -71,6 +75,7 @@ pub struct Release {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Abandon {
     pub home: HomeId,
+    #[serde(with = "serde_bytes")]
     pub ca: [u8; 32],
     pub keys: Vec<KeyRef>,
 }
@@ -79,6 +84,7 @@ pub struct Abandon {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erase {
     pub home: HomeId,
+    #[serde(with = "serde_bytes")]
     pub ca: [u8; 32],
     pub chat: ChatId,
     pub cause: EraseCause,
@@ -120,8 +126,10 @@ pub struct OrderRelease {
     pub order: OrderId,
     pub request: RequestId,
     pub home: HomeId,
+    #[serde(with = "serde_bytes")]
     pub ca: [u8; 32],
     pub node: NodeId,
+    #[serde(with = "serde_bytes")]
     pub lease_key: [u8; 32],
     pub keys: Vec<KeyRef>,
 }
@@ -132,8 +140,10 @@ pub struct MandateRelease {
     pub statement: Envelope,
     pub request: RequestId,
     pub home: HomeId,
+    #[serde(with = "serde_bytes")]
     pub ca: [u8; 32],
     pub node: NodeId,
+    #[serde(with = "serde_bytes")]
     pub lease_key: [u8; 32],
     pub keys: Vec<KeyRef>,
 }
@@ -141,6 +151,7 @@ pub struct MandateRelease {
 /// One step in moving a batch of shares. The leader has verified all signatures and checks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
+    #[serde(with = "serde_bytes")]
     pub ca: [u8; 32],
     pub batch: Batch,
     pub step: MoveStep,
@@ -170,6 +181,7 @@ pub enum MoveStep {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedShare {
     pub transcript: Option<[u8; 32]>,
+    #[serde(with = "serde_bytes")]
     pub commitment: [u8; 32],
     pub wrapped: Wrapped,
     pub stored_ms: WallMs,
@@ -181,6 +193,7 @@ pub struct NewerShare {
     pub transcript: Option<[u8; 32]>,
     pub generation: Generation,
     pub policy: PolicyId,
+    #[serde(with = "serde_bytes")]
     pub commitment: [u8; 32],
     pub version: u32,
     pub wrapped: Wrapped,

@@ -46,6 +46,7 @@ pub struct ShareRow {
     pub chat: ChatId,
     pub epoch: KeyEpoch,
     pub policy: PolicyId,
+    #[serde(with = "serde_bytes")]
     pub commitment: [u8; 32],
     /// The wrapping key version.
     pub version: u32,

@@ -95,19 +95,10 @@ pub(crate) fn deployment(dir: &Directory, stolen: &[&str]) -> Json {
         let wrapped = wrap::wrap(&WrappingKey(wrapping), 3, &binding, [7; 24], &share);
         let junk = [0xaa; 1000];
         // The last custodian uses the store's row layout, the others the raft log's.
-        let log = [&chat.0[..], &[0, 5], &key_id.0, &policy.0, &[0; 32], &[72], &wrapped].concat();
-        let row = [
-            &[0x10][..],
-            &key_id.0,
-            &junk,
-            &chat.0,
-            &[0, 5],
-            &policy.0,
-            &[0; 32],
-            &[3, 72],
-            &wrapped,
-        ]
-        .concat();
+        let epoch = [&[32][..], &chat.0, &[0, 5]].concat();
+        let split = [&[32][..], &policy.0, &[32], &[0; 32]].concat();
+        let log = [&epoch[..], &[16], &key_id.0, &split, &[72], &wrapped].concat();
+        let row = [&[0x10][..], &key_id.0, &junk, &epoch, &split, &[3, 72], &wrapped].concat();
         let image = [&junk[..], if i == 2 { &row } else { &log }, &junk].concat();
         dir.write(&format!("images/{custodian}.img"), image);
     }

@@ -107,6 +107,8 @@ impl Scan<'_> {
     /// - Log: chat (32), key epoch, key id (16), policy (32), commitment (32), length, share.
     /// - Store: chat (32), key epoch, policy (32), commitment (32), wrapping version, length, share.
     ///   The key id is the row's key, earlier in the same page.
+    ///
+    /// Except in a row's key, one byte with the length precedes each id and commitment.
     pub(super) fn discover(&self) -> Vec<(SplitId, Share)> {
         let bytes = self.bytes;
         let offsets = 128..bytes.len().saturating_sub(wrap::WRAPPED_LEN);
@@ -123,12 +125,12 @@ impl Scan<'_> {
                     Some((split, self.share_at(at + 1, (split, purpose), key)?))
                 };
                 for epoch_bytes in [2, 4, 6] {
-                    out.extend(attempt(at - 80 - epoch_bytes, &bytes[at - 80..], at - 64));
+                    out.extend(attempt(at - 83 - epoch_bytes, &bytes[at - 82..], at - 65));
                     // Versions above 250 take more than one byte, but no test has that many.
                     if *version <= 250 && u32::from(bytes[at - 1]) == *version {
-                        let page = &bytes[at.saturating_sub(PAGE)..at - 65];
+                        let page = &bytes[at.saturating_sub(PAGE)..at - 67];
                         for row in page.windows(17).filter(|w| w[0] == ROW) {
-                            out.extend(attempt(at - 65 - epoch_bytes, &row[1..], at - 65));
+                            out.extend(attempt(at - 67 - epoch_bytes, &row[1..], at - 66));
                         }
                     }
                 }
