@@ -109,7 +109,7 @@ pub fn seal_chunk(
     plaintext: &[u8],
 ) -> Vec<u8> {
     assert!(plaintext.len() <= CHUNK_BYTES_MAX, "the caller splits the data into chunks");
-    aead::seal(key.0.expose(), nonce, &chunk_associated_data(blob, index, last), plaintext)
+    aead::bulk::seal(key.0.expose(), nonce, &chunk_associated_data(blob, index, last), plaintext)
 }
 
 /// The tag of a sealed chunk, for the manifest; `None` when it is too short to be one.
@@ -297,7 +297,7 @@ impl Manifest {
             return Err(wrong);
         }
         let last = index as usize + 1 == chunks;
-        aead::open(key.0.expose(), &chunk_associated_data(blob, index, last), sealed)
+        aead::bulk::open(key.0.expose(), &chunk_associated_data(blob, index, last), sealed)
             .map_err(|_| wrong)
     }
 }

@@ -60,7 +60,7 @@ impl<'a> PieceReader<'a> {
         self.bytes_left = self.bytes_left.saturating_sub(piece.len() as u64);
         let bound = blob::chunk_associated_data(&file, self.index, self.bytes_left == 0);
         self.index += 1;
-        aead::open(self.key.0.expose(), &bound, sealed).map_err(|_| wrong)
+        aead::bulk::open(self.key.0.expose(), &bound, sealed).map_err(|_| wrong)
     }
 }
 

@@ -30,12 +30,12 @@ impl Drop for Plaintext {
 pub fn seal<R: CryptoRng + ?Sized>(keys: &Subkeys, plain: Vec<u8>, rng: &mut R) -> Vec<u8> {
     let mut nonce = [0; aead::NONCE_LEN];
     rng.fill_bytes(&mut nonce);
-    aead::seal(keys.index.expose(), nonce, &[], &Plaintext(plain))
+    aead::bulk::seal(keys.index.expose(), nonce, &[], &Plaintext(plain))
 }
 
 /// Reverses [`seal`]. Fails for any other key.
 pub fn open(keys: &Subkeys, sealed: &[u8]) -> Result<Plaintext, OpenError> {
     let mut plain = Plaintext(vec![0; sealed.len().saturating_sub(aead::OVERHEAD)]);
-    aead::open_into(keys.index.expose(), &[], sealed, &mut plain.0).map_err(|_| OpenError)?;
+    aead::bulk::open_into(keys.index.expose(), &[], sealed, &mut plain.0).map_err(|_| OpenError)?;
     Ok(plain)
 }

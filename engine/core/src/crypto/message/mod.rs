@@ -67,7 +67,7 @@ pub struct OpenError;
 
 /// Seals: 24-byte nonce, ciphertext, 16-byte tag. `nonce` must be fresh and random.
 pub fn seal(keys: &Subkeys, binding: &RecordBinding, nonce: [u8; 24], plaintext: &[u8]) -> Vec<u8> {
-    aead::seal(keys.message.expose(), nonce, &binding.associated_data(), plaintext)
+    aead::bulk::seal(keys.message.expose(), nonce, &binding.associated_data(), plaintext)
 }
 
 /// Reverses [`seal`]. Fails for any other key or binding.
@@ -76,7 +76,8 @@ pub fn open(
     binding: &RecordBinding,
     sealed: &[u8],
 ) -> Result<zeroize::Zeroizing<Vec<u8>>, OpenError> {
-    aead::open(keys.message.expose(), &binding.associated_data(), sealed).map_err(|_| OpenError)
+    aead::bulk::open(keys.message.expose(), &binding.associated_data(), sealed)
+        .map_err(|_| OpenError)
 }
 
 /// The `message` subkey alone, which is all that a reader of records needs.
@@ -95,7 +96,8 @@ impl MessageKey {
         sealed: &[u8],
         out: &mut [u8],
     ) -> Result<(), OpenError> {
-        aead::open_into(self.0.expose(), &binding.associated_data(), sealed, out).or(Err(OpenError))
+        aead::bulk::open_into(self.0.expose(), &binding.associated_data(), sealed, out)
+            .or(Err(OpenError))
     }
 }
 

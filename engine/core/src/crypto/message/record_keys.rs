@@ -84,15 +84,16 @@ impl RecordKey {
             ListItem::Object(_) => &keys.blob_wrap,
         };
         let nonce = sealed.first_chunk().unwrap_or(&[0; 16]);
-        Self(aead::record_key(subkey.expose(), nonce))
+        Self(aead::bulk::record_key(subkey.expose(), nonce))
     }
 
     pub fn open(&self, at: &RecordBinding, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, OpenError> {
-        aead::open_with_record_key(&self.0, &at.associated_data(), sealed).ok_or(OpenError)
+        aead::bulk::open_with_record_key(&self.0, &at.associated_data(), sealed).ok_or(OpenError)
     }
 
     pub fn unwrap_blob_key(&self, at: &BlobBinding, wrapped: &[u8]) -> Result<BlobKey, BlobError> {
-        let key = aead::open_with_record_key(&self.0, &blob::key_associated_data(at), wrapped);
+        let key =
+            aead::bulk::open_with_record_key(&self.0, &blob::key_associated_data(at), wrapped);
         key.and_then(|key| Secret::from_slice(&key)).map(BlobKey).ok_or(BlobError::Key)
     }
 }

@@ -1,28 +1,17 @@
-//! XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha, RFC 8439), the engine's only cipher.
+//! XChaCha20-Poly1305 from AWS-LC, for records, blocks of their texts, and chunks.
 //!
-//! Nonces are random, and at 192 bits the risk of a collision is negligible. The cipher does not
-//! commit to its key; [`key_check`](super::subkeys::key_check) does.
-//!
-//! Only this file knows the backend: AWS-LC, which nodes already link for TLS. It has no extended
-//! nonce, so section 2.2 of the draft is implemented here: HChaCha20 derives a subkey from the
-//! first 16 nonce bytes, and the last 8 are the nonce under it. Tests compare the result with the
-//! published vectors and with a second implementation.
+//! Nodes already link AWS-LC for TLS. It has no extended nonce, so section 2.2 of the draft is
+//! implemented here: HChaCha20 derives a subkey from the first 16 nonce bytes, and the last 8 are
+//! the nonce under it. Tests compare the result with the published vectors and the parent module.
 
+use super::{Mismatch, NONCE_LEN, OVERHEAD};
 use crate::types::Secret;
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use chacha20::{R20, hchacha};
 use zeroize::{Zeroize, Zeroizing};
 
-pub const NONCE_LEN: usize = 24;
-pub const TAG_LEN: usize = 16;
-/// Bytes that sealing adds to a plaintext.
-pub const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
 /// Bytes of the nonce that go into the derived key.
 const DERIVING_LEN: usize = 16;
-
-/// Nonce, ciphertext and tag do not belong to this key and associated data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mismatch;
 
 /// Derives the subkey and short nonce. AWS-LC wipes its copy of the key on drop.
 fn derived(key: &[u8; 32], nonce: &[u8; NONCE_LEN]) -> (LessSafeKey, Nonce) {
@@ -63,17 +52,6 @@ pub(crate) fn open(
     let len = sealed.len().checked_sub(OVERHEAD).ok_or(Mismatch)?;
     let mut out = Zeroizing::new(vec![0; len]);
     open_into(key, aad, sealed, &mut out)?;
-    Ok(out)
-}
-
-/// Opens a sealed 32-byte secret.
-pub(crate) fn open_secret(
-    key: &[u8; 32],
-    aad: &[u8],
-    sealed: &[u8],
-) -> Result<Secret<32>, Mismatch> {
-    let mut out = Secret::take(&mut [0; 32]);
-    open_into(key, aad, sealed, out.expose_mut())?;
     Ok(out)
 }
 
@@ -121,7 +99,3 @@ pub(crate) fn open_with_record_key(
     out.truncate(len);
     Some(out)
 }
-
-#[cfg(test)]
-#[path = "tests/aead.rs"]
-mod tests;

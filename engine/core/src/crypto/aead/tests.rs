@@ -1,8 +1,7 @@
-//! Compares the cipher with published vectors and with a second implementation.
+//! Compares both implementations of the cipher with published vectors and with each other.
 
 use super::*;
-use chacha20poly1305::aead::{AeadInOut, KeyInit};
-use chacha20poly1305::{ChaCha20Poly1305, XChaCha20Poly1305};
+use chacha20poly1305::ChaCha20Poly1305;
 use proptest::prelude::*;
 
 const WYCHEPROOF: &str = include_str!("../../../testdata/wycheproof-aead.txt");
@@ -52,12 +51,11 @@ fn wycheproof_vectors() {
         } else {
             let sealed = [&nonce[..], &ciphertext].concat();
             if result == "valid" {
-                assert_eq!(
-                    seal(&key, nonce.try_into().unwrap(), &aad, &plaintext),
-                    sealed,
-                    "{line}"
-                );
+                let nonce = nonce.try_into().unwrap();
+                assert_eq!(seal(&key, nonce, &aad, &plaintext), sealed, "{line}");
+                assert_eq!(bulk::seal(&key, nonce, &aad, &plaintext), sealed, "{line}");
             }
+            assert_eq!(bulk::open(&key, &aad, &sealed), open(&key, &aad, &sealed), "{line}");
             open(&key, &aad, &sealed).ok().map(|p| p.to_vec())
         };
         assert_eq!(opened, (result == "valid").then_some(plaintext), "{line}");
@@ -106,47 +104,40 @@ fn nothing_is_left_unless_the_tag_holds() {
     let mut sealed = seal(&[1; 32], [2; 24], b"aad", b"plaintext");
     *sealed.last_mut().unwrap() ^= 1;
     let mut out = [7; 9];
-    assert_eq!(open_into(&[1; 32], b"aad", &sealed, &mut out), Err(Mismatch));
+    assert_eq!(bulk::open_into(&[1; 32], b"aad", &sealed, &mut out), Err(Mismatch));
     assert_eq!(out, [0; 9]);
     let mut sealed = seal(&[1; 32], [2; 24], b"aad", &[3; 70_000]);
     sealed[NONCE_LEN] ^= 1;
     let mut out = vec![7; 70_000];
-    assert_eq!(open_into(&[1; 32], b"aad", &sealed, &mut out), Err(Mismatch));
+    assert_eq!(bulk::open_into(&[1; 32], b"aad", &sealed, &mut out), Err(Mismatch));
     assert!(out.iter().all(|b| *b == 0));
     for len in 0..OVERHEAD {
         assert_eq!(open(&[1; 32], b"aad", &sealed[..len]).unwrap_err(), Mismatch);
+        assert_eq!(bulk::open(&[1; 32], b"aad", &sealed[..len]).unwrap_err(), Mismatch);
     }
 }
 
-/// Encrypts with an independent pure-Rust implementation.
-fn in_rust(key: &[u8; 32], nonce: [u8; NONCE_LEN], aad: &[u8], plaintext: &[u8]) -> Vec<u8> {
-    let mut body = plaintext.to_vec();
-    let tag = XChaCha20Poly1305::new(key.into())
-        .encrypt_inout_detached(&nonce.into(), aad, body.as_mut_slice().into())
-        .unwrap();
-    [&nonce[..], &body, &tag].concat()
-}
-
 #[test]
-fn every_length_around_a_block_seals_as_in_rust() {
+fn every_length_around_a_block_seals_alike_in_both() {
     let text: Vec<u8> = (0..70_000u32).map(|i| (i * 7) as u8).collect();
     for len in (0..1100).chain([4095, 4096, 4097, 65_535, 65_536, 65_537, 70_000]) {
         let (key, nonce) = ([len as u8; 32], [(len >> 3) as u8; NONCE_LEN]);
         let aad = &text[..len % 41];
         let sealed = seal(&key, nonce, aad, &text[..len]);
-        assert_eq!(sealed, in_rust(&key, nonce, aad, &text[..len]), "{len}");
+        assert_eq!(sealed, bulk::seal(&key, nonce, aad, &text[..len]), "{len}");
         assert_eq!(open(&key, aad, &sealed).unwrap()[..], text[..len], "{len}");
+        assert_eq!(bulk::open(&key, aad, &sealed).unwrap()[..], text[..len], "{len}");
     }
 }
 
 proptest! {
     #[test]
-    fn seals_as_in_rust(
+    fn seals_alike_in_both(
         key in any::<[u8; 32]>(),
         nonce in any::<[u8; NONCE_LEN]>(),
         aad in proptest::collection::vec(any::<u8>(), 0..200),
         text in proptest::collection::vec(any::<u8>(), 0..3000),
     ) {
-        prop_assert_eq!(seal(&key, nonce, &aad, &text), in_rust(&key, nonce, &aad, &text));
+        prop_assert_eq!(seal(&key, nonce, &aad, &text), bulk::seal(&key, nonce, &aad, &text));
     }
 }
