@@ -18,7 +18,7 @@ use crate::operations::leader::{LeaderOperation, Parts, perform};
 use crate::shard::{Shard, sleep_ms};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::future::{BoxFuture, TryFutureExt, join_all, try_join_all};
 use parking_lot::Mutex;
 use quorate_core::types::{NodeId, Outcome, RequestId};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult};
@@ -197,8 +197,22 @@ impl Home {
         &'a self,
         number: u32,
         writes: bool,
-        attempt: impl Fn(Option<NodeId>, u64) -> BoxFuture<'a, Result<At<T>>>,
+        attempt: impl Fn(Option<NodeId>, u64) -> BoxFuture<'a, Result<At<T>>> + Sync,
     ) -> HomeResult<T> {
+        let reply = Mutex::new(None);
+        let keep = |at| *reply.lock() = Some(at);
+        self.retry(number, writes, &|node, wait_ms| Box::pin(attempt(node, wait_ms).map_ok(keep)))
+            .await?;
+        Ok(reply.into_inner().expect("an attempt has succeeded"))
+    }
+
+    /// The loop of [`Self::at_leader`]. It is not generic, so that it is compiled only once.
+    async fn retry<'a>(
+        &self,
+        number: u32,
+        writes: bool,
+        attempt: &(dyn Fn(Option<NodeId>, u64) -> BoxFuture<'a, Result<()>> + Sync),
+    ) -> Result<(), HomeError> {
         let parts = &self.parts;
         let deadline = parts.cx.clock.mono() + OPERATION_MS_MAX;
         let shard = parts.cx.shards.get(number as usize);
@@ -227,7 +241,7 @@ impl Home {
                 return Err(HomeError::Unavailable { detail, retry_ms: RETRY_PAUSE_MS, outcome });
             };
             let why = match done {
-                Ok(at) => return Ok(at),
+                Ok(()) => return Ok(()),
                 // An earlier attempt may have taken effect, whatever this one reports.
                 Err(OperationError::Home(HomeError::Quorum { detail, problem, outcome })) => {
                     let outcome = if unknown { Outcome::Unknown } else { outcome };

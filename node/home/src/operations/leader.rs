@@ -132,47 +132,80 @@ pub async fn perform<O: LeaderOperation>(
     caller: Caller,
     operation: &O,
 ) -> Result<At<O::Reply>> {
-    let number = operation.shard().number(parts.cx.shard_count());
+    let kind = OperationKind {
+        target: operation.shard(),
+        writes: O::WRITES,
+        restores: O::RESTORES,
+        is_drill_read: operation.is_drill_read(),
+    };
+    let leader = prepare(parts, caller, kind).await?;
+    let mut may_be_stale = O::WRITES;
+    let (index, value) = loop {
+        match operation.clone().run(&leader).await {
+            Ok(done) => break done,
+            Err(error) => prepare_retry(&leader, kind.target, error, may_be_stale).await?,
+        }
+        may_be_stale = false;
+    };
+    // A repeated write committed nothing, so report the current index.
+    let index = if index == 0 { leader.shard.read_index().await? } else { index };
+    Ok(At { shard: leader.shard.number, index, value })
+}
+
+/// The properties of a [`LeaderOperation`] as values, so that their checks are compiled only once.
+#[derive(Clone, Copy)]
+struct OperationKind {
+    target: ShardRef,
+    writes: bool,
+    restores: bool,
+    is_drill_read: bool,
+}
+
+/// Checks that this node may run the operation now. For a read, it also waits for ReadIndex.
+async fn prepare(parts: &Parts, caller: Caller, kind: OperationKind) -> Result<Leader> {
+    let number = kind.target.number(parts.cx.shard_count());
     let shard = parts.cx.shards.get(number as usize);
     let shard = shard.ok_or_else(|| not_done(format!("there is no shard {number}")))?.led()?;
-    if parts.cx.config.is_drill && operation.is_drill_read() {
+    if parts.cx.config.is_drill && kind.is_drill_read {
         parts.cx.require_loaded_drill()?;
-    } else if !O::RESTORES {
+    } else if !kind.restores {
         parts.cx.require_no_drill()?;
         if shard.is_restoring() {
             return Err(not_done("the home is being restored").without_retry());
         }
     }
-    if O::WRITES && !O::RESTORES {
+    if kind.writes && !kind.restores {
         parts.cx.require_empty_or_not_replaced()?;
     }
-    let index = if O::WRITES { 0 } else { shard.read_index().await? };
-    if let (false, ShardRef::Chat(chat)) = (O::WRITES, operation.shard()) {
+    let index = if kind.writes { 0 } else { shard.read_index().await? };
+    if let (false, ShardRef::Chat(chat)) = (kind.writes, kind.target) {
         shard.end_late_timers(chat).await?;
     }
     let Parts { cx, access, data_keys, objects, writers, locks } = parts.clone();
-    let leader = Leader { cx, access, data_keys, objects, writers, locks, shard, caller, index };
-    let mut is_current = !O::WRITES;
-    let (index, value) = loop {
-        match operation.clone().run(&leader).await {
-            // A write skips ReadIndex, so a new or deposed leader may have looked at old state.
-            Err(OperationError::Home(
-                HomeError::NotFound { .. }
-                | HomeError::RevisionMismatch { .. }
-                | HomeError::TakenDown { .. },
-            )) if !is_current => is_current = true,
-            // The shard's refusal lacks the operator's reason.
-            Err(e @ OperationError::Home(HomeError::Forbidden { why: ChatRefusal::TakenDown })) => {
-                if let ShardRef::Chat(chat) = operation.shard() {
-                    access::require_no_takedown(&leader.cx, &chat)?;
-                }
-                return Err(e);
+    Ok(Leader { cx, access, data_keys, objects, writers, locks, shard, caller, index })
+}
+
+/// Waits for the current state if old state may have caused `error`. Otherwise it fails.
+async fn prepare_retry(
+    leader: &Leader,
+    target: ShardRef,
+    error: OperationError,
+    may_be_stale: bool,
+) -> Result<()> {
+    match error {
+        // A write skips ReadIndex, so a new or deposed leader may have looked at old state.
+        OperationError::Home(
+            HomeError::NotFound { .. }
+            | HomeError::RevisionMismatch { .. }
+            | HomeError::TakenDown { .. },
+        ) if may_be_stale => leader.shard.read_index().await.map(drop),
+        // The shard's refusal lacks the operator's reason.
+        OperationError::Home(HomeError::Forbidden { why: ChatRefusal::TakenDown }) => {
+            if let ShardRef::Chat(chat) = target {
+                access::require_no_takedown(&leader.cx, &chat)?;
             }
-            result => break result?,
+            Err(error)
         }
-        leader.shard.read_index().await?;
-    };
-    // A repeated write committed nothing, so report the current index.
-    let index = if index == 0 { leader.shard.read_index().await? } else { index };
-    Ok(At { shard: number, index, value })
+        _ => Err(error),
+    }
 }
