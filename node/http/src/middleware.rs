@@ -11,16 +11,15 @@ use axum::http::{Extensions, HeaderName, HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::Route;
 use axum::routing::future::RouteFuture;
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use metrics::{Counter, Histogram};
 use parking_lot::Mutex;
 use quorate_core::types::{Outcome, RequestId};
 use quorate_net::limits::{ExtraPlace, Origin};
+use quorate_platform::panics;
 use quorate_protocol::api::REQUEST_HEADER;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -199,7 +198,8 @@ async fn run_within_limits(
     };
     // Pinned here, or each wrapper below would hold a copy of it.
     let work = pin!(work);
-    let work = AssertUnwindSafe(places.revoked.run_until_cancelled(work)).catch_unwind();
+    let work = pin!(places.revoked.run_until_cancelled(work));
+    let work = panics::catch_async(work);
     match tokio::time::timeout(Duration::from_millis(request_ms_max), work).await {
         Ok(Ok(Some(reply))) => reply,
         Ok(Ok(None)) => {

@@ -10,11 +10,12 @@ use axum::extract::Request;
 use axum::http::Extensions;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_core::types::DeploymentId;
 use quorate_deployment::config::CONNECTIONS_MAX;
 use quorate_deployment::pki::{CertIdentity, CertRole};
 use quorate_net::limits::{self, Acceptor, count_dropped};
+use quorate_platform::panics;
 use quorate_platform::{TcpListener, TcpStream};
 use rustls_pki_types::CertificateDer;
 use std::net::{IpAddr, SocketAddr};
@@ -98,7 +99,6 @@ struct Server {
 
 /// Accepts connections until the server is stopped, then drains them.
 async fn serve(listener: TcpListener, server: Arc<Server>) {
-    let _task = quorate_net::tasks::essential("http-listener");
     let Server { limits, stop, .. } = &*server;
     let listener = Acceptor::new(server.plane, listener, limits.connections_max, &limits.proxies);
     listener.allow_extra(limits.streams_max);
@@ -113,7 +113,7 @@ async fn serve(listener: TcpListener, server: Arc<Server>) {
             // Reap finished tasks, so that the set does not grow until shutdown.
             Some(_ended) = tasks.join_next() => continue,
         };
-        tasks.spawn(supervise(incoming, server.clone()));
+        tasks.spawn(panics::catch_async(Box::pin(supervise(incoming, server.clone()))));
     }
     drop(listener);
     let drain = Duration::from_millis(limits.drain_ms_max);
@@ -188,6 +188,16 @@ async fn serve_connection(
     Ok(serve_http(stream, http2, leaf, connection.clone(), server).await?)
 }
 
+/// Runs each HTTP/2 stream in a task of its own. A panic ends only that stream.
+#[derive(Clone)]
+struct StreamExecutor;
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
+    fn execute(&self, stream: F) {
+        tokio::spawn(panics::catch_async(Box::pin(stream)));
+    }
+}
+
 async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send>(
     stream: S,
     http2: bool,
@@ -206,7 +216,7 @@ async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send>(
     let io = TokioIo::new(stream);
     let head = Duration::from_millis(server.limits.head_ms_max);
     if http2 {
-        let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        let mut builder = hyper::server::conn::http2::Builder::new(StreamExecutor);
         builder
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)

@@ -24,8 +24,8 @@ macro_rules! failpoint {
 
 /// Reads these variables from the environment. Call once, when the process starts.
 ///
-/// With any failpoint set, every panic ends the process at once: a task that unwinds while the
-/// others continue would not be a crash. Does nothing in release builds.
+/// The action `panic` then ends the process at once, wherever it is. With a message, as in
+/// `panic(a bug)`, it is handled like any other panic. Does nothing in release builds.
 pub fn set_up() {
     if !cfg!(debug_assertions) {
         return;
@@ -48,7 +48,11 @@ pub fn set_up() {
     if std::env::var_os("FAILPOINTS").is_none() {
         return;
     }
-    std::panic::set_hook(Box::new(|info| {
+    let usual_hook = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| {
+        if !info.payload_as_str().is_some_and(|message| message.starts_with("failpoint ")) {
+            return usual_hook(info);
+        }
         let _ = writeln!(std::io::stderr(), "quorate-node: failpoint: {info}");
         std::process::exit(EXIT_FAILPOINT);
     }));

@@ -14,4 +14,4 @@ pub mod peer;
 mod process;
 
 pub use locked::disable_core_dumps;
-pub use process::{logging, program, tasks, workers};
+pub use process::{logging, program, workers};

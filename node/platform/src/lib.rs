@@ -6,6 +6,7 @@
 
 mod join;
 mod low_priority;
+pub mod panics;
 mod socket;
 
 pub use join::{JoinFew, join_few};

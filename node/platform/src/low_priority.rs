@@ -1,6 +1,5 @@
 //! One thread for the whole process, which computes while the processors have time to spare.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -22,7 +21,7 @@ static JOBS: LazyLock<SyncSender<Job>> = LazyLock::new(|| {
             tracing::warn!("cannot lower the priority of background work: {e}");
         }
         for job in waiting {
-            let _ = catch_unwind(AssertUnwindSafe(job));
+            let _ = crate::panics::catch(job);
         }
     };
     // Without the thread, the channel is closed and refuses all jobs.

@@ -415,7 +415,6 @@ impl Cluster {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.0.stop.clone();
         tokio::spawn(async move {
-            let _task = quorate_net::tasks::essential("raft-maintenance");
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}

@@ -7,7 +7,7 @@ mod log_throttle;
 use arguments::{Cli, Command};
 use clap::Parser;
 use quorate_deployment::config::Config;
-use quorate_net::{logging, tasks};
+use quorate_net::logging;
 use quorate_node::dump;
 use quorate_node::server::{self, Node, StartError};
 use quorate_raft::storage::StorageError;
@@ -21,14 +21,13 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 const EXIT_FAILED: u8 = 1;
 const EXIT_CONFIG: u8 = 2;
-const EXIT_TASK_FAILED: u8 = 71;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    logging::capture_panics();
+    logging::exit_on_panic();
     quorate_net::failpoints::set_up();
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=warn"));
@@ -43,15 +42,7 @@ fn main() -> ExitCode {
         tracing::warn!("cannot disable core files; they may contain messages");
     }
     let result = tokio::runtime::Runtime::new().map_err(failed).and_then(|runtime| {
-        let result = runtime.block_on(async {
-            tokio::select! {
-                biased;
-                why = tasks::fatal_failure() => {
-                    Err(Exit(EXIT_TASK_FAILED, format!("{why}; start this node again")))
-                }
-                result = run(cli) => result,
-            }
-        });
+        let result = runtime.block_on(run(cli));
         runtime.shutdown_background();
         result
     });

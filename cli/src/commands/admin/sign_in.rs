@@ -325,6 +325,7 @@ impl SignInService {
         settings: Settings,
         context: &Context,
     ) -> Result<Self, Failure> {
+        quorate_net::logging::exit_on_panic();
         let (mut quiet, loaded) = (context.clone(), stamp(&own.dir));
         quiet.output.json = true;
         let server = Server::start(settings, &own.dir, authority_of(own)?).await?;

@@ -46,6 +46,10 @@ pub enum LocalCommand {
 }
 
 pub async fn run(command: LocalCommand, context: &Context) -> CommandResult {
+    let runs_nodes = !matches!(command, LocalCommand::Deploy(_));
+    if runs_nodes {
+        quorate_net::logging::exit_on_panic();
+    }
     match command {
         LocalCommand::Demo { import, dir } => {
             let temporary = temporary_dir("quorate-demo-")?;

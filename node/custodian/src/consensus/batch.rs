@@ -68,7 +68,6 @@ impl Batcher {
 }
 
 async fn run(consensus: Arc<dyn Consensus>, metrics: Metrics, mut jobs: mpsc::Receiver<Job>) {
-    let _task = quorate_net::tasks::essential("proposals");
     let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let mut held: Option<Job> = None;
     loop {

@@ -19,6 +19,7 @@ use quorate_deployment::config::Config;
 use quorate_deployment::pki::files::{self, Access, FileError};
 use quorate_net::peer::{NodeGuard, PeerClient, PeerServer};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
+use quorate_platform::panics;
 use quorate_raft::cluster::{Cluster, WeakCluster};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
@@ -134,6 +135,7 @@ impl PeerGuard {
 
     /// Blocks, but writes only a few times for each peer.
     fn store(&self, stored: &mut KnownPeers, new: KnownPeers) -> Result<(), FileError> {
+        let _storing = panics::storing();
         if *stored != new {
             let body = codec::encode(FORMAT, &new);
             let bytes = [&checksum(&self.key, &body)[..], &body].concat();

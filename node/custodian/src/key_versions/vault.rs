@@ -17,6 +17,7 @@ use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::{CustodianId, DataKey, NodeId, RootKey, Secret, codec};
 use quorate_deployment::pki::files::{self, Access, FileError};
 use quorate_net::locked::{LockedKey, LockedSlab};
+use quorate_platform::panics;
 use quorate_platform::system_rng;
 use quorate_raft::storage::VAULT_FILE;
 use rand::TryRng;
@@ -368,6 +369,7 @@ impl Vault {
     }
 
     fn write(&mut self, table: SlotTable, entries: Vec<Entry>) -> Result<(), VaultProblem> {
+        let _storing = panics::storing();
         let bytes = codec::encode(FORMAT, &(serde_bytes::ByteBuf::from(table.encode()), &entries));
         files::replace(&self.path, &bytes, Access::Secret)?;
         (self.table, self.entries) = (table, entries);

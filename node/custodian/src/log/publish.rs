@@ -23,6 +23,7 @@ use quorate_log::publish::{
     log_name, tile_hashes,
 };
 use quorate_log::{Log, NodeRows, disclosed_fields, entry_bytes};
+use quorate_platform::panics;
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, LogProof};
 use quorate_protocol::releases::KeyReleases;
 use std::collections::{BTreeMap, BTreeSet};
@@ -233,9 +234,9 @@ impl Publisher {
         read: impl FnOnce(&dyn KvRead) -> Result<T, KvError> + Send + 'static,
     ) -> AuditResult<T> {
         let replica = self.replica.clone();
-        let work = quorate_platform::spawn_blocking(move || replica.view(read));
+        let work = quorate_platform::spawn_blocking(move || panics::catch(|| replica.view(read)));
         let done = work.await.map_err(|e| AuditError::Unavailable(e.to_string()))?;
-        done.map_err(unavailable)
+        done.map_err(|e| AuditError::Unavailable(e.to_string()))?.map_err(unavailable)
     }
 
     /// Fails if entry `first` was pruned.

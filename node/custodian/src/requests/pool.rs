@@ -1,5 +1,6 @@
 //! Runs cryptography on shares outside raft's threads, with one task per core.
 
+use quorate_platform::panics;
 use quorate_platform::try_at_low_priority;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +56,8 @@ impl Pool {
             return Ok(work());
         }
         let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
-        quorate_platform::spawn_blocking(work).await.map_err(|e| format!("a worker failed: {e}"))
+        let done = quorate_platform::spawn_blocking(|| panics::catch(work)).await;
+        done.map_err(|e| e.to_string())?.map_err(|e| format!("a computation failed: {e}"))
     }
 }
 

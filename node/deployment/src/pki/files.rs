@@ -2,6 +2,7 @@
 
 use ed25519_dalek::SigningKey;
 use quorate_core::types::Secret;
+use quorate_platform::panics;
 use rand::TryRng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -64,6 +65,7 @@ pub(super) fn replace_json(path: &Path, value: &impl Serialize) -> Result<(), Fi
 
 /// Writes a new file and syncs it; refuses to overwrite.
 pub fn create(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileError> {
+    let _storing = panics::storing();
     let mut file = fs::OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -78,6 +80,7 @@ pub fn create(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileError
 
 /// Replaces a file atomically and durably.
 pub fn replace(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileError> {
+    let _storing = panics::storing();
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
     let temp = path.with_file_name(name);

@@ -184,7 +184,8 @@ async fn collect(
     }
     if !calls.is_empty() {
         // Custodians that are no longer needed still log a release, so wait for their receipts.
-        tokio::spawn(async move { while calls.next().await.is_some() {} });
+        let receipts = Box::pin(async move { while calls.next().await.is_some() {} });
+        tokio::spawn(quorate_platform::panics::catch_async(receipts));
     }
     let elapsed_ms = cx.clock.mono().saturating_sub(asked);
     metrics::histogram!("quorate_home_quorum_seconds").record(elapsed_ms as f64 / 1000.0);

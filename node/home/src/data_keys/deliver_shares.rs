@@ -69,7 +69,6 @@ async fn deliver(
     custodian: CustodianId,
     mut queue: mpsc::Receiver<PendingShare>,
 ) {
-    let _task = quorate_net::tasks::essential("deliver-shares");
     let slots = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let mut batch = Vec::new();
     loop {

@@ -16,6 +16,7 @@ use quorate_core::types::{CustodianId, KeyId};
 use quorate_home::lease::NewLease;
 use quorate_home::quorum::{KEYS_MAX, NoQuorum, join_names};
 use quorate_http::home_api::HomeError;
+use quorate_platform::panics;
 use quorate_protocol::peer::{KeyRef, Reason, Refusal};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -57,7 +58,6 @@ pub async fn run(
     requests: mpsc::Receiver<KeyRequest>,
     searches: mpsc::Receiver<KeyRequest>,
 ) {
-    let _task = quorate_net::tasks::essential("fetch-keys");
     tokio::join!(serve(&cx, requests, 0), serve(&cx, searches, SEARCH_BATCHING_MS));
 }
 
@@ -65,7 +65,6 @@ async fn serve(cx: &Arc<Context>, mut requests: mpsc::Receiver<KeyRequest>, batc
     let mut lease_key: Option<(u64, Arc<LeaseKey>)> = None;
     let mut waiting: HashMap<FetchId, Vec<KeyRequest>> = HashMap::new();
     let mut jobs: JoinSet<(GrantHash, Results)> = JoinSet::new();
-    let mut running: HashMap<tokio::task::Id, Vec<FetchId>> = HashMap::new();
     let jobs_max = cx.config.limits.key_fetches_max;
     loop {
         if jobs.len() >= jobs_max && !requests.is_empty() {
@@ -78,20 +77,9 @@ async fn serve(cx: &Arc<Context>, mut requests: mpsc::Receiver<KeyRequest>, batc
                 Some(request) => enqueue(&mut waiting, request, &mut batches),
                 None => return,
             },
-            Some(done) = jobs.join_next_with_id(), if !jobs.is_empty() => {
-                let results = match done {
-                    Ok((id, (grant, results))) => {
-                        running.remove(&id);
-                        results.into_iter().map(|(k, r)| ((grant, k), r)).collect()
-                    }
-                    Err(e) => {
-                        let ids = running.remove(&e.id()).unwrap_or_default();
-                        let failed = |id| (id, Err(not_done("the task that collects shares failed")));
-                        ids.into_iter().map(failed).collect::<Vec<_>>()
-                    }
-                };
-                for (id, result) in results {
-                    for request in waiting.remove(&id).unwrap_or_default() {
+            Some(Ok((grant, results))) = jobs.join_next(), if !jobs.is_empty() => {
+                for (key, result) in results {
+                    for request in waiting.remove(&(grant, key)).unwrap_or_default() {
                         let _ = request.done.send(result.clone());
                     }
                 }
@@ -105,13 +93,16 @@ async fn serve(cx: &Arc<Context>, mut requests: mpsc::Receiver<KeyRequest>, batc
             enqueue(&mut waiting, request, &mut batches);
         }
         for ((hash, _), batch) in batches {
-            let ids = batch.keys.iter().map(|k| (hash, k.key_id)).collect();
+            let ids = Vec::from_iter(batch.keys.iter().map(|k| k.key_id));
             let now = cx.clock.mono();
             lease_key.take_if(|(made, _)| now.saturating_sub(*made) >= LEASE_KEY_MS_MAX);
             let (_, key) = lease_key.get_or_insert_with(|| (now, new_lease_key()));
-            let collected = fetch_batch(cx.clone(), key.clone(), batch);
-            let handle = jobs.spawn(async move { (hash, collected.await) });
-            running.insert(handle.id(), ids);
+            let collected = Box::pin(fetch_batch(cx.clone(), key.clone(), batch));
+            jobs.spawn(async move {
+                let failed = |id| (id, Err(not_done("the task that collects shares failed")));
+                let results = panics::catch_async(collected).await;
+                (hash, results.unwrap_or_else(|_| ids.into_iter().map(failed).collect()))
+            });
         }
     }
 }

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use quorate_core::crypto::blob::{CHUNK_BYTES_MAX, chunk_tag, sealed_chunk_len};
 use quorate_core::types::{BlobId, ChatId, WallMs};
 use quorate_home::objects::{ChunkRef, ObjectRef};
+use quorate_platform::panics;
 use quorate_raft::space::{RESERVE_INODES, Space};
 use quorate_raft::wal::Fatal;
 use quorate_raft::wal::disk::create_dir_durably;
@@ -137,8 +138,10 @@ impl ChunkStore {
     }
 
     fn write(&self, incoming: &Path, chunk: &ChunkRef, sealed: &SealedChunk) -> io::Result<()> {
+        let _storing = panics::storing();
         let mut file = File::create(incoming)?;
         file.write_all(&header(chunk, sealed))?;
+        quorate_net::failpoint!("home::chunk_half_written");
         file.write_all(&sealed.bytes)?;
         self.durable(file.sync_all(), incoming)?;
         let (path, dir) = (self.path(chunk), self.of(&chunk.of));

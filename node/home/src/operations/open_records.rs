@@ -20,6 +20,7 @@ use quorate_home::deletion::read::{
 use quorate_home::rows::{RecordHeader, RecordRow};
 use quorate_home::{PAGE_BYTES_MAX, marks, read};
 use quorate_http::home_api::HomeError;
+use quorate_platform::panics;
 use quorate_protocol::api::{JsonText, Message, RawMessage};
 use quorate_protocol::peer::{KeyRef, Reason};
 use serde_json::value::RawValue;
@@ -265,7 +266,7 @@ pub fn prefetch(
 ) {
     let (data_keys, grant) = (data_keys.clone(), grant.clone());
     // Best effort: the reader requests any key that is still missing.
-    quorate_platform::spawn_blocking(move || {
+    let prefetch = move || {
         let cx = &data_keys.cx;
         let headers = cx.shard(&chat).view(|kv| {
             let ids = from..read::page_end(kv, &chat, from, limit, PAGE_BYTES_MAX)?;
@@ -282,7 +283,8 @@ pub fn prefetch(
                 data_keys.prefetch(&grant, key, epoch, Reason::Read);
             }
         }
-    });
+    };
+    quorate_platform::spawn_blocking(|| panics::catch(prefetch));
 }
 
 /// Returns a page's records and the next id. Without a large turn, returns `None` for a large page.

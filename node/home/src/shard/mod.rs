@@ -21,6 +21,7 @@ use quorate_home::deletion::timers::any_due;
 use quorate_home::rows::{ChatRow, EpochRow};
 use quorate_home::{Command, Proposal, read};
 use quorate_net::workers::ChangeSignals;
+use quorate_platform::panics;
 use quorate_protocol::peer::KeyRef;
 use quorate_raft::store::View;
 use std::collections::{BTreeMap, BTreeSet};
@@ -238,9 +239,12 @@ pub(crate) fn sleep_ms(ms: u64) -> tokio::time::Sleep {
     tokio::time::sleep(std::time::Duration::from_millis(ms))
 }
 
-/// Runs file I/O or heavy cryptography outside the async runtime.
+/// Runs file I/O or heavy cryptography outside the async runtime. A panic is an error.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    quorate_platform::spawn_blocking(work).await.map_err(not_done)
+    quorate_platform::spawn_blocking(|| panics::catch(work))
+        .await
+        .map_err(not_done)?
+        .map_err(not_done)
 }
 
 #[cfg(test)]

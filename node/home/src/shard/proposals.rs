@@ -73,7 +73,6 @@ impl InFlight<'_> {
 }
 
 async fn run(group: Arc<dyn ShardGroup>, mut queue: mpsc::Receiver<QueuedCommand>) {
-    let _task = quorate_net::tasks::essential("proposals");
     let mut waiting: Vec<QueuedCommand> = Vec::new();
     let mut in_flight = InFlight::default();
     loop {

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use quorate_core::crypto::blob::CHUNK_BYTES_MAX;
 use quorate_core::types::{BlobId, ChatId};
+use quorate_platform::panics;
 use quorate_protocol::api::objects::{GetObject, Object, is_media_type};
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -201,7 +202,7 @@ async fn stream<H: HomeApi>(
     (from, to): (u64, u64),
 ) -> HttpResult<Body> {
     let (ready, mut pieces) = mpsc::channel::<Result<Bytes, HomeError>>(1);
-    tokio::spawn(async move {
+    let download = Box::pin(async move {
         let mut next = from;
         while next < to {
             let (index, start) = (next / u64::from(chunk_bytes), next % u64::from(chunk_bytes));
@@ -218,6 +219,7 @@ async fn stream<H: HomeApi>(
             }
         }
     });
+    tokio::spawn(panics::catch_async(download));
     let first = pieces.recv().await.transpose()?;
     let rest = futures::stream::poll_fn(move |context| pieces.poll_recv(context));
     // Because of `Content-Length`, the client sees an early end as an error, not as a short file.

@@ -61,7 +61,6 @@ pub fn handle() -> &'static PrometheusHandle {
         std::thread::Builder::new()
             .name("metrics-upkeep".into())
             .spawn(move || {
-                let _task = crate::tasks::essential("metrics");
                 loop {
                     std::thread::sleep(UPKEEP);
                     upkeep.run_upkeep();

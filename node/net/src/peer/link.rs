@@ -146,7 +146,6 @@ async fn run(
     mut queue: mpsc::Receiver<Outgoing>,
     hang_up: CancellationToken,
 ) {
-    let _task = crate::tasks::essential("peer-link");
     let mut backoff = BACKOFF_MIN;
     let mut blocked: Option<(Instant, String)> = None;
     while let Some(first) = queue.recv().await {

@@ -9,14 +9,13 @@ use crate::limits::{
 };
 use crate::warn_throttled;
 use bytes::BytesMut;
-use futures::FutureExt;
 use parking_lot::RwLock;
 use quorate_core::types::codec;
 use quorate_deployment::pki::{CertIdentity, CertRole, CertSource, TrustStore, ca, tls};
 use quorate_platform::TcpListener;
+use quorate_platform::panics;
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::io::{ReadHalf, WriteHalf};
@@ -123,7 +122,6 @@ impl PeerServer {
     ) -> tokio::task::JoinHandle<()> {
         let (server, listener) = (self.clone(), listener.into());
         tokio::spawn(async move {
-            let _task = crate::tasks::essential("peer-listener");
             let listener = Acceptor::new("peer", listener, server.handshakes_max, &[]);
             let acceptor = TlsAcceptor::from(tls::peer_server(&server.trust, &server.certs));
             loop {
@@ -132,9 +130,10 @@ impl PeerServer {
                 };
                 let (server, acceptor, stop) = (server.clone(), acceptor.clone(), stop.clone());
                 tokio::spawn(async move {
+                    let connection = std::pin::pin!(server.connection(acceptor, incoming));
                     tokio::select! {
                         () = stop.cancelled() => {}
-                        () = server.connection(acceptor, incoming) => {}
+                        _ = panics::catch_async(connection) => {}
                     }
                 });
             }
@@ -304,7 +303,7 @@ impl PeerServer {
                 true => registered.service.answer_drill(from, frame.body),
                 false => registered.service.answer_from(from, source, frame.body),
             };
-            let result = match AssertUnwindSafe(answer).catch_unwind().await {
+            let result = match panics::catch_async(answer).await {
                 Ok(Ok(answer)) if answer.body.len() > BODY_BYTES_MAX => {
                     Err(ServiceError::Failed(format!("the reply has {} bytes", answer.body.len())))
                 }

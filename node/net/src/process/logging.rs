@@ -3,11 +3,15 @@
 //! While stderr is full, closed or not read, lines are dropped and counted.
 
 use parking_lot::{Condvar, Mutex};
+use quorate_platform::panics;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+
+/// Exit code after a panic: `EX_OSERR` of sysexits.h. The supervisor starts the node again.
+pub const EXIT_PANICKED: i32 = 71;
 
 const QUEUE_BYTES_MAX: usize = 4 << 20;
 /// How long a process that is about to exit waits for stderr.
@@ -40,8 +44,10 @@ pub fn write_and_flush(message: &str) {
     flush();
 }
 
-/// Sends panic messages through the queue. The default hook would block on stderr.
-pub fn capture_panics() {
+/// Logs each panic, and exits with [`EXIT_PANICKED`] unless it is [caught](panics).
+///
+/// The message goes through the queue, because the default hook would block on stderr.
+pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         let (thread, trace) = (std::thread::current(), Backtrace::capture());
         let name = thread.name().unwrap_or("unnamed");
@@ -49,8 +55,13 @@ pub fn capture_panics() {
         if trace.status() == BacktraceStatus::Captured {
             STDERR.push(trace.to_string().as_bytes());
         }
-        if name == "main" {
-            flush();
+        if !panics::is_caught() {
+            write_and_flush(
+                "stopping after a panic, which is a bug or the effect of a damaged file; start this \
+                 program again, and report the lines above",
+            );
+            // An abort could write a core dump with leased keys.
+            std::process::exit(EXIT_PANICKED);
         }
     }));
 }

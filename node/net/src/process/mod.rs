@@ -1,6 +1,5 @@
-//! Keeps the process working: a log that never blocks, workers, and essential tasks.
+//! Keeps the process working: a log that never blocks, and workers.
 
 pub mod logging;
 pub mod program;
-pub mod tasks;
 pub mod workers;

@@ -500,7 +500,6 @@ fn watch_leadership(
     let (mut metrics, mut server) = (raft.metrics(), raft.server_metrics());
     let (tx, rx) = watch::channel(Leadership::default());
     tokio::spawn(async move {
-        let _task = quorate_net::tasks::essential("raft-leadership");
         loop {
             let announced = {
                 let s = server.borrow_watched();

@@ -52,7 +52,6 @@ pub(crate) struct ReadRounds {
 impl ReadRounds {
     /// Runs rounds until the queue closes. Each serves the reads that were waiting when it began.
     pub async fn run(self, mut queue: mpsc::Receiver<PendingRead>) {
-        let _task = quorate_net::tasks::essential("raft-reads");
         let (mut waiting, mut turn) = (Vec::new(), 0);
         while queue.recv_many(&mut waiting, READS_MAX).await > 0 {
             // tokio runs a woken task next, so the first read would otherwise get a round alone.

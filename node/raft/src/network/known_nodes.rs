@@ -8,6 +8,7 @@
 use parking_lot::Mutex;
 use quorate_core::types::NodeId;
 use quorate_deployment::pki::files::{self, Access, FileError};
+use quorate_platform::panics;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -70,6 +71,7 @@ impl KnownNodes {
 
     /// Blocks, but writes only a few hundred bytes a few times in a node's life.
     fn save(&self) -> Result<(), FileError> {
+        let _storing = panics::storing();
         let Some(path) = &self.path else {
             return Ok(());
         };

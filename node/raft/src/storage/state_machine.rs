@@ -25,7 +25,6 @@ use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_net::workers::{ChangeSignals, ChangedRows};
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -563,8 +562,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 && !inner.store.is_congested()
                 && let Some(_only) = APPLYING_INLINE.try_lock()
             {
-                catch_unwind(AssertUnwindSafe(|| inner.apply_batch(batch)))
-                    .map_err(|_| io::Error::other("applying an entry panicked"))??;
+                inner.apply_batch(batch)?;
                 continue;
             }
             off_runtime(move || inner.apply_batch(batch)).await?;

@@ -22,6 +22,7 @@ use super::{Changes, RowSource, Store, StoreError, Usage, View, allocated_bytes,
 use crate::space::Space;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead, Row, RowVisitor};
+use quorate_platform::panics;
 use redb::backends::FileBackend;
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 use std::fs::File;
@@ -143,6 +144,14 @@ fn kv(e: impl std::fmt::Display) -> KvError {
     KvError(format!("redb: {e}"))
 }
 
+/// Turns a panic into an error that names the file, because redb can panic on a damaged page.
+fn catch_damage<T>(
+    path: &Path,
+    work: impl FnOnce() -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    panics::catch(work).map_err(backend(path, "the database"))?
+}
+
 impl RedbStore {
     pub fn open(path: &Path, cache_bytes: usize) -> Result<Self, StoreError> {
         // A power cut while redb lays out a new file leaves one that it cannot
@@ -156,7 +165,7 @@ impl RedbStore {
             quorate_deployment::pki::files::rename_durably(&new, path)
                 .map_err(backend(path, "creating"))?;
         }
-        let shared = Arc::new(Backend::open(path, cache_bytes)?);
+        let shared = Arc::new(catch_damage(path, || Backend::open(path, cache_bytes))?);
         Ok(Self { shared, mover: Mutex::default(), reclaiming: Mutex::default() })
     }
 
@@ -202,7 +211,7 @@ fn fit_buffer(buffer_bytes: usize, disk: Option<Space>) -> usize {
 
 fn join(mover: Option<JoinHandle<()>>) {
     if let Some(mover) = mover {
-        // If it panicked, its rows are still in memory and in the log.
+        // Its failure is in `Backend::writing`, even if redb panicked.
         let _ = mover.join();
     }
 }
@@ -253,6 +262,8 @@ impl Backend {
     }
 
     /// Moves all that was committed until now into the tree.
+    ///
+    /// After a failure, every later call fails, too. It would otherwise overwrite the moving rows.
     fn flush(&self, durable: bool) -> Result<(), StoreError> {
         let disk = Space::of(&self.path);
         self.recent_bytes_max.store(fit_buffer(self.buffer_bytes, disk), Ordering::Relaxed);
@@ -265,7 +276,9 @@ impl Backend {
             now.moving = std::mem::take(&mut now.recent);
             now.moving.clone()
         };
-        *writing = self.put(&moving, durable).and_then(|()| {
+        *writing = catch_damage(&self.path, || {
+            quorate_net::failpoint!("state::move");
+            self.put(&moving, durable)?;
             let tree = Arc::new(Tree::of(&self.db, &self.path)?);
             let mut now = self.now.write();
             now.tree = tree;
@@ -631,6 +644,30 @@ mod tests {
             let cache_bytes = disk.cache_bytes_max().min(cache_mib << 20);
             assert_eq!(divide_cache(cache_bytes, Some(disk)), (kib.0 << 10, kib.1 << 10));
         }
+    }
+
+    #[test]
+    fn a_damaged_page_fails_the_store_and_drops_no_buffered_row() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("s.redb");
+        let change = |numbers: &[u8], length| {
+            let row = |n: &u8| (vec![1, *n], Some(vec![*n; length]));
+            Changes { rows: numbers.iter().map(row).collect(), meta: None }
+        };
+        let open = || RedbStore::open(&path, 0).unwrap();
+        open().commit(change(&Vec::from_iter(1..200), 500), true).unwrap();
+        // Debug builds of redb read every page when they open a file, so the damage comes later.
+        let store = open();
+        let mut file = std::fs::read(&path).unwrap();
+        let mut pages = file.chunks_mut(PAGE_BYTES as usize);
+        pages.find(|page| page.windows(500).any(|row| row == [100; 500])).unwrap().fill(0);
+        std::fs::write(&path, file).unwrap();
+
+        store.commit(change(&[100, 250], RECENT_BYTES_MIN), false).unwrap();
+        join(store.mover.lock().take());
+        let next_move = store.commit(Changes::default(), true);
+        assert!(store.view().unwrap().get(&[1, 250]).unwrap().is_some());
+        assert!(next_move.is_err() && store.failure().unwrap().to_string().contains("s.redb"));
     }
 
     #[test]

@@ -132,7 +132,6 @@ const HANG_CHECKS: u32 = 30;
 /// Counts checks instead of time, so that a paused process does not blame its disk. Writes to
 /// deleted files succeed, but would be lost when the process ends.
 fn watch(shared: &Weak<Shared>, every: Duration) {
-    let _task = quorate_net::tasks::essential("wal-watch");
     let (mut seen, mut checks) = (0, 0);
     // `None` until the ledger has been seen.
     let mut missed: Option<u32> = None;

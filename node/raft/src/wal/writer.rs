@@ -130,7 +130,6 @@ impl Writer {
 
     /// Writes until the queue is closed and empty. The first failure ends it.
     pub fn run(mut self) {
-        let _task = quorate_net::tasks::essential("wal-writer");
         while let Some(batch) = self.shared.next_batch() {
             if self.turn(batch).is_err() {
                 return;

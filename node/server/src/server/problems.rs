@@ -122,7 +122,6 @@ pub(super) fn members_up(node: &NodeState) -> BTreeMap<u64, bool> {
 
 fn raft_outages(node: &NodeState) -> Vec<String> {
     let mut reasons = node.workers.panics();
-    reasons.extend(quorate_net::tasks::failure());
     let status = node.cluster.status();
     match node.cluster.standing() {
         Standing::Member => {}

@@ -22,7 +22,7 @@ fn blocked_output() -> (OwnedFd, UnixStream) {
 }
 
 #[test]
-fn nodes_work_without_a_log_and_report_tasks_that_end() {
+fn nodes_work_without_a_log_and_report_workers_that_panic() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     let [home, ch, is, sg] = [HOME, "ch", "is", "sg"].map(|cluster| node(cluster, 1));
     let (blocked, _reader) = blocked_output();
@@ -31,7 +31,10 @@ fn nodes_work_without_a_log_and_report_tasks_that_end() {
     for (name, output) in [(&home, blocked), (&ch, closed), (&is, full)] {
         world.d.start_node_logging_to(name, &[], output).unwrap();
     }
-    world.d.start_node_with(&sg, &[("FAILPOINTS", "task::collect-cosignatures=2*return")]).unwrap();
+    world
+        .d
+        .start_node_with(&sg, &[("FAILPOINTS", "worker::collect-cosignatures=2*panic(a bug)")])
+        .unwrap();
     world.wait_ready();
     let chat = world.chat("no log");
     world.send(&chat, &["written".into()]);
@@ -53,7 +56,7 @@ fn nodes_work_without_a_log_and_report_tasks_that_end() {
     world.d.stop(&home).unwrap();
 
     // A worker that keeps panicking keeps the node unready.
-    world.d.start_node_with(&home, &[("FAILPOINTS", "task::start-feeds=return")]).unwrap();
+    world.d.start_node_with(&home, &[("FAILPOINTS", "worker::start-feeds=panic(a bug)")]).unwrap();
     let reported = eventually(WAIT, || {
         let (status, body) = http_get(&world.d.node(&home).health.to_string(), "/readyz")?;
         ensure!(status == 503 && body.contains("worker start-feeds panicked"), "{body}");
@@ -61,13 +64,6 @@ fn nodes_work_without_a_log_and_report_tasks_that_end() {
         Ok(())
     });
     reported.unwrap();
-
-    // A task that cannot be restarted ends the process.
-    world.d.kill(&home);
-    world.d.start_node_with(&home, &[("FAILPOINTS", "task::fetch-keys=return")]).unwrap();
-    let process = world.d.running.get_mut(&home).unwrap();
-    assert_eq!(process.wait(WAIT).unwrap(), Some(71));
-    assert!(tail(&process.log).contains("fetch-keys failed"), "{}", tail(&process.log));
 }
 
 #[test]

@@ -9,4 +9,5 @@ pub(crate) mod faults;
 pub(crate) mod greedy;
 mod logs_and_tasks;
 pub(crate) mod old_disks;
-pub(crate) mod started_twice;
+pub(crate) mod panics;
+mod started_twice;

@@ -18,10 +18,10 @@ mod tests;
 pub use signals::{ChangeSignals, ChangedKeys, ChangedRow, ChangedRows, Signal, Wakeup};
 pub use status::{Step, problems};
 
-use futures::FutureExt;
 use futures::future::{BoxFuture, select_all};
+use quorate_platform::panics;
 use status::Registry;
-use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -149,7 +149,7 @@ impl Workers {
     /// Begins to describe a new worker.
     ///
     /// In debug builds, the failpoint `worker::NAME=return` makes its steps fail, and
-    /// `task::NAME=return` makes them panic.
+    /// `worker::NAME=panic(TEXT)` makes them panic.
     pub fn add(&self, name: &'static str) -> NewWorker<'_> {
         let schedule =
             Schedule { name, wakeups: Vec::new(), delay: Duration::ZERO, backoff_max: BACKOFF_MAX };
@@ -231,7 +231,7 @@ impl Schedule {
                 fail_on_purpose(self.name)?;
                 worker.boxed_work(&step).await
             };
-            let result = AssertUnwindSafe(work).catch_unwind().await;
+            let result = panics::catch_async(pin!(work)).await;
             if result.is_err() {
                 metrics::counter!("quorate_worker_panics_total", "worker" => self.name)
                     .increment(1);
@@ -260,8 +260,7 @@ impl Schedule {
     }
 }
 
-fn fail_on_purpose(name: &str) -> WorkResult<()> {
-    super::tasks::panic_on_purpose(name);
-    crate::failpoint!(&format!("worker::{name}"), |_| Err("a failpoint is set".into()));
+fn fail_on_purpose(_name: &str) -> WorkResult<()> {
+    crate::failpoint!(&format!("worker::{_name}"), |_| Err("a failpoint is set".into()));
     Ok(())
 }
