@@ -33,16 +33,26 @@ use quorate_protocol::code::ErrorCode;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::OnceLock;
+
+/// Once it is set, log lines go there instead of to standard error.
+static LOG_FILE: OnceLock<std::fs::File> = OnceLock::new();
 
 /// Runs the program on its own command line.
 pub fn main() -> ExitCode {
     let arguments = Cli::parser().get_matches();
+    let level = if arguments.subcommand_name() == Some("demo") { "info" } else { "error" };
     let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("error,openraft=off"));
+        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(format!("{level},openraft=off")));
     // Tests may have installed a subscriber already.
     let _ = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(|| LogWriter)
+        .with_writer(|| -> Box<dyn Write> {
+            match LOG_FILE.get() {
+                Some(file) => Box::new(file),
+                None => Box::new(LogWriter),
+            }
+        })
         .with_ansi(false)
         .try_init();
     let result =

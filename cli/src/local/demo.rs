@@ -66,6 +66,10 @@ pub async fn run(export: Option<PathBuf>, dir: &Path, output: Output) -> Result<
     let original = std::fs::read(&file).map_err(|e| Failure::file("read", &file, &e))?;
     say(output, INTRODUCTION)?;
     let layout = create(None, &[], &dir.join("deployment"))?;
+    // The demo causes outages on purpose, and the nodes' reports of them would bury its own text.
+    let log = dir.join("nodes.log");
+    let log = std::fs::File::create(&log).map_err(|e| Failure::file("write", &log, &e))?;
+    crate::LOG_FILE.get_or_init(|| log);
     let deployment = Deployment::find(Some(&layout.dir))?;
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
     let client = deployment.client(None)?.with_options(options);

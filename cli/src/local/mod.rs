@@ -19,7 +19,7 @@ use std::time::Duration;
 pub const READY_WAIT: Duration = Duration::from_secs(90);
 
 fn failed(what: impl std::fmt::Display) -> Failure {
-    let next = "run the demo again with QUORATE_LOG=info; if it fails again, report it";
+    let next = "run the demo again with --dir DIR; if it fails again, report it with DIR/nodes.log";
     Failure::new(Exit::Failed, "demo", what, next)
 }
 

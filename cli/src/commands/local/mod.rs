@@ -22,7 +22,7 @@ pub enum LocalCommand {
         /// Chats to store: an export of Telegram Desktop [default: generated chats]
         #[arg(long, value_name = "FILE")]
         import: Option<PathBuf>,
-        /// Keep the deployment in this new or empty directory
+        /// Keep the deployment and its log, nodes.log, in this new or empty directory
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },

@@ -1,12 +1,19 @@
 //! Logs each outage and warning when it begins and when it ends.
+//!
+//! Every node starts without a leader and without news of its peers. So until it is ready for the
+//! first time, but at most for [`STARTING_MAX`], it only logs what it waits for.
 
-use super::problems::Problems;
+use super::problems::{Problems, not_ready};
 use super::state::NodeState;
 use quorate_http::health::Scope;
-use quorate_net::workers::{Next, Step, TICK, WorkResult, Worker, Workers};
+use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
 
+const STARTING_MAX: Duration = Duration::from_secs(60);
+const STARTING_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Texts with an id are one problem if this many words agree. Users can cause any number of forks.
 const KIND_WORDS: usize = 6;
 /// A word with this many hex digits is the id of a chat, an account or a device.
@@ -14,31 +21,46 @@ const ID_DIGITS_MIN: usize = 24;
 
 struct ProblemLog {
     node: Weak<NodeState>,
+    /// While the node is starting: since when, and what it waits for.
+    starting: Option<(Instant, OpenProblems)>,
     outages: OpenProblems,
     warnings: OpenProblems,
 }
 
 pub(super) fn start(node: &Arc<NodeState>, workers: &Workers) {
     let (outages, warnings) = Default::default();
-    let log = ProblemLog { node: Arc::downgrade(node), outages, warnings };
-    // Every node starts without a leader and without news of its peers.
-    workers.add("log-problems").start_after(TICK).spawn(log);
+    let starting = Some((Instant::now(), OpenProblems::default()));
+    let log = ProblemLog { node: Arc::downgrade(node), starting, outages, warnings };
+    workers.add("log-problems").start_after(STARTING_CHECK_EVERY).spawn(log);
 }
 
 impl Worker for ProblemLog {
     async fn work(&mut self, _: &Step) -> WorkResult {
         let Some(node) = self.node.upgrade() else { return Ok(Next::Done) };
+        let (cluster, id) = (&node.config.cluster, node.config.node);
+        if let Some((since, awaited)) = &mut self.starting {
+            let reasons = not_ready(&node, Scope::Service);
+            for text in awaited.update(&reasons).0 {
+                tracing::info!(cluster, node = id, "starting: {text}");
+            }
+            if reasons.is_empty() {
+                tracing::info!(cluster, node = id, "ready");
+            } else if since.elapsed() < STARTING_MAX {
+                return Ok(Next::After(STARTING_CHECK_EVERY));
+            }
+            self.starting = None;
+            return Ok(Next::Idle);
+        }
         let found = Problems::find(&node);
         let (outages, ended_outages) = self.outages.update(&found.outages(Scope::Service));
         let (warnings, ended_warnings) = self.warnings.update(&found.warnings);
-        let (cluster, node) = (&node.config.cluster, node.config.node);
         // A warning can end because things got worse, so a new outage comes first.
-        outages.iter().for_each(|text| tracing::error!(cluster, node, "outage: {text}"));
+        outages.iter().for_each(|text| tracing::error!(cluster, node = id, "outage: {text}"));
         let verb = if outages.is_empty() { "resolved" } else { "superseded" };
         for text in ended_outages.iter().chain(&ended_warnings) {
-            tracing::info!(cluster, node, "{verb}: {text}");
+            tracing::info!(cluster, node = id, "{verb}: {text}");
         }
-        warnings.iter().for_each(|text| tracing::warn!(cluster, node, "warning: {text}"));
+        warnings.iter().for_each(|text| tracing::warn!(cluster, node = id, "warning: {text}"));
         Ok(Next::Idle)
     }
 }

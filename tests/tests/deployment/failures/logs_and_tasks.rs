@@ -1,7 +1,7 @@
 //! Nodes whose log cannot be written, and background work that fails.
 
 use crate::world::{HOME, World, eventually, node, topology};
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use quorate_tests::deployment::{http_get, tail};
 use serde_json::Value;
 use std::io::Write;
@@ -64,6 +64,28 @@ fn nodes_work_without_a_log_and_report_workers_that_panic() {
         Ok(())
     });
     reported.unwrap();
+}
+
+#[test]
+fn missing_custodians_are_an_outage_only_after_the_start() {
+    let mut world = World::lay_out(&topology(1, [1; 3], ""));
+    let home = node(HOME, 1);
+    world.d.start_node_with(&home, &[("QUORATE_LOG", "info")]).unwrap();
+    let path = world.d.log_of(&home);
+    let log_before = |text: &str| {
+        let found = eventually(WAIT, || {
+            let log = std::fs::read_to_string(&path)?;
+            Ok(log.split_once(text).with_context(|| log.clone())?.0.to_owned())
+        });
+        found.unwrap()
+    };
+    log_before("starting: no key can be opened");
+    let custodians = ["ch", "is"].map(|cluster| node(cluster, 1));
+    custodians.iter().for_each(|name| world.d.start_node(name).unwrap());
+    let start = log_before("problem_log: ready");
+    assert!(!start.contains("outage"), "{start}");
+    world.d.kill(&custodians[0]);
+    log_before("outage: no key can be opened");
 }
 
 #[test]
