@@ -23,9 +23,9 @@
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
 #   sweep         a crash at each durable step, under load
-#   smoke         six short runs of the release programs with common faults
-#   chaos         sixteen runs of the release programs, of up to five minutes, with mixed faults
-#   hosts         faults through ssh, against running release programs in network namespaces
+#   smoke         six short runs of the packaged node with common faults
+#   chaos         sixteen runs of the packaged node, of up to five minutes, with mixed faults
+#   hosts         faults through ssh, against packaged nodes that run in network namespaces
 #   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
 #   speed         the comparisons with rivals, and a tenth of the growth and homes tests; fails on a regression
 #   web           the speed of the chat app in Chromium; fails if it misses a target
@@ -43,7 +43,12 @@ run_tests() {
     cargo build --locked --workspace --bins
     cargo test --locked -p quorate-tests --test "$@"
 }
-build_release() { cargo build --locked --release -p quorate -p quorate-node "$@"; }
+# Selects the packaged node, and tools of the profile `nightly`, for the rest of the part.
+use_package() {
+    install_packaging_tools
+    tests/programs.sh
+    export QUORATE_BIN=$PWD/target/programs
+}
 # Only builds with debug assertions have failpoints, planted faults and a simulated next version.
 harness() {
     cargo build --locked --profile nightly -p quorate -p quorate-node -p quorate-jepsen
@@ -51,8 +56,8 @@ harness() {
 }
 # Only a custodian that has to lie runs the program of the profile `nightly`.
 release_harness() {
-    build_release
-    QUORATE_BIN=$PWD/target/release QUORATE_DEBUG_NODE=$PWD/target/nightly/quorate-node harness "$@"
+    use_package
+    QUORATE_DEBUG_NODE=$PWD/target/nightly/quorate-node harness "$@"
 }
 
 part_deny() {
@@ -102,8 +107,8 @@ part_sweep() { harness suite sweep; }
 part_smoke() { release_harness suite smoke; }
 part_chaos() { release_harness suite nightly; }
 part_hosts() {
-    build_release -p quorate-jepsen
-    QUORATE_BIN=target/release tests/chaos/hosts.sh valid
+    use_package
+    tests/chaos/hosts.sh valid
 }
 part_upgrade() (
     # Unlike its tag, the commit of a release is in every full clone.
@@ -129,7 +134,7 @@ part_speed() (
         apt-get update -q
         DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends etcd-server nats-server postgresql-15 jq
     fi
-    build_release -p quorate-jepsen -p quorate-tests --bins --example etcd_load --example sync_load
+    use_package
     source tests/bench/common.sh
     data=$(mktemp -d -p /var/tmp)
     chmod 755 "$data"
@@ -146,10 +151,10 @@ part_speed() (
     rmdir "$data"
 )
 part_web() {
-    build_release
+    use_package
     npm ci
     npm run build
-    QUORATE_BIN=target/release npm run speed --workspace tests/web
+    npm run speed --workspace tests/web
 }
 part_package() {
     install_packaging_tools

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Measures cold reads with realistic latencies between jurisdictions. Runs as a harmless nemesis:
-#   quorate-jepsen run --topology small --distances --workload append --rate 2 --time 45 --nemesis script:tests/bench/cold.sh
+#   tests/programs.sh && export QUORATE_BIN=$PWD/target/programs
+#   $QUORATE_BIN/quorate-jepsen run --topology small --distances --workload append --rate 2 --time 45 --nemesis script:tests/bench/cold.sh
 # Results go to the run's history, and to OUT if set. The fastest quorum in `small` is sg, ch and de (115 ms round trip).
 set -euo pipefail
 [ "$1" = inject ] || exit 0
-quorate=${QUORATE:-$(cd "$(dirname "$0")/../.." && pwd)/target/release/quorate}
+quorate=${QUORATE_BIN:?name the directory with the programs}/quorate
 keystore=$(mktemp -d)
 trap 'rm -rf "$keystore"' EXIT
 "$quorate" login --name bench --keystore "$keystore/bench" >&2

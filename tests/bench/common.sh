@@ -1,11 +1,11 @@
 # shellcheck shell=bash
 # Shared by the benchmarks: starts Quorate and its rivals on loopback, and prints ratios beside targets.
 # Needs root, because PostgreSQL changes to its own user, and etcd-server, postgresql-15, openssl, jq and curl.
-# Programs come from $QUORATE_BIN or $BIN (default: target/release).
+# Programs come from $QUORATE_BIN (default: target/programs). tests/programs.sh makes such a directory.
 set -euo pipefail
 shopt -s inherit_errexit nullglob
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-bin=${QUORATE_BIN:-${BIN:-$here/../../target/release}}
+bin=$(realpath -m "${QUORATE_BIN:-$here/../../target/programs}")
 pgbin=/usr/lib/postgresql/15/bin
 export LC_ALL=C QUORATE_LOG=${QUORATE_LOG:-warn} PGHOST=127.0.0.1 PGPORT=15430 PGUSER=postgres
 # Standbys reach the primary at an address of their own, so that their packets can be delayed.
@@ -15,6 +15,7 @@ fail() { echo "$1" >&2; exit 1; }
 
 # begin DIR: keeps all data, logs and results in DIR, and stops all started processes at the end.
 begin() {
+    [ -x "$bin/quorate-node" ] || fail "$bin/quorate-node is missing. Run tests/programs.sh."
     mkdir -p "$1"/{pids,logs}
     dir=$(cd "$1" && pwd)
     chmod 755 "$dir"

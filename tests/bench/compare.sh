@@ -3,7 +3,7 @@
 #   compare.sh DIR [ROUNDS [SECONDS]]     DIR: new, on the disk to be measured; default 5 rounds of 3 seconds
 # PARTS selects from: custodian home chats distance import memory sealing. Contenders take turns within each round.
 # `chats` takes its messages from the Telegram export $EXPORT. `distance` needs python3 and /dev/net/tun.
-# Before: cargo build --release -p quorate -p quorate-node -p quorate-tests --bins --example etcd_load
+# Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 [ ! -e "${1:?usage: compare.sh DIR [ROUNDS [SECONDS]]}" ] || fail "$1 exists. Name a new directory."
 begin "$1"

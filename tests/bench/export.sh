@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures the export of an account with many chats, under a budget that officers allow for it.
 #   export.sh DIR [CHATS]     DIR must be new; default 5000 chats
-# Before: cargo build --release -p quorate -p quorate-node
+# Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 begin "${1:?usage: export.sh DIR [CHATS]}"
 

@@ -3,7 +3,7 @@
 #   homes.sh DIR [MESSAGES]     MESSAGES for each home; default 1000000
 # Every cluster has one node. Two deployments take turns to get a tenth of their messages, $BATCH in a request
 # (default 16). Then $ROUNDS rounds (default 3) of $TIME seconds (default 3) measure the loss of a home.
-# Before: cargo build --release -p quorate -p quorate-node
+# Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 begin "${1:?usage: homes.sh DIR [MESSAGES]}"
 turns=10 messages=$((${2:-1000000} / 10)) ticks_per_s=$(getconf CLK_TCK)

@@ -3,7 +3,7 @@
 # It compares them with the same reads before the move, beside sha256sum on each core.
 #   move.sh DIR [KEYS]     DIR must be new; default 1000000
 # NODES is the size of each cluster (default 1), RATE the move's --rate, SAMPLE the seconds of one measurement (default 3).
-# Before: cargo build --release -p quorate -p quorate-node
+# Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 begin "${1:?usage: move.sh DIR [KEYS]}"
 keys=${2:-1000000} old="br ch de is sg"

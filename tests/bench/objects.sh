@@ -2,17 +2,14 @@
 # Compares large-object throughput with Garage on this machine, for docs/benchmarks.md.
 #   objects.sh DIR [ROUNDS [SECONDS]]     DIR: new, on the disk to be measured; default 5 rounds of 5 seconds
 # One client, 64 MiB objects. Both systems have three nodes and sync every write. Their runs alternate.
-# Before: cargo build --release; cargo install garage --locked (or GARAGE=PROGRAM)
+# Before: tests/programs.sh; cargo install garage --locked (or GARAGE=PROGRAM)
 # Needs jq and curl 7.87 or newer.
-set -euo pipefail
-dir=${1:?usage: objects.sh DIR [ROUNDS [SECONDS]]}; rounds=${2:-5}; seconds=${3:-5}
-here=$(cd "$(dirname "$0")" && pwd); bin=${BIN:-$here/../../target/release}; garage=${GARAGE:-garage}
-[ ! -e "$dir" ] || { echo "$dir exists; name a new directory" >&2; exit 2; }
-mkdir -p "$dir/g"; dir=$(cd "$dir" && pwd); : >"$dir/pids"
-export QUORATE_DEPLOYMENT=$dir/q QUORATE_LOG=${QUORATE_LOG:-warn} RUST_LOG=${RUST_LOG:-warn}
-
-down() { while read -r pid; do kill "$pid" 2>/dev/null || true; done <"$dir/pids"; }
-trap down EXIT
+source "$(dirname "$0")/common.sh"
+[ ! -e "${1:?usage: objects.sh DIR [ROUNDS [SECONDS]]}" ] || fail "$1 exists. Name a new directory."
+begin "$1"
+rounds=${2:-5} seconds=${3:-5} garage=${GARAGE:-garage}
+mkdir "$dir/g"
+export RUST_LOG=${RUST_LOG:-warn}
 
 # Garage: three nodes, replication factor 3.
 secret=$(head -c 32 /dev/urandom | od -An -tx1 | tr -d ' \n')
@@ -35,8 +32,7 @@ api_bind_addr = "127.0.0.1:392$i"
 [admin]
 api_bind_addr = "127.0.0.1:393$i"
 TOML
-  "$garage" -c "$dir/g/$i.toml" server >"$dir/g/$i.log" 2>&1 &
-  echo $! >>"$dir/pids"
+  spawn "garage-$i" "$garage" -c "$dir/g/$i.toml" server
 done
 sleep 3
 for i in 2 3; do g node connect "$("$garage" -c "$dir/g/$i.toml" node id -q)"; done >>"$dir/g/init.log" 2>&1
@@ -51,10 +47,7 @@ s3() { # s3 METHOD-ARGUMENTS... NAME: seconds it took
   curl -sf -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --aws-sigv4 aws:amz:garage:s3 --user "$user" -w '%{time_total}' "${@:1:$#-1}" "http://127.0.0.1:3921/bench/${!#}"
 }
 
-# Quorate: a three-node home and its custodians, in one process.
-"$bin/quorate" dev --topology "$here/small.toml" >"$dir/q.log" 2>&1 &
-echo $! >>"$dir/pids"
-for _ in $(seq 240); do "$bin/quorate" status >/dev/null 2>&1 && break; sleep 0.5; done
+quorate_up q 11000
 "$bin/quorate" login --name bench >>"$dir/q.log"
 
 bytes=$((64 << 20)); head -c $bytes /dev/urandom >"$dir/object"

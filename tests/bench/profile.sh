@@ -2,12 +2,13 @@
 # Shows where the processors' time goes under the loads of compare.sh, for docs/benchmarks.md.
 #   profile.sh DIR [SECONDS]     DIR: new; default 5 seconds for each load
 # Needs perf, and the Telegram export $EXPORT.
-# Before: CARGO_PROFILE_RELEASE_STRIP=none cargo build --release -p quorate -p quorate-node
+# Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 [ ! -e "${1:?usage: profile.sh DIR [SECONDS]}" ] || fail "$1 exists. Name a new directory."
 command -v perf >/dev/null || fail "perf is missing: apt-get install linux-perf"
-nm "$bin/quorate-node" 2>/dev/null | grep -c quorate_ >/dev/null ||
-    fail "$bin/quorate-node has no symbols. Build it with CARGO_PROFILE_RELEASE_STRIP=none."
+symbols=$(realpath -m "$bin/quorate-node")
+[ ! -e "$symbols.debug" ] || symbols+=.debug
+nm "$symbols" 2>/dev/null | grep -c quorate_ >/dev/null || fail "$symbols has no symbols. Run tests/programs.sh."
 begin "$1"
 seconds=${2:-5} samples_per_s=997
 export_file=${EXPORT:-$here/../../../shared/data/ubuntu-irc/medium.json}

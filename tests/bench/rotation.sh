@@ -2,7 +2,7 @@
 # Measures a rotation of the wrapping key at one custodian, and its releases meanwhile.
 #   rotation.sh DIR [SHARES [SECONDS]]    DIR is kept and can be used again; default 10000000 shares, rounds of 10 seconds
 # NODES is the size of each cluster (default 3). With ROUNDS, releases run only in so many rounds at the start.
-# Before: cargo build --release -p quorate -p quorate-node
+# Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 begin "${1:?usage: rotation.sh DIR [SHARES [SECONDS]]}"
 wanted=${2:-10000000} seconds=${3:-10}

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures how costs grow with the data, and prints the growth table of docs/benchmarks.md.
 #   scale.sh DIR [MESSAGES]     DIR is kept and can be used again; default 1000000, see `quorate bench --help`
-# Draws DIR/growth.svg if gnuplot is installed. Before: cargo build --release -p quorate -p quorate-node
+# Draws DIR/growth.svg if gnuplot is installed. Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 begin "${1:?usage: scale.sh DIR [MESSAGES]}"
 

@@ -2,7 +2,7 @@
 # Compares search in Quorate with SQLite's LIKE and FTS5 on the same texts, for docs/benchmarks.md.
 #   search.sh DIR [ROUNDS [MESSAGES [CHATS]]]     DIR: new; default 5 rounds, one chat of 1,000,000, and 200 cold chats
 # The chat repeats the messages of the Telegram export $EXPORT. PARTS selects from: chat distances.
-# Needs python3. Before: cargo build --release -p quorate -p quorate-node -p quorate-jepsen
+# Needs python3. Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 absent=zugzwangs common=ubuntu
 # A chat that is active for 90 days has this many epochs.
@@ -133,7 +133,7 @@ part_distances() {
     jq -n --argjson chats "$chats" '{chats: {list: [range($chats) | {name: "chat \(.)", type: "private_group", id: (. + 1),
         messages: [range(50) | {id: (. + 1), type: "message", text: "message number \(.)"}]}]}}' >"$dir/many.json"
     : >"$dir/cold"
-    BIN=$bin SEARCH_DIR=$dir SEARCH_ROUNDS=$rounds env -C "$dir" -u QUORATE_DEPLOYMENT "$bin/quorate-jepsen" run \
+    QUORATE_BIN=$bin SEARCH_DIR=$dir SEARCH_ROUNDS=$rounds env -C "$dir" -u QUORATE_DEPLOYMENT "$bin/quorate-jepsen" run \
         --topology small --distances --workload append --rate 2 --time 30 --nemesis "script:$here/search.sh" >>"$dir/logs/bench" 2>&1
     (($(wc -l <"$dir/cold") == rounds)) || fail "Not every search of all chats was cold and complete. See $dir/logs/bench."
     while read -r seconds; do record cold echo "$seconds"; done <"$dir/cold"

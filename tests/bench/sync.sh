@@ -2,7 +2,7 @@
 # Measures sync, and compares the delivery of one message to many streams with nats-server, for docs/benchmarks.md.
 #   sync.sh DIR [ROUNDS [STREAMS [CHATS [CHATS_OF_STREAM]]]]     DIR: new; default 3 rounds, 10,000, 1,000 and 200
 # Needs nats-server, and a hard limit of 18,000 open files.
-# Before: cargo build --release -p quorate -p quorate-node -p quorate-tests --bins --example sync_load
+# Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 
 [ ! -e "${1:?usage: sync.sh DIR [ROUNDS [STREAMS [CHATS [CHATS_OF_STREAM]]]]}" ] || fail "$1 exists. Name a new directory."

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use quorate_tests::load_tool::own_seconds;
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -90,6 +91,6 @@ async fn main() -> anyhow::Result<()> {
     let tasks: tokio::task::JoinSet<_> =
         endpoints.map(|endpoint| client(endpoint.into(), tls.clone(), until, each)).collect();
     let puts = tasks.join_all().await.into_iter().sum::<anyhow::Result<usize>>()?;
-    println!("{:.0}", puts as f64 / start.elapsed().as_secs_f64());
+    println!("{:.0}", puts as f64 / (start.elapsed().as_secs_f64() - own_seconds()));
     Ok(())
 }

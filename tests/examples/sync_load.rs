@@ -18,6 +18,7 @@ use quorate_client::api::{Content, NewMessage};
 use quorate_client::operation::Access;
 use quorate_client::{Client, Deployment, Failure, NewChat, Signer, idempotency_key};
 use quorate_core::types::{ChatId, HomeId};
+use quorate_tests::load_tool::own_seconds;
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::path::Path;
 use std::sync::Arc;
@@ -90,6 +91,7 @@ fn resident_kib(pid: &str) -> Result<f64> {
 async fn fan_out(
     open: impl Iterator<Item: Future<Output = Result<Connection>>>,
     (marker, pid): (&'static str, &str),
+    uncounted_seconds: fn() -> f64,
     mut send: impl AsyncFnMut() -> Result<()>,
 ) -> Result<()> {
     let before_kib = resident_kib(pid)?;
@@ -112,7 +114,7 @@ async fn fan_out(
     for _ in 0..MESSAGES {
         tokio::time::sleep(PAUSE).await;
         ensure!(arrivals.is_empty(), "a stream has ended, or has got a message twice");
-        let started = Instant::now();
+        let (started, before_s) = (Instant::now(), uncounted_seconds());
         send().await?;
         let all = async {
             for _ in 0..count {
@@ -121,7 +123,7 @@ async fn fan_out(
             anyhow::Ok(())
         };
         tokio::time::timeout(Duration::from_secs(30), all).await??;
-        times.push(started.elapsed().as_secs_f64() * 1e3);
+        times.push((started.elapsed().as_secs_f64() - (uncounted_seconds() - before_s)) * 1e3);
     }
     times.sort_by(f64::total_cmp);
     println!("{:.2} {:.1}", times[MESSAGES / 2], kib / count as f64);
@@ -142,7 +144,8 @@ async fn nats(address: &str, ca_file: &str, streams: usize, pid: &str) -> Result
     let mut publisher = connect("").await?;
     let message = format!("PUB chat {PAYLOAD_BYTES}\r\n{}\r\n", "x".repeat(PAYLOAD_BYTES));
     let send = async || write(&mut publisher, &message).await;
-    fan_out((0..streams).map(|_| connect("SUB chat 1\r\n")), ("MSG chat", pid), send).await
+    fan_out((0..streams).map(|_| connect("SUB chat 1\r\n")), ("MSG chat", pid), own_seconds, send)
+        .await
 }
 
 /// A local deployment, whose identity authorities can make accounts.
@@ -238,7 +241,7 @@ async fn quorate(home: &Home, streams: usize, count: usize, pid: &str) -> Result
         anyhow::Ok(connection)
     };
     let append = async || send(&owner, chats[0]).await;
-    fan_out((0..streams).map(open), ("event: chat", pid), append).await
+    fan_out((0..streams).map(open), ("event: chat", pid), || 0.0, append).await
 }
 
 #[tokio::main]

@@ -2,6 +2,7 @@
 
 pub mod deployment;
 pub mod faulty_s3;
+pub mod load_tool;
 pub mod powercut;
 pub mod s3;
 pub mod shared;
