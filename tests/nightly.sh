@@ -17,7 +17,7 @@
 #   attacks       the long tests of real processes
 #   typescript    all tests of the TypeScript SDK and of the chat app
 #   install       the Debian packages under systemd, the container image and the compose file
-#   demo          the demo on real chats, from ../shared/data
+#   demo          the demo on 10,000 generated messages, or on the first file in $QUORATE_TEST_EXPORT
 #   openapi       generated clients and the Python example send a message; schemathesis attacks the API
 #   fuzz          every fuzz target, with a new seed
 #   power-cuts    20 power cuts of a whole deployment, for each state store
@@ -95,7 +95,14 @@ part_install() {
     cargo build --locked -p quorate --example manuals
     run_tests deployment -- --ignored --test-threads 1 lifecycle::install
 }
-part_demo() { cargo run --locked -- demo --import "${QUORATE_SHARED:-../shared}"/data/ubuntu-irc/small.json; }
+part_demo() {
+    local files=${QUORATE_TEST_EXPORT:-}
+    if [ -z "$files" ]; then
+        files=$results/generated.json
+        cargo run --locked -p quorate-tests --example generate_export 10000 >"$files"
+    fi
+    cargo run --locked -- demo --import "${files%%:*}"
+}
 part_openapi() {
     cargo build --locked -p quorate
     tests/api/openapi.sh target/debug/quorate target/openapi

@@ -6,6 +6,8 @@
     reason = "tests fail by panicking, and say what they skip"
 )]
 
+#[path = "../../tests/src/exports.rs"]
+mod exports;
 mod support;
 
 use serde_json::{Value, json};
@@ -76,12 +78,7 @@ impl Bench {
     /// import → export → import → export; the first export.
     fn around(&self, file: &Path) -> Vec<u8> {
         let (first, expected) = self.import(file, &[]);
-        // One fixture comes without its media files.
-        assert_eq!(
-            expected,
-            if file.ends_with("service-actions.result.json") { 6 } else { 0 },
-            "{first}"
-        );
+        assert_eq!(expected, if lacks_media(file) { 6 } else { 0 }, "{first}");
         assert_eq!(first["unread_total"], 0);
         let out = self.export(first["archive"].as_str().unwrap(), "one/result.json", &[]);
         // A second round would repeat the first.
@@ -98,29 +95,34 @@ impl Bench {
     }
 }
 
+/// Whether an export names a media file that is not beside it.
+fn lacks_media(export: &Path) -> bool {
+    let text = std::fs::read_to_string(export).unwrap();
+    let keys = [r#""photo": ""#, r#""file": ""#, r#""thumbnail": ""#];
+    let values = keys.into_iter().flat_map(|key| text.split(key).skip(1));
+    let mut paths = values.filter_map(|rest| rest.split('"').next());
+    paths.any(|path| !path.starts_with('(') && !export.with_file_name(path).exists())
+}
+
 fn value(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap()
 }
 
 #[test]
-fn fixtures_and_small_json_come_back_equal() {
-    for path in [
-        "fixtures/service-actions.result.json",
-        "fixtures/json_export/result.json",
-        "fixtures/voice_export/result.json",
-        "ubuntu-irc/small.json",
-    ] {
-        let Some(file) = data::shared(path) else {
-            continue;
-        };
-        let b = Bench::new();
-        let out = b.around(&file);
-        let original = std::fs::read(&file).unwrap();
-        if path.contains("small") {
-            assert!(out.trim_ascii() == original.trim_ascii(), "{path} is not equal as text");
-        } else {
-            assert!(value(&out) == value(&original), "{path} is not equal as JSON");
-        }
+fn a_full_export_comes_back_equal_as_text() {
+    let b = Bench::new();
+    let file = exports::full(b.dir.path());
+    assert!(b.around(&file).trim_ascii() == std::fs::read(&file).unwrap().trim_ascii());
+}
+
+#[test]
+fn exports_in_other_layouts_come_back_equal_as_json() {
+    let dir = tempfile::tempdir().unwrap();
+    let sample = dir.path().join("sample.json");
+    std::fs::write(&sample, quorate_cli::sample::sample_export().to_string()).unwrap();
+    for file in exports::named().into_iter().skip(1).chain([sample]) {
+        let out = Bench::new().around(&file);
+        assert!(value(&out) == value(&std::fs::read(&file).unwrap()), "{}", file.display());
     }
 }
 
@@ -215,7 +217,7 @@ fn an_interrupted_export_continues_beside_its_own_files_only() {
 
 #[test]
 fn utf16_is_imported_like_utf8() {
-    let text = data::synthetic(2, 200).replace("fox", "лиса 🦊");
+    let text = exports::synthetic(2, 200).replace("fox", "лиса 🦊");
     for (mark, bytes) in [("\u{feff}", u16::to_le_bytes as fn(u16) -> _), ("", u16::to_be_bytes)] {
         let b = Bench::new();
         let encoded = Vec::from_iter(format!("{mark}{text}").encode_utf16().flat_map(bytes));
@@ -422,7 +424,7 @@ fn lost_answers_double_nothing() {
     let b = Bench::new();
     b.home.shared.faults.lose_answer_every.store(3, Ordering::SeqCst);
     b.home.shared.faults.page_max.store(100, Ordering::SeqCst);
-    let text = data::synthetic(3, 900);
+    let text = exports::synthetic(3, 900);
     let file = b.file("s.json", &text);
     let (summary, code) = b.import(&file, &[]);
     assert_eq!(code, 0, "{summary}");
@@ -437,7 +439,7 @@ fn lost_answers_double_nothing() {
 fn an_interrupted_import_goes_on_where_it_stopped() {
     for lose_journal in [false, true] {
         let b = Bench::new();
-        let text = data::synthetic(3, 1800);
+        let text = exports::synthetic(3, 1800);
         let file = b.file("s.json", &text);
         b.home.shared.faults.refuse_after.store(5, Ordering::SeqCst);
         let (failure, code) = b.import(&file, &[]);
@@ -479,7 +481,7 @@ fn an_interrupted_import_goes_on_where_it_stopped() {
 #[test]
 fn a_killed_import_resumes_without_doubling() {
     let b = Bench::new();
-    let text = data::synthetic(4, 4000);
+    let text = exports::synthetic(4, 4000);
     let file = b.file("s.json", &text);
     let mut kills = 0;
     for after in [2, 5, 9] {
@@ -508,7 +510,7 @@ fn a_killed_import_resumes_without_doubling() {
 #[test]
 fn a_file_cut_short_is_imported_as_far_as_it_goes_and_continued_when_whole() {
     let b = Bench::new();
-    let text = data::synthetic(3, 900)
+    let text = exports::synthetic(3, 900)
         .replace("\n  ]\n }\n}\n", "\n  ],\n  \"after\": 1\n },\n \"last\": [1]\n}\n");
     let cut = &text[..text.len() * 5 / 9];
     let file = b.file("cut.json", cut);
@@ -566,7 +568,7 @@ fn files_that_are_no_export_are_refused_with_the_place() {
 #[test]
 fn a_large_export_is_imported_in_windows_and_continues_after_a_crash_between_them() {
     let b = Bench::new();
-    let text = data::synthetic(1030, 1030);
+    let text = exports::synthetic(1030, 1030);
     let file = b.file("s.json", &text);
     b.home.shared.faults.refuse_after.store(20, Ordering::SeqCst);
     assert_eq!(b.import(&file, &[]).1, 3);
@@ -594,7 +596,7 @@ fn a_large_export_is_imported_in_windows_and_continues_after_a_crash_between_the
 #[test]
 fn several_chats_travel_at_once() {
     let b = Bench::new();
-    let file = b.file("s.json", data::synthetic(6, 600));
+    let file = b.file("s.json", exports::synthetic(6, 600));
     b.home.shared.faults.pair_appends.store(true, Ordering::SeqCst);
     let (summary, code) = b.import(&file, &[]);
     assert_eq!(code, 0, "{summary}");
@@ -607,7 +609,7 @@ fn several_chats_travel_at_once() {
 fn a_large_export_streams_in_little_memory() {
     const LIMIT_KIB: u64 = 200 << 10;
     let b = Bench::new();
-    let text = data::synthetic(5, 100_000);
+    let text = exports::synthetic(5, 100_000);
     assert!(text.len() > 40_000_000, "{}", text.len());
     let file = b.file("large.json", &text);
     let (out, peak) =

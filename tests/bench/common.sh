@@ -27,6 +27,16 @@ begin() {
     set -E
 }
 
+# choose_export: checks $EXPORT, or else generates a Telegram export and sets it.
+choose_export() {
+    if [ -z "${EXPORT:-}" ]; then
+        echo "EXPORT is not set, so generated messages take the place of real ones." >&2
+        export EXPORT=$dir/generated.json
+        "$bin/examples/generate_export" 100000 >"$EXPORT"
+    fi
+    [ -f "$EXPORT" ] || fail "$EXPORT is missing. Set EXPORT to the result.json of a full Telegram export, or unset it."
+}
+
 # spawn NAME COMMAND...
 spawn() {
     "${@:2}" >>"$dir/logs/$1" 2>&1 &

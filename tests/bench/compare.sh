@@ -2,14 +2,13 @@
 # Compares Quorate with PostgreSQL, etcd and OpenSSL, and prints the first table of docs/benchmarks.md.
 #   compare.sh DIR [ROUNDS [SECONDS]]     DIR: new, on the disk to be measured; default 5 rounds of 3 seconds
 # PARTS selects from: custodian home chats distance import memory sealing. Contenders take turns within each round.
-# `chats` takes its messages from the Telegram export $EXPORT. `distance` needs python3 and /dev/net/tun.
+# `chats` takes its messages from the Telegram export $EXPORT, or generates them. `distance` needs python3 and /dev/net/tun.
 # Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 [ ! -e "${1:?usage: compare.sh DIR [ROUNDS [SECONDS]]}" ] || fail "$1 exists. Name a new directory."
 begin "$1"
 rounds=$(seq "${2:-5}") seconds=${3:-3}
 memory_keys=1000000 imported_chats=5000 clients=16 page=50 warm_up_s=1
-export_file=${EXPORT:-$here/../../../shared/data/ubuntu-irc/medium.json}
 
 part_custodian() {
     quorate_up q 11000 ch
@@ -102,8 +101,8 @@ part_home() {
 
 # The rounds must end within the ten minutes of a lease: one account's budget cannot fetch all these keys again.
 part_chats() {
-    [ -e "$export_file" ] || fail "$export_file is missing. Set EXPORT to the result.json of a full Telegram export."
-    jq -c '.chats.list[].messages[]' "$export_file" >"$dir/contents"
+    choose_export
+    jq -c '.chats.list[].messages[]' "$EXPORT" >"$dir/contents"
     both_up 10000 $page
     take_turns ", real" writes pages
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Shows where the processors' time goes under the loads of compare.sh, for docs/benchmarks.md.
 #   profile.sh DIR [SECONDS]     DIR: new; default 5 seconds for each load
-# Needs perf, and the Telegram export $EXPORT.
+# Needs perf. Takes messages from the Telegram export $EXPORT, or generates them.
 # Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
 [ ! -e "${1:?usage: profile.sh DIR [SECONDS]}" ] || fail "$1 exists. Name a new directory."
@@ -11,7 +11,7 @@ symbols=$(realpath -m "$bin/quorate-node")
 nm "$symbols" 2>/dev/null | grep -c quorate_ >/dev/null || fail "$symbols has no symbols. Run tests/programs.sh."
 begin "$1"
 seconds=${2:-5} samples_per_s=997
-export_file=${EXPORT:-$here/../../../shared/data/ubuntu-irc/medium.json}
+choose_export
 
 # profile WORK ARGUMENTS...: runs `quorate`, and prints a row with the percentages of its last seconds.
 profile() {
@@ -67,7 +67,7 @@ printf '| %s |\n' 'work | client | kernel | HTTP, TLS | runtime | memory | crypt
     '--- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | ---'
 jq -nc '{type: "message", text: ("x" * 47)}' >"$dir/contents"
 profile_home "" 16 512 writes reads pages
-jq -c '.chats.list[].messages[]' "$export_file" >"$dir/contents"
+jq -c '.chats.list[].messages[]' "$EXPORT" >"$dir/contents"
 profile_home ", 10,000 real chats" 10000 50 writes pages
 
 start_over ch

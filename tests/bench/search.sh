@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Compares search in Quorate with SQLite's LIKE and FTS5 on the same texts, for docs/benchmarks.md.
 #   search.sh DIR [ROUNDS [MESSAGES [CHATS]]]     DIR: new; default 5 rounds, one chat of 1,000,000, and 200 cold chats
-# The chat repeats the messages of the Telegram export $EXPORT. PARTS selects from: chat distances.
+# The chat repeats the messages of the Telegram export $EXPORT, or generated ones. $WORD is common in them (default: the).
+# PARTS selects from: chat distances.
 # Needs python3. Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
-absent=zugzwangs common=ubuntu
+absent=zugzwangs common=${WORD:-the}
 # A chat that is active for 90 days has this many epochs.
 epochs=13
 
@@ -39,11 +40,10 @@ esac
 [ ! -e "${1:?usage: search.sh DIR [ROUNDS [MESSAGES [CHATS]]]}" ] || fail "$1 exists. Name a new directory."
 begin "$1"
 rounds=${2:-5} messages=${3:-1000000} chats=${4:-200}
-source=${EXPORT:-$here/../../../shared/data/ubuntu-irc/medium.json}
 
 # Writes the chat as an export, and its texts into an SQLite database.
 make_chat() {
-    python3 - "$source" "$messages" "$dir" <<'PYTHON'
+    python3 - "$EXPORT" "$messages" "$dir" <<'PYTHON'
 import itertools, json, sqlite3, sys
 source, count, out = sys.argv[1], int(sys.argv[2]), sys.argv[3]
 sample = [m for chat in json.load(open(source, encoding="utf-8"))["chats"]["list"] for m in chat["messages"]]
@@ -94,7 +94,7 @@ first_ms() {
 }
 
 part_chat() {
-    [ -e "$source" ] || fail "$source is missing. Set EXPORT to the result.json of a full Telegram export."
+    choose_export
     make_chat
     quorate_up q 11000
     for name in searcher other; do "$bin/quorate" login --name $name --keystore "$dir/$name" >>"$dir/logs/bench"; done
@@ -111,8 +111,8 @@ part_chat() {
         record "SQLite LIKE" like_ms $absent
         record absent warm_ms $absent
         record "FTS5, absent" fts5_ms $absent
-        record common warm_ms $common
-        record FTS5 fts5_ms $common
+        record common warm_ms "$common"
+        record FTS5 fts5_ms "$common"
         for case in writes pages; do
             QUORATE_KEYSTORE=$dir/other record "$case, idle" quorate_rate $case --time 3
             spawn searchers "$bin/quorate" bench searches --chat "$chat" --words $absent --clients 8 --time 600

@@ -1,6 +1,7 @@
-//! Support for whole-deployment tests: real processes, real disks, real data.
+//! Support for whole-deployment tests: real processes, real disks and chat data.
 
 pub mod deployment;
+pub mod exports;
 pub mod faulty_s3;
 pub mod load_tool;
 pub mod powercut;

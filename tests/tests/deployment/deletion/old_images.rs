@@ -1,4 +1,4 @@
-//! Attacks a deleted message of a real chat with copies of every disk from before the deletion.
+//! Attacks a deleted message of an imported chat with copies of every disk from before the deletion.
 //!
 //! A copy of a node's directory has its store, raft log and snapshots. A backup is stolen too.
 
@@ -131,13 +131,12 @@ fn rotate_all_keys(world: &World) {
 }
 
 #[test]
-fn no_old_image_opens_a_deleted_message_of_a_real_chat_and_the_rest_is_unchanged() {
-    let Some(file) = quorate_tests::shared::data("old images", "ubuntu-irc/small.json") else {
-        return;
-    };
+fn no_old_image_opens_a_deleted_message_and_the_rest_is_unchanged() {
     if crate::world::libfaketime("old images").is_none() {
         return;
     }
+    let dir = tempfile::tempdir().unwrap();
+    let file = quorate_tests::exports::full(dir.path());
     let original = std::fs::read(&file).unwrap();
     let mut expected: Value = serde_json::from_slice(&original).unwrap();
     let mut world = World::start(&topology(1, [1; 3], "snapshot_entries = 20\n"));
