@@ -27,7 +27,7 @@
 #   chaos         sixteen runs of the packaged node, of up to five minutes, with mixed faults
 #   hosts         faults through ssh, against packaged nodes that run in network namespaces
 #   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
-#   speed         the comparisons with rivals, and a tenth of the growth and homes tests; fails on a regression
+#   speed         the main benchmarks, in turns with a fixed earlier commit (or $BASELINE); takes hours, and fails on a regression
 #   web           the speed of the chat app in Chromium; fails if it misses a target
 #   package       the release programs and their packages
 #   reproducible  a second release build, elsewhere and by another user, must give the same bytes
@@ -136,26 +136,25 @@ part_upgrade() (
     # The previous harness contains the previous client library.
     "$old/nightly/quorate-jepsen" run --workload deletion --topology tiny --nemesis downgrade --time 120
 )
+# Version 0.2.0-rc.1. Name a later commit only if it is not slower, or small losses would add up.
+speed_baseline=b4a37633501971859f045e44fdbdf3abc9947aea
 part_speed() (
     if ! command -v etcd >/dev/null || ! command -v nats-server >/dev/null || ! command -v jq >/dev/null || [ ! -x /usr/lib/postgresql/15/bin/postgres ]; then
         apt-get update -q
         DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends etcd-server nats-server postgresql-15 jq
     fi
+    tests/bench/builds-test.sh
     use_package
-    source tests/bench/common.sh
+    # The baseline needs its own tools, because formats can differ.
+    baseline=$(git rev-parse --verify "${BASELINE:-$speed_baseline}^{commit}")
+    [ -d target/baseline ] || git clone -q --shared --no-checkout . target/baseline
+    git -C target/baseline checkout -q --detach "$baseline"
+    env -C target/baseline "$PWD/tests/programs.sh"
     data=$(mktemp -d -p /var/tmp)
     chmod 755 "$data"
-    failed=
-    for run in "compare 5 2" "scale 100000" "search 3" "sync 1" "homes 100000"; do
-        read -ra words <<<"$run"
-        if "tests/bench/${words[0]}.sh" "$data/${words[0]}" "${words[@]:1}" | mark_regressions; then
-            rm -r "${data:?}/${words[0]}"
-        else
-            failed+=" ${words[0]}"
-        fi
-    done
-    [ -z "$failed" ] || fail "These failed or regressed:$failed. Their logs are in $data."
-    rmdir "$data"
+    tests/bench/builds.sh "$data/runs" target/baseline/target/programs target/programs 3 \
+        compare:{custodian,home,chats,distance,import,memory,sealing}" 2 2" "scale 100000" search:{chat,distances}" 1" "sync 1" "homes 100000"
+    rm -r "$data"
 )
 part_web() {
     use_package

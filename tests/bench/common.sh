@@ -157,12 +157,14 @@ record() {
 
 table() { printf '| %s |\n' 'work | Quorate | compared with | ratio (range) | target' '--- | --- | --- | --- | ---'; }
 
+statistics='
+    def median: sort | (.[(length - 1) / 2 | floor] + .[length / 2 | floor]) / 2;
+    def short: if . < 100 then . * 100 | round / 100 else round end;'
+
 # compare WORK SERIES RIVAL_SERIES [≥|≤ TARGET]: prints a row of medians. Ratios are taken within each round.
 # If RIVAL_SERIES is empty, the target applies to the value itself.
 compare() {
-    jq -nRr --arg work "$1" --arg own "$2" --arg rival "$3" --arg sign "${4:-}" --argjson target "${5:-0}" '
-        def median: sort | (.[(length - 1) / 2 | floor] + .[length / 2 | floor]) / 2;
-        def short: if . < 100 then . * 100 | round / 100 else round end;
+    jq -nRr --arg work "$1" --arg own "$2" --arg rival "$3" --arg sign "${4:-}" --argjson target "${5:-0}" "$statistics"'
         [inputs / "\t"] as $rows
         | def series($name): [$rows[] | select(.[0] == $name) | .[1] | tonumber];
         [series($own), series($rival)] as [$a, $b] | select($a != [])
@@ -172,16 +174,4 @@ compare() {
         + "| \($ratio | short) (\($ratios | min | short) to \($ratios | max | short)) "
         + "| \(if $sign == "" then "" else "\($sign) \($target): \(if $met then "met" else "**missed**" end)" end) |"
     ' "$dir/rows"
-}
-
-# mark_regressions: copies a table, and fails if a ratio is more than a third worse than in docs/benchmarks.md.
-mark_regressions() {
-    awk -F'|' '
-        NR == FNR { recorded[$2] = $5 + 0; next }
-        ($6 ~ /≥/ && $5 + 0 < recorded[$2] * 2 / 3) || ($6 ~ /≤/ && recorded[$2] && $5 * 2 / 3 > recorded[$2]) {
-            $0 = $0 " REGRESSION: the recorded figure is " recorded[$2]; failed = 1
-        }
-        { print }
-        END { exit failed }
-    ' "$here/../../docs/benchmarks.md" -
 }

@@ -175,7 +175,8 @@ part_memory() {
     record memory resident_mib q-
 }
 
-part_sealing() { (cd "$here" && cargo bench -q -p quorate-core --bench crypto -- --rows) | tee -a "$dir/rows" >&2; }
+# Measures the checkout that contains the programs' directory.
+part_sealing() { env -C "$bin" cargo bench -q -p quorate-core --bench crypto -- --rows | tee -a "$dir/rows" >&2; }
 
 for part in ${PARTS:-custodian home chats distance import memory sealing}; do
     "part_$part"
