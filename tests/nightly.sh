@@ -84,7 +84,7 @@ part_attacks() {
     run_tests deployment -- --ignored --test-threads 1 "${timed[@]}"
 }
 part_typescript() {
-    cargo build --locked --workspace --bins
+    use_package
     npm ci
     npm run build
     npm test
@@ -108,7 +108,10 @@ part_openapi() {
     tests/api/openapi.sh target/debug/quorate target/openapi
 }
 part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
-part_power-cuts() { QUORATE_POWER_CUTS=20 run_tests cluster_power_cut; }
+part_power-cuts() {
+    use_package
+    QUORATE_POWER_CUTS=20 run_tests cluster_power_cut
+}
 part_planted() { harness self-test; }
 part_sweep() { harness suite sweep; }
 part_smoke() { release_harness suite smoke; }

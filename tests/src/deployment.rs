@@ -102,9 +102,16 @@ pub struct Deployment {
 
 /// Finds a workspace binary in the running test's target directory.
 ///
+/// `QUORATE_BIN` can name another directory, by its absolute path.
+///
 /// # Errors
 /// When the binary is missing. The message explains how to build it.
 pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
+    if let Some(dir) = std::env::var_os("QUORATE_BIN") {
+        let path = Path::new(&dir).join(name);
+        anyhow::ensure!(path.is_file(), "{} is missing; check QUORATE_BIN", path.display());
+        return Ok(path);
+    }
     let exe = std::env::current_exe()?;
     let dirs = exe.ancestors().skip(1).take(3);
     for dir in dirs {
