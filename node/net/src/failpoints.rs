@@ -60,6 +60,18 @@ pub fn set_up() {
     std::mem::forget(fail::FailScenario::setup());
 }
 
+/// A failpoint at which a test can hold a task for as long as it needs.
+///
+/// With `NAME=1*return(FILE)`, it creates that file, and waits until the test removes it.
+#[cfg(debug_assertions)]
+pub async fn hold(name: &str) {
+    let Some(Some(file)) = fail::eval(name, |file| file) else { return };
+    std::fs::write(&file, "").expect("the test names a writable file");
+    while std::path::Path::new(&file).exists() {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+}
+
 /// With the failpoint `peer::record=return(FILE)`, appends a request and its reply to that file.
 #[cfg(debug_assertions)]
 pub(crate) fn record_exchange(service: u16, request: &[u8], reply: &[u8]) {

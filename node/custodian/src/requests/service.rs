@@ -673,7 +673,8 @@ impl Shares {
     ) -> RequestResult<(ReleaseReply, ReleaseGuard)> {
         self.cosigning.require_log_compared()?;
         let leaving = self.gate.begin();
-        quorate_net::failpoint!("custodian-release-before-propose");
+        #[cfg(debug_assertions)]
+        quorate_net::failpoints::hold("custodian-release-before-propose").await;
         let committed = proposer.submit(command).await?;
         quorate_net::failpoint!("custodian-release-after-commit");
         let granted = committed.granted().map_err(|other| unexpected(other.into_value().effect))?;

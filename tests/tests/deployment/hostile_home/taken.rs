@@ -126,6 +126,16 @@ impl<'a> Hostile<'a> {
         service: u16,
         body: Vec<u8>,
     ) -> Result<Vec<u8>, CallError> {
+        self.call_within(WAIT, custodian, service, body)
+    }
+
+    pub(crate) fn call_within(
+        &self,
+        limit: Duration,
+        custodian: &str,
+        service: u16,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>, CallError> {
         let target = PeerTarget {
             role: ClusterRole::Custodian,
             cluster: custodian.into(),
@@ -134,7 +144,7 @@ impl<'a> Hostile<'a> {
                 _ => 1,
             },
         };
-        let call = async { self.client.call(&target, service, body, WAIT).await };
+        let call = async { self.client.call(&target, service, body, limit).await };
         self.world.wait(call)
     }
 

@@ -21,7 +21,7 @@ use quorate_net::peer::services;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::*;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const TEN_YEARS_MS: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
 /// Timeout that allows for elections and a clock comparison.
@@ -66,8 +66,9 @@ fn a_freeze_between_check_and_commit_wins() {
     let at = node("ch", 1);
     world.d.stop(&at).unwrap();
     // Pause the first release after validation and before the proposal.
-    let slow = ("FAILPOINTS", "custodian-release-before-propose=1*sleep(4000)");
-    world.d.start_node_with(&at, &[slow]).unwrap();
+    let held = world.scratch().join("held");
+    let hold = format!("custodian-release-before-propose=1*return({})", held.display());
+    world.d.start_node_with(&at, &[("FAILPOINTS", hold.as_str())]).unwrap();
     world.wait_ready();
     let h = Hostile::new(&world);
     let (person, ch, chat, key_id) = dealt(&h);
@@ -75,20 +76,19 @@ fn a_freeze_between_check_and_commit_wins() {
     let lease = RecipientKey::generate(&mut rand::rng());
     let request = ch.request(&h, &lease, &good, &[(chat, key_id)]);
     let body = codec::encode(PROTOCOL_VERSION, &CustodianRequest::Release(request.clone()));
-    let began = Instant::now();
-    let (paused, frozen_after) = std::thread::scope(|s| {
-        let freeze = s.spawn(|| {
-            std::thread::sleep(Duration::from_secs(1));
+    let paused = std::thread::scope(|s| {
+        s.spawn(|| {
+            eventually(WAIT_MAX, || Ok(held.metadata()?)).expect("the release is paused");
             world.quorate_ok(&["custodian", "freeze", "ch", "--reason", "a court asks"]);
-            began.elapsed()
+            std::fs::remove_file(&held).unwrap();
         });
         // Send it only once, because a repetition could overtake a slow freeze.
-        (h.call("ch", services::CUSTODIAN, body), freeze.join().unwrap())
+        h.call_within(2 * WAIT_MAX, "ch", services::CUSTODIAN, body).unwrap()
     });
-    let paused = paused.map(|reply| codec::decode("reply", PROTOCOL_VERSION, &reply).unwrap());
-    if let Ok(CustodianReply::Release(reply)) = paused {
-        assert_eq!(reply.shares, [ShareResult::Refused(Refusal::Frozen)]);
-    }
+    // The custodian confirms the freeze only after the deadline of the paused release.
+    let paused: CustodianReply = codec::decode("reply", PROTOCOL_VERSION, &paused).unwrap();
+    let CustodianReply::Unknown { reason } = &paused else { panic!("{paused:?}") };
+    assert!(reason.contains("committed too late"), "{reason}");
     assert_eq!(ch.released(&h, &lease, &request).map(drop), Err(Refusal::Frozen));
     world.decide("ch", &["thaw"]);
     let opened = eventually(WAIT_MAX, || {
@@ -99,17 +99,15 @@ fn a_freeze_between_check_and_commit_wins() {
     drop(h);
 
     // The paused release misses its deadline, so only the log shows how it was decided.
-    if frozen_after < Duration::from_secs(4) {
-        world.d.stop(&at).unwrap();
-        let first = offline(&world.d.node(&at).config, GROUP, |kv| {
-            (0..)
-                .map_while(|index| quorate_log::entry_bytes(kv, index).unwrap())
-                .flat_map(|json| Entry::from_json(&json).unwrap().keys)
-                .map(|key| key.outcome)
-                .find(|outcome| matches!(outcome, KeyOutcome::Released | KeyOutcome::Frozen))
-        });
-        assert_eq!(first, Some(KeyOutcome::Frozen));
-    }
+    world.d.stop(&at).unwrap();
+    let first = offline(&world.d.node(&at).config, GROUP, |kv| {
+        (0..)
+            .map_while(|index| quorate_log::entry_bytes(kv, index).unwrap())
+            .flat_map(|json| Entry::from_json(&json).unwrap().keys)
+            .map(|key| key.outcome)
+            .find(|outcome| matches!(outcome, KeyOutcome::Released | KeyOutcome::Frozen))
+    });
+    assert_eq!(first, Some(KeyOutcome::Frozen));
 }
 
 #[test]
