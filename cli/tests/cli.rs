@@ -371,7 +371,14 @@ fn a_bench_measures_every_case() {
         assert_eq!(code, 0, "{err}");
         (out, err)
     };
-    let (warm, _) = bench("writes reads pages --time 1");
+    // A slow machine gets more time for the same number of operations.
+    let has_enough =
+        |line: &str| serde_json::from_str::<Value>(line).unwrap()["operations"].as_u64() > Some(5);
+    let warm = [1, 4, 16]
+        .into_iter()
+        .map(|seconds| bench(&format!("writes reads pages --time {seconds}")).0)
+        .find(|out| out.lines().all(has_enough))
+        .expect("each case makes more than five operations");
     // Cold reads end as soon as each chat was read once.
     let (cold, err) = bench("cold --cold-chats 7 --time 60");
     let lines = warm.lines().chain(cold.lines());
@@ -380,9 +387,7 @@ fn a_bench_measures_every_case() {
     assert_eq!(names, ["message writes", "warm single reads", "warm page reads", "cold reads"]);
     for m in &all {
         let number = |key: &str| m[key].as_f64().unwrap();
-        // Few operations are correct only if slow ones used up the time.
-        let was_slow = number("seconds") >= 1.0 && number("max_ms") > 250.0;
-        assert!((number("operations") > 5.0 || was_slow) && number("failed") == 0.0, "{m}");
+        assert!(number("operations") > 5.0 && number("failed") == 0.0, "{m}");
         assert!(
             number("p50_ms") > 0.0
                 && number("p50_ms") <= number("p99_ms")

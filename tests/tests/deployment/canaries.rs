@@ -156,11 +156,12 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
     let counted = CUSTODIANS.map(|custodian| {
         let name = node(custodian, 1);
         let is_late =
-            |l: &str| l.contains(r#"kind="release""#) && l.contains(r#"result="unknown""#);
+            |l: &&str| l.contains(r#"kind="release""#) && l.contains(r#"result="unknown""#);
         let sent = world.metric(&name, "quorate_custodian_releases_total") as usize;
-        let was_late = world.metrics(&name).lines().any(is_late);
+        let count = |line: &str| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap();
+        let unsent: usize = world.metrics(&name).lines().filter(is_late).map(count).sum();
         world.d.stop(&name).unwrap();
-        (sent, was_late)
+        (sent, unsent)
     });
 
     let (found, searched) = search(world.dir(), &patterns);
@@ -172,11 +173,12 @@ fn canaries_are_nowhere_on_disk_and_every_share_that_left_has_its_record() {
 
     let receipts = receipts(&world);
     assert!(receipts.len() >= 2, "{receipts:?}");
-    for (custodian, (sent, was_late)) in CUSTODIANS.iter().zip(counted) {
+    for (custodian, (sent, unsent)) in CUSTODIANS.iter().zip(counted) {
         let recorded = releases(&world, custodian);
         let keys: usize = recorded.iter().map(|(_, n)| n).sum();
         // A release that is committed after its deadline is recorded but not sent.
-        assert!(keys == sent || (was_late && keys > sent), "{custodian} sent {sent}: {recorded:?}");
+        let keys_max = sent + unsent * recorded.iter().map(|(_, n)| *n).max().unwrap_or(0);
+        assert!((sent..=keys_max).contains(&keys), "{custodian} sent {sent}: {recorded:?}");
         let entries: BTreeSet<u64> = recorded.iter().map(|(i, _)| *i).collect();
         let named = receipts.iter().filter(|r| r.custodian.as_str() == *custodian);
         for receipt in named {

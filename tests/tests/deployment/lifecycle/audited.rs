@@ -130,6 +130,7 @@ fn an_honest_deployment_audits_as_clean_after_each_event_of_its_life() {
     world.d.layout.clusters.retain(|cluster| !["sg", "is"].contains(&cluster.name.as_str()));
     start(&mut world);
     let restored = restore(&world, text(&target), &[]);
+    assert_eq!(restored.code, Some(6), "{restored:?}");
     assert!(restored.out.contains("chats with known losses: 1"), "{restored:?}");
     world.wait_ready();
     let audit = assert_clean(&world, "a restore", "+0", &[]);
