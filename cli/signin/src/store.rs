@@ -4,6 +4,7 @@ use quorate_core::types::kv::Row;
 use quorate_core::types::{Kv, KvError, KvRead};
 use quorate_deployment::pki::files;
 use quorate_signin::Refusal;
+use redb::backends::FileBackend;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
@@ -116,7 +117,8 @@ impl Store {
 }
 
 fn fill(file: std::fs::File, source: &dyn KvRead) -> Result<(), KvError> {
-    let database = Database::builder().set_cache_size(CACHE_BYTES).create_file(file);
+    let database =
+        Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(FileBackend::new(file));
     let (database, mut from) = (database.map_err(failed)?, Vec::new());
     loop {
         let page = source.scan(&from, &[u8::MAX], COPY_ROWS, false)?;

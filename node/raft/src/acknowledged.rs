@@ -12,6 +12,7 @@
 //! Leaders also filter such a node's replies, which openraft would treat as a fatal storage bug.
 
 use super::{GroupId, LeaderId, LogId};
+use crate::plain::{PlainLogEnd, to_log_id, to_pos};
 use crate::planted;
 use parking_lot::Mutex;
 use quorate_core::types::NodeId;
@@ -21,9 +22,22 @@ use std::fmt;
 
 /// A node's last log entry in one group, and the newest leader it followed or voted for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "PlainLogEnd", into = "PlainLogEnd")]
 pub struct LogEnd {
     pub log: Option<LogId>,
     pub leader: Option<LeaderId>,
+}
+
+impl From<LogEnd> for PlainLogEnd {
+    fn from(end: LogEnd) -> Self {
+        Self { log: end.log.map(to_pos), leader: end.leader.map(Into::into) }
+    }
+}
+
+impl From<PlainLogEnd> for LogEnd {
+    fn from(end: PlainLogEnd) -> Self {
+        Self { log: end.log.map(to_log_id), leader: end.leader.map(Into::into) }
+    }
 }
 
 pub type LogEnds = BTreeMap<GroupId, LogEnd>;

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, MaybeDone, maybe_done};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use openraft::errors::{NetworkError, RPCError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use openraft::{AnyError, EntryPayload};
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -33,11 +33,12 @@ const CATCH_UP_ENTRIES_MIN: usize = 128;
 
 pub type Append = AppendEntriesRequest<TypeConfig>;
 pub type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
-pub type Progress = RpcResult<StreamAppendResult<TypeConfig>>;
+pub type Progress = RpcResult<AppendResult<TypeConfig>>;
 
 /// A follower's answer to one append.
 pub struct Delivery {
-    pub response: AppendEntriesResponse<TypeConfig>,
+    /// A success names an earlier entry than the last one if the append was cut.
+    pub response: AppendResult<TypeConfig>,
     /// Whether the leader and the followers that had answered before are a majority.
     pub is_spare: bool,
 }
@@ -83,7 +84,6 @@ enum Pace {
 
 #[derive(Clone, Copy)]
 struct SentAppend {
-    previous: Option<LogId>,
     last: Option<LogId>,
     entries: usize,
     bytes: usize,
@@ -193,8 +193,7 @@ impl<'a> Pipeline<'a> {
 
     fn send(&mut self, append: Append, now: Instant) {
         let sent = SentAppend {
-            previous: append.prev_log_id,
-            last: append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id),
+            last: append.last_log_id(),
             entries: append.entries.len(),
             bytes: append.entries.iter().map(entry_bytes).sum(),
             overlaps: self.in_flight.iter().any(|(earlier, _)| earlier.entries > 0),
@@ -215,7 +214,7 @@ impl<'a> Pipeline<'a> {
     /// Returns what openraft may learn from the answer to the oldest append.
     fn accept(&mut self, sent: SentAppend, answer: RpcResult<Delivery>) -> Option<Progress> {
         let progress = match answer {
-            Ok(Delivery { response: AppendEntriesResponse::Success, is_spare }) => {
+            Ok(Delivery { response: Ok(last), is_spare }) if last == sent.last => {
                 self.is_matching = true;
                 if sent.entries > 0 {
                     self.is_spare = is_spare && sent.entries < CATCH_UP_ENTRIES_MIN;
@@ -226,11 +225,11 @@ impl<'a> Pipeline<'a> {
                 return (!is_repeated).then_some(Ok(Ok(sent.last)));
             }
             // It has overtaken the append before it. A conflict at an answered entry is fatal.
-            Ok(Delivery { response: AppendEntriesResponse::Conflict, .. }) if sent.overlaps => {
+            Ok(Delivery { response: Err(AppendError::Conflict { .. }), .. }) if sent.overlaps => {
                 let why = AnyError::error("an append has overtaken the previous one");
                 Err(RPCError::Network(NetworkError::new(&why)))
             }
-            other => other.map(|got| got.response.into_stream_result(sent.previous, sent.last)),
+            other => other.map(|got| got.response),
         };
         self.appends = None;
         self.in_flight.clear();
@@ -268,10 +267,14 @@ mod tests {
             self.0.lock().iter().map(|(overlaps, _)| *overlaps).collect()
         }
 
-        fn answer(&self, position: usize, response: AppendEntriesResponse<TypeConfig>) {
+        fn answer(&self, position: usize, response: AppendResult<TypeConfig>) {
             let (_, answer) = self.0.lock().remove(position).unwrap();
             assert!(answer.send(Delivery { response, is_spare: false }).is_ok());
         }
+    }
+
+    fn success(last: u64) -> AppendResult<TypeConfig> {
+        Ok(Some(LogId::new(LEADER, last)))
     }
 
     /// Returns the append of the entries after `previous`, up to `last`.
@@ -296,7 +299,7 @@ mod tests {
         let appends: Vec<_> = [(0, 1)].iter().chain(ranges).copied().map(append).collect();
         let mut progress = replicate(route, stream::iter(appends).boxed());
         assert_eq!((reached(&mut progress), route.overlaps()), (None, vec![false]));
-        route.answer(0, AppendEntriesResponse::Success);
+        route.answer(0, success(1));
         assert_eq!(reached(&mut progress), Some(1));
         assert_eq!(reached(&mut progress), None);
         progress
@@ -307,9 +310,9 @@ mod tests {
         let route = HeldRoute::default();
         let mut progress = start(&route, &[(1, 2), (2, 3), (3, 4), (4, 5), (5, 6)]);
         assert_eq!(route.overlaps(), [false, true, true, true]);
-        route.answer(1, AppendEntriesResponse::Success);
+        route.answer(1, success(3));
         assert_eq!(reached(&mut progress), None);
-        route.answer(0, AppendEntriesResponse::Success);
+        route.answer(0, success(2));
         assert_eq!([(); 3].map(|()| reached(&mut progress)), [Some(2), Some(3), None]);
         assert_eq!(route.overlaps(), [true; 3]);
     }
@@ -318,9 +321,9 @@ mod tests {
     async fn an_answer_does_not_count_for_a_later_append_without_entries() {
         let route = HeldRoute::default();
         let mut progress = start(&route, &[(1, 2), (2, 2)]);
-        route.answer(0, AppendEntriesResponse::Success);
+        route.answer(0, success(2));
         assert_eq!(reached(&mut progress), None);
-        route.answer(0, AppendEntriesResponse::Success);
+        route.answer(0, success(2));
         assert_eq!(reached(&mut progress), Some(2));
         assert!(progress.next().await.is_none());
     }
@@ -329,8 +332,8 @@ mod tests {
     async fn an_append_that_overtakes_another_is_no_conflict() {
         let route = HeldRoute::default();
         let mut progress = start(&route, &[(1, 2), (2, 3), (3, 4)]);
-        route.answer(1, AppendEntriesResponse::Conflict);
-        route.answer(0, AppendEntriesResponse::Success);
+        route.answer(1, Err(AppendError::Conflict { log_id: LogId::new(LEADER, 2), hint: None }));
+        route.answer(0, success(2));
         assert_eq!(reached(&mut progress), Some(2));
         assert!(matches!(progress.next().await, Some(Err(RPCError::Network(_)))));
         assert!(progress.next().await.is_none());
@@ -340,7 +343,7 @@ mod tests {
     async fn nothing_counts_after_an_append_that_was_cut() {
         let route = HeldRoute::default();
         let mut progress = start(&route, &[(1, 3), (3, 4)]);
-        route.answer(0, AppendEntriesResponse::PartialSuccess(Some(LogId::new(LEADER, 2))));
+        route.answer(0, success(2));
         assert_eq!(reached(&mut progress), Some(2));
         assert!(progress.next().await.is_none());
     }
@@ -352,7 +355,7 @@ mod tests {
         let mut exchange = |entries: usize, is_spare, at| {
             pipeline.send(append((0, entries as u64)), at);
             let (sent, _) = pipeline.in_flight.pop_front().unwrap();
-            let response = AppendEntriesResponse::Success;
+            let response = Ok(sent.last);
             assert!(pipeline.accept(sent, Ok(Delivery { response, is_spare })).is_some());
             pipeline.pace()
         };

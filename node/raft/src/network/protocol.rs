@@ -1,18 +1,18 @@
 //! The messages between the nodes of one cluster.
 
+use crate::GroupId;
 use crate::acknowledged::{LogEnd, LogEnds, Rollback, Standing};
 use crate::group::GroupStatus;
-use crate::processes::{Process, Sighting};
-use crate::{GroupId, LeaderId, SnapshotMeta, TypeConfig};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+use crate::plain::{
+    PlainAppend, PlainAppendReply, PlainApplied, PlainLeader, PlainTransfer, PlainVote,
+    PlainVoteReply, PlainVoteRequest,
 };
+use crate::processes::{Process, Sighting};
 use quorate_core::types::NodeId;
 use quorate_net::peer::CallError;
 use serde::{Deserialize, Serialize};
 
-pub const WIRE_VERSION: u8 = 2;
+pub const WIRE_VERSION: u8 = 3;
 
 quorate_protocol::requests! {
     /// A request to another node of this cluster.
@@ -33,14 +33,13 @@ quorate_protocol::requests! {
     /// entries before these are in an append that is still unanswered.
     Append(
         group: GroupId,
-        rpc: AppendEntriesRequest<TypeConfig>,
+        rpc: PlainAppend,
         confirmed_ms: Option<u64>,
         overlaps: bool
-    ) => Append(AppendEntriesResponse<TypeConfig>),
-    Vote(group: GroupId, rpc: VoteRequest<TypeConfig>)
-    | PreVote(group: GroupId, rpc: VoteRequest<TypeConfig>) => Vote(VoteResponse<TypeConfig>),
-    Transfer(group: GroupId, rpc: TransferLeaderRequest<TypeConfig>)
-        => Transfer(TransferLeaderResponse<TypeConfig>),
+    ) => Append(PlainAppendReply),
+    Vote(group: GroupId, rpc: PlainVoteRequest)
+    | PreVote(group: GroupId, rpc: PlainVoteRequest) => Vote(PlainVoteReply),
+    Transfer(group: GroupId, rpc: PlainTransfer) => Transfer(()),
     /// The reply, like that to a chunk, is the bytes of the snapshot received so far.
     SnapshotBegin { group: GroupId, id: String, len: u64 }
     | SnapshotChunk {
@@ -50,14 +49,15 @@ quorate_protocol::requests! {
         #[serde(with = "serde_bytes")]
         data: Vec<u8>,
     } => Offset(u64),
+    /// The reply is the receiver's vote. If that is higher, it has installed nothing.
     SnapshotInstall {
         group: GroupId,
         id: String,
         len: u64,
         hash: [u8; 32],
-        vote: crate::Vote,
-        meta: SnapshotMeta,
-    } => Installed(SnapshotResponse<TypeConfig>),
+        vote: PlainVote,
+        meta: PlainApplied,
+    } => Installed(PlainVote),
     Status(group: GroupId) => Status(Box<GroupStatus>),
     Change(group: GroupId, change: crate::group::Change) => Changed(()),
     /// Whether a node with this id and incarnation may join.
@@ -71,7 +71,7 @@ quorate_protocol::requests! {
     /// The processes that the sender knows to be running.
     Presence(sightings: Vec<Sighting>) => Presence(Vec<Sighting>),
     /// Asks for whom the receiver voted last, to confirm a read.
-    VotedFor(group: GroupId) => VotedFor(Option<LeaderId>),
+    VotedFor(group: GroupId) => VotedFor(Option<PlainLeader>),
 }
 
 /// One peer's decision about a starting process.

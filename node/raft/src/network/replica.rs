@@ -13,8 +13,8 @@ use openraft::BasicNode;
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use quorate_core::types::NodeId;
 use std::time::Duration;
@@ -80,7 +80,7 @@ impl RaftNetworkV2<TypeConfig> for Replica {
         &mut self,
         rpc: Append,
         _option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
+    ) -> RpcResult<AppendResult<TypeConfig>> {
         Ok(self.deliver(rpc, false).await?.response)
     }
 
@@ -100,7 +100,9 @@ impl RaftNetworkV2<TypeConfig> for Replica {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.router.ask_vote(self.node, self.group, to_member::Vote(self.group, rpc), option).await
+        self.router
+            .ask_vote(self.node, self.group, to_member::Vote(self.group, rpc.into()), option)
+            .await
     }
 
     async fn pre_vote(
@@ -109,7 +111,7 @@ impl RaftNetworkV2<TypeConfig> for Replica {
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         self.router
-            .ask_vote(self.node, self.group, to_member::PreVote(self.group, rpc), option)
+            .ask_vote(self.node, self.group, to_member::PreVote(self.group, rpc.into()), option)
             .await
     }
 
@@ -136,8 +138,9 @@ impl RaftNetworkV2<TypeConfig> for Replica {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
-        let message = to_member::Transfer(self.group, request);
-        self.router.ask_raft(self.node, message, ASK_WAIT_MAX).await
+        let message = to_member::Transfer(self.group, request.into());
+        // A refusal arrives as an error of the call. openraft only logs either.
+        self.router.ask_raft(self.node, message, ASK_WAIT_MAX).await.map(Ok)
     }
 
     fn backoff(&self) -> Option<Backoff> {

@@ -10,13 +10,14 @@ use crate::acknowledged::{Acknowledged, LogEnds, Standing};
 use crate::contact::Contact;
 use crate::group::GroupStatus;
 use crate::group::reads::AskVote;
+use crate::plain::{PlainAppendReply, PlainApplied, PlainVoteReply};
 use crate::processes::{Process, Processes};
 use crate::storage::state_machine::SnapshotSource;
-use crate::{GroupId, LogId, SnapshotFile, TypeConfig, Vote};
+use crate::{GroupId, SnapshotFile, TypeConfig, Vote};
 use openraft::AnyError;
 use openraft::errors::{NetworkError, RPCError, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, SnapshotResponse, VoteResponse};
 use parking_lot::Mutex;
 use quorate_core::types::{NodeId, codec};
 use quorate_net::peer::{CallError, PeerClient, PeerIdentity, PeerTarget, ServiceError, services};
@@ -80,12 +81,12 @@ impl Router {
         &self,
         node: NodeId,
         group: GroupId,
-        message: impl Request<Message, Reply = VoteResponse<TypeConfig>>,
+        message: impl Request<Message, Reply = PlainVoteReply>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let wait = option.soft_ttl().max(VOTE_WAIT_MIN);
         let earlier = self.acknowledged.committed(node, group);
-        let reply = self.ask_raft(node, message, wait).await?;
+        let reply = VoteResponse::from(self.ask_raft(node, message, wait).await?);
         match self.acknowledged.check_last_entry(node, group, reply.last_log_id, earlier) {
             None => Ok(reply),
             Some(why) => Err(rpc_error(RequestError::Answer(why.to_string()))),
@@ -98,7 +99,8 @@ impl Router {
         Box::new(move |node| {
             let router = router.clone();
             Box::pin(async move {
-                router.ask_raft(node, to_member::VotedFor(group), ASK_WAIT_MAX).await.ok()?
+                let leader = router.ask_raft(node, to_member::VotedFor(group), ASK_WAIT_MAX).await;
+                leader.ok()?.map(Into::into)
             })
         })
     }
@@ -258,8 +260,9 @@ impl Router {
             offset = now;
         }
         let hash = blocking(move || hash_file(&file)).await?;
-        let install = to_member::SnapshotInstall { group, id, len, hash, vote, meta };
-        self.ask(target, install, INSTALL_WAIT_MAX).await
+        let meta = PlainApplied::new(meta.last_log_id, &meta.last_membership);
+        let install = to_member::SnapshotInstall { group, id, len, hash, vote: vote.into(), meta };
+        Ok(SnapshotResponse { vote: self.ask(target, install, INSTALL_WAIT_MAX).await?.into() })
     }
 }
 
@@ -281,19 +284,15 @@ pub fn streaming_error(e: RequestError) -> StreamingError<TypeConfig> {
     }
 }
 
-/// Cuts a batch that is too long for one message. Returns the last position kept if it was cut.
-fn cut(rpc: &mut AppendEntriesRequest<TypeConfig>, bytes_max: usize) -> Option<LogId> {
+/// Cuts a batch that is too long for one message.
+fn cut(rpc: &mut AppendEntriesRequest<TypeConfig>, bytes_max: usize) {
     let mut bytes = 0;
     let fits = rpc.entries.iter().take_while(|e| {
         bytes += entry_bytes(e);
         bytes <= bytes_max
     });
     let keep = fits.count().max(1); // One command alone is within a frame: `COMMAND_BYTES_MAX`.
-    if keep >= rpc.entries.len() {
-        return None;
-    }
     rpc.entries.truncate(keep);
-    rpc.entries.last().map(|e| e.log_id)
 }
 
 impl Router {
@@ -306,44 +305,34 @@ impl Router {
         wait: Duration,
     ) -> Result<Delivery, RPCError<TypeConfig>> {
         let low = self.processes.disk_low(target) == Some(true);
-        let cut_at = cut(&mut rpc, if low { APPEND_LOW_DISK_BYTES_MAX } else { APPEND_BYTES_MAX });
+        cut(&mut rpc, if low { APPEND_LOW_DISK_BYTES_MAX } else { APPEND_BYTES_MAX });
         let (leader, before) = (rpc.vote.leader_id, rpc.prev_log_id);
-        let upto = rpc.entries.last().map(|e| e.log_id).or(before);
+        let upto = rpc.last_log_id();
         let known = &self.acknowledged;
         let earlier = known.confirmed(target, group, leader);
         let contact = self.contacts.lock().get(&group).cloned();
         let confirmed_ms = contact.as_ref().and_then(|contact| contact.age_ms());
-        let message = to_member::Append(group, rpc, confirmed_ms, overlaps);
-        let answer = match self.ask_raft(target, message, wait).await? {
-            AppendEntriesResponse::Success if cut_at.is_some() => {
-                AppendEntriesResponse::PartialSuccess(cut_at)
-            }
-            // These replies would be fatal to openraft: a partial success, which our nodes never
-            // send, and a conflict at the start of the log.
-            AppendEntriesResponse::PartialSuccess(_) => {
-                return Err(rpc_error(RequestError::Answer("unexpected partial append".into())));
-            }
-            AppendEntriesResponse::Conflict if before.is_none() => {
-                return Err(rpc_error(RequestError::Answer(
-                    "conflict at the start of the log".into(),
-                )));
-            }
-            other => other,
-        };
+        let message = to_member::Append(group, rpc.into(), confirmed_ms, overlaps);
         let mut is_spare = false;
-        match answer {
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
+        let response = match self.ask_raft(target, message, wait).await? {
+            PlainAppendReply::Success => {
                 let faster = known.matched(target, group, leader, upto);
                 is_spare = contact.is_some_and(|contact| contact.is_majority_with(&faster));
+                Ok(upto)
             }
-            // A conflict below the matched index would also be fatal to openraft.
-            AppendEntriesResponse::Conflict => {
+            // A conflict at the start of the log, or at a matched entry, is fatal to openraft.
+            PlainAppendReply::Conflict => {
+                let Some(log_id) = before else {
+                    let why = "conflict at the start of the log";
+                    return Err(rpc_error(RequestError::Answer(why.into())));
+                };
                 if let Some(why) = known.check_conflict((target, group, leader), before, earlier) {
                     return Err(rpc_error(RequestError::Answer(why.to_string())));
                 }
+                Err(AppendError::Conflict { log_id, hint: None })
             }
-            AppendEntriesResponse::HigherVote(_) => {}
-        }
-        Ok(Delivery { response: answer, is_spare })
+            PlainAppendReply::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
+        };
+        Ok(Delivery { response, is_spare })
     }
 }

@@ -7,16 +7,18 @@ use super::protocol::{
 };
 use super::router::Router;
 use super::transfer::Incoming;
+use crate::GroupId;
 use crate::acknowledged::{LogEnd, LogEnds, Rollback, Standing};
 use crate::group::Group;
+use crate::plain::{PlainVote, to_log_id};
 use crate::processes::{NoSpace, Process};
 use crate::space::{Reservation, Space};
-use crate::storage::log_store::{LogStore, to_log_id};
+use crate::storage::log_store::LogStore;
 use crate::storage::state_machine::{Snapshot, SnapshotSource, StateReader};
-use crate::{GroupId, Vote};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::join_all;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use parking_lot::RwLock;
 use quorate_core::types::{NodeId, codec};
 use quorate_net::peer::{self, PeerIdentity, Service, ServiceError};
@@ -213,7 +215,7 @@ impl RaftService {
         start: u64,
         message: Message,
     ) -> Result<Result<Replied<Answer>, String>, ServiceError> {
-        let check_sender = |vote: &Vote| {
+        let check_sender = |vote: &PlainVote| {
             if vote.leader_id.node_id == from.node {
                 return Ok(());
             }
@@ -234,6 +236,7 @@ impl RaftService {
             }
             RaftCall::Append(g, r, confirmed_ms, overlaps, reply) => {
                 check_sender(&r.vote)?;
+                let r = AppendEntriesRequest::try_from(r).map_err(failed)?;
                 let (member, previous) = (self.member(g)?, r.prev_log_id);
                 let group = &member.group;
                 // Each request has a task of its own, so this one may have overtaken another.
@@ -254,30 +257,35 @@ impl RaftService {
                     group.contact().record_commit(committed);
                     group.contact().confirm(std::time::Duration::from_millis(ms));
                 }
-                reply.send(appended)
+                reply.send(appended.into())
             }
             RaftCall::Vote(g, r, reply) => {
                 check_sender(&r.vote)?;
+                let r = VoteRequest::from(r);
                 if let Some(why) =
                     self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id, None)
                 {
                     return Ok(Err(why.to_string()));
                 }
-                reply.send(self.group(g)?.raft().vote(r).await.map_err(failed)?)
+                reply.send(self.group(g)?.raft().vote(r).await.map_err(failed)?.into())
             }
             RaftCall::PreVote(g, r, reply) => {
                 check_sender(&r.vote)?;
+                let r = VoteRequest::from(r);
                 if let Some(why) =
                     self.router.acknowledged.check_last_entry(from.node, g, r.last_log_id, None)
                 {
                     return Ok(Err(why.to_string()));
                 }
-                reply.send(self.group(g)?.raft().pre_vote(r).await.map_err(failed)?)
+                reply.send(self.group(g)?.raft().pre_vote(r).await.map_err(failed)?.into())
             }
             RaftCall::Transfer(g, r, reply) => {
-                check_sender(r.from_leader())?;
-                let done = self.group(g)?.raft().handle_transfer_leader(r).await;
-                reply.send(done.map_err(failed)?)
+                check_sender(&r.vote)?;
+                let done = self.group(g)?.raft().handle_transfer_leader(r.into()).await;
+                match done.map_err(failed)? {
+                    Ok(()) => reply.send(()),
+                    Err(why) => return Ok(Err(why.to_string())),
+                }
             }
             RaftCall::SnapshotBegin(group, id, len, reply) => {
                 let member = self.member(group)?;
@@ -301,6 +309,7 @@ impl RaftService {
             }
             RaftCall::SnapshotInstall(group, id, len, hash, vote, meta, reply) => {
                 check_sender(&vote)?;
+                let (vote, meta) = (vote.into(), meta.try_into().map_err(failed)?);
                 let member = self.member(group)?;
                 let mut incoming = member.incoming.lock().await;
                 let Some(i) = incoming.take().filter(|i| i.id() == id) else {
@@ -311,11 +320,13 @@ impl RaftService {
                     Ok(file) => {
                         let s = Snapshot { meta, snapshot: SnapshotSource::Received(file) };
                         let done = member.group.raft().install_full_snapshot(vote, s).await;
-                        reply.send(done.map_err(failed)?)
+                        reply.send(done.map_err(failed)?.vote.into())
                     }
                 }
             }
-            RaftCall::VotedFor(g, reply) => reply.send(self.member(g)?.log.voted_for()),
+            RaftCall::VotedFor(g, reply) => {
+                reply.send(self.member(g)?.log.voted_for().map(Into::into))
+            }
             RaftCall::Status(g, reply) => reply.send(Box::new(self.group(g)?.status())),
             RaftCall::Change(g, c, reply) => match self.group(g)?.change(c).await {
                 Ok(()) => reply.send(()),

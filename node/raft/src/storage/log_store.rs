@@ -4,6 +4,7 @@
 //! purges are synced with the next write. That is safe: the leader repeats a lost committed
 //! position, and a lost purge only leaves extra entries.
 
+use crate::plain::{PlainMembers, PlainVote, to_log_id, to_pos};
 use crate::planted;
 use crate::wal::{EntryHeader, EntryKind, GroupWal, LogPos, WalError};
 use crate::{Command, Entry, LeaderId, LogId, TypeConfig, Vote};
@@ -32,33 +33,28 @@ pub struct LogStore {
     appended: Arc<Notify>,
 }
 
-pub fn to_log_id(p: LogPos) -> LogId {
-    let leader = LeaderId { term: p.term, node_id: p.node };
-    openraft::LogId::new(leader, p.index)
-}
-
-pub fn to_pos(id: &LogId) -> LogPos {
-    LogPos { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
-}
-
 fn decode_entry((header, bytes): (EntryHeader, Bytes)) -> io::Result<Entry> {
     let payload = match header.kind {
         // Commands are stored without further encoding.
         EntryKind::Command => EntryPayload::Normal(Command(bytes.to_vec())),
         EntryKind::Blank => EntryPayload::Blank,
-        EntryKind::Membership => EntryPayload::Membership(
-            codec::decode("membership entry", PAYLOAD_VERSION, &bytes).map_err(io::Error::other)?,
-        ),
+        EntryKind::Membership => {
+            let members: PlainMembers = codec::decode("membership entry", PAYLOAD_VERSION, &bytes)
+                .map_err(io::Error::other)?;
+            EntryPayload::Membership(members.try_into()?)
+        }
     };
     Ok(openraft::Entry { log_id: to_log_id(header.pos), payload })
 }
 
 fn encode_entry(e: Entry) -> io::Result<(LogPos, EntryKind, Vec<u8>)> {
-    let pos = to_pos(&e.log_id);
+    let pos = to_pos(e.log_id);
     let (kind, bytes) = match e.payload {
         EntryPayload::Blank => (EntryKind::Blank, Vec::new()),
         EntryPayload::Normal(c) => (EntryKind::Command, c.0),
-        EntryPayload::Membership(m) => (EntryKind::Membership, codec::encode(PAYLOAD_VERSION, &m)),
+        EntryPayload::Membership(m) => {
+            (EntryKind::Membership, codec::encode(PAYLOAD_VERSION, &PlainMembers::from(&m)))
+        }
     };
     if bytes.len() > COMMAND_BYTES_MAX {
         return Err(WalError::TooLarge { bytes: bytes.len() }.into());
@@ -85,9 +81,10 @@ impl LogStore {
     }
 
     pub fn vote(&self) -> io::Result<Option<Vote>> {
-        let read = |bytes: Vec<u8>| codec::decode("vote", PAYLOAD_VERSION, &bytes);
-        let vote = self.wal.vote().map(read).transpose();
-        vote.map_err(io::Error::other)
+        let Some(bytes) = self.wal.vote() else { return Ok(None) };
+        let vote: PlainVote =
+            codec::decode("vote", PAYLOAD_VERSION, &bytes).map_err(io::Error::other)?;
+        Ok(Some(vote.into()))
     }
 
     /// Returns the newest leader that this node followed or voted for, even if not yet durably.
@@ -162,11 +159,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if planted(Fault::VoteNotKept) {
             return Ok(());
         }
-        durably(|done| self.wal.set_vote(codec::encode(PAYLOAD_VERSION, vote), done)).await
+        let bytes = codec::encode(PAYLOAD_VERSION, &PlainVote::from(*vote));
+        durably(|done| self.wal.set_vote(bytes, done)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        Ok(self.wal.set_committed(committed.as_ref().map(to_pos))?)
+        Ok(self.wal.set_committed(committed.map(to_pos))?)
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -189,10 +187,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
-        durably(|done| self.wal.truncate_after(last_log_id.as_ref().map(to_pos), done)).await
+        durably(|done| self.wal.truncate_after(last_log_id.map(to_pos), done)).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        Ok(self.wal.purge(to_pos(&log_id))?)
+        Ok(self.wal.purge(to_pos(log_id))?)
     }
 }

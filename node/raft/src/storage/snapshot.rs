@@ -4,12 +4,12 @@
 //! trailer with the row count and a BLAKE3 hash; see `docs/format.md`. It is written under a
 //! temporary name, and verified completely before it replaces a store.
 
+use crate::plain::PlainApplied;
 use crate::store::{StoreError, View, walk};
 use crate::{GroupId, LogId, SnapshotFile, SnapshotMeta, StoredMembership};
 use quorate_core::types::codec;
 use quorate_core::types::kv::{KvError, Row};
 use quorate_deployment::pki::files;
-use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ impl From<SnapshotError> for io::Error {
 }
 
 /// The last applied entry and membership. Stored in snapshots and as a store's metadata.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedState {
     pub applied: Option<LogId>,
     pub members: StoredMembership,
@@ -55,10 +55,13 @@ pub struct AppliedState {
 
 impl AppliedState {
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(HEADER_VERSION, self)
+        codec::encode(HEADER_VERSION, &PlainApplied::new(self.applied, &self.members))
     }
-    pub fn decode(bytes: &[u8]) -> Result<Self, codec::CodecError> {
-        codec::decode("applied position", HEADER_VERSION, bytes)
+    pub fn decode(bytes: &[u8]) -> io::Result<Self> {
+        let plain: PlainApplied =
+            codec::decode("applied position", HEADER_VERSION, bytes).map_err(io::Error::other)?;
+        let meta = SnapshotMeta::try_from(plain)?;
+        Ok(Self { applied: meta.last_log_id, members: meta.last_membership })
     }
     pub fn snapshot_meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.members.clone() }

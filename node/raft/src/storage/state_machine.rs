@@ -46,7 +46,7 @@ const OUTDATED_BYTES_MIN: u64 = 1 << 20;
 /// Held while applying on the runtime, so that a slow disk blocks at most one of its threads.
 static APPLYING_INLINE: Mutex<()> = Mutex::new(());
 
-pub type Snapshot = openraft::Snapshot<LeaderId, u64, openraft::BasicNode, SnapshotSource>;
+pub type Snapshot = openraft::Snapshot<LeaderId, crate::Membership, SnapshotSource>;
 
 /// The handle that openraft passes around instead of a snapshot's content.
 #[derive(Clone, Debug)]

@@ -14,6 +14,7 @@ const MAGIC: &[u8] = b"redb\x1a\x0a\xa9\x0d\x0a";
 const FORMAT: u8 = 3;
 /// Flags in the header.
 const SECOND_SLOT: u8 = 1;
+const RECOVERY_REQUIRED: u8 = 2;
 const TWO_PHASE_COMMIT: u8 = 4;
 /// The first byte of a page of a B-tree.
 const LEAF: u8 = 1;
@@ -137,8 +138,9 @@ impl Allocation {
         let flags = header[MAGIC.len()];
         let slot = &header[if flags & SECOND_SLOT == 0 { 64 } else { 192 }..];
         // Only after a two-phase commit does a recovery never return to the commit before.
+        // Any further flag may mean that the commit is not on disk yet.
         let is_expected = header.starts_with(MAGIC)
-            && flags & TWO_PHASE_COMMIT != 0
+            && flags & !(SECOND_SLOT | RECOVERY_REQUIRED) == TWO_PHASE_COMMIT
             && (number(&header, 12, 4)?, number(&header, 16, 4)?) == (PAGE_BYTES, 0)
             && slot[..3] == [FORMAT, 1, 1];
         if !is_expected {

@@ -99,7 +99,7 @@ fn insert_sorted(table: &mut RowTable<'_>, mut rows: &[(&[u8], &[u8])]) -> Resul
 /// Counts the leading rows that come before the next stored key, if there are enough for the cursor.
 fn rows_in_gap(table: &RowTable<'_>, rows: &[(&[u8], &[u8])]) -> Result<Option<usize>, Error> {
     let Some(&[(first, _), .., (last, _)]) = rows.get(..GAP_ROWS_MIN) else { return Ok(None) };
-    let Some(stored) = table.range::<&[u8]>(first..)?.next() else { return Ok(Some(rows.len())) };
+    let Some(stored) = table.range(first..)?.next() else { return Ok(Some(rows.len())) };
     let (stored, _) = stored?;
     let next: &[u8] = stored.value();
     Ok((last < next).then(|| rows.partition_point(|&(key, _)| key < next)))
@@ -115,7 +115,7 @@ fn pack(table: &mut RowTable<'_>, run: &[(&[u8], &[u8])]) -> Result<bool, Error>
     }
     let start = [sequence, &packed_at.saturating_sub(OVERLAP_ROWS).to_be_bytes()[..]].concat();
     let (start, mut earlier, mut bytes) = (start.as_slice(), Vec::new(), 0);
-    for row in table.range::<&[u8]>(start..=last)? {
+    for row in table.range(start..=last)? {
         let (key, value) = row?;
         let (key, value) = (key.value(), value.value());
         bytes += key.len() + value.len();
@@ -125,7 +125,7 @@ fn pack(table: &mut RowTable<'_>, run: &[(&[u8], &[u8])]) -> Result<bool, Error>
         }
         earlier.push((key.to_vec(), value.to_vec()));
     }
-    table.retain_in::<&[u8], _>(start..=last, |_, _| false)?;
+    table.retain_in(start..=last, |_, _| false)?;
     let mut cursor = table.lower_bound_mut(Bound::Included(start))?;
     for (key, value) in &earlier {
         cursor.insert_before(key.as_slice(), value.as_slice())?;

@@ -235,7 +235,7 @@ impl Backend {
             file.map_err(backend(path, "opening"))
         };
         let written = WrittenPages::default();
-        let file = FileBackend::new(open()?).map_err(backend(path, "opening"))?;
+        let file = FileBackend::new(open()?);
         let disk = Space::of(path);
         let (buffer_bytes, page_cache_bytes) = divide_cache(cache_bytes, disk);
         let db = Database::builder()
@@ -519,7 +519,7 @@ impl Tree {
 
     /// Returns the first key in the span's direction, without copying its value.
     fn first_key(&self, span: Span<'_>) -> Result<Option<Vec<u8>>, KvError> {
-        let mut range = self.rows.range::<&[u8]>(span.bounds()).map_err(kv)?;
+        let mut range = self.rows.range(span.bounds()).map_err(kv)?;
         let row = if span.reverse { range.next_back() } else { range.next() };
         Ok(row.transpose().map_err(kv)?.map(|(key, _)| key.value().to_vec()))
     }
@@ -544,7 +544,7 @@ impl Tree {
         if span.is_empty() || self.fences.exclude_span(span, |table| self.fence(table)) {
             return Ok(());
         }
-        let mut range = self.rows.range::<&[u8]>(span.bounds()).map_err(kv)?;
+        let mut range = self.rows.range(span.bounds()).map_err(kv)?;
         for _ in 0..span.limit {
             let row = if span.reverse { range.next_back() } else { range.next() };
             let Some((key, value)) = row.transpose().map_err(kv)? else { break };

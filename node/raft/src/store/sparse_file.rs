@@ -59,29 +59,29 @@ macro_rules! delegate_locks {
 }
 
 impl StorageBackend for TrackedFile {
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let end = offset + data.len() as u64;
         self.1.lock().insert(offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES));
         self.0.write(offset, data)
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.0.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.sync_data()
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.close()
     }
 
@@ -105,7 +105,7 @@ mod tests {
         const PAGE: usize = PAGE_BYTES as usize;
         let (file, written) = (tempfile::tempfile().unwrap(), WrittenPages::default());
         file.write_all_at(&[1; 6 * PAGE], 0).unwrap();
-        let backend = FileBackend::new(file.try_clone().unwrap()).unwrap();
+        let backend = FileBackend::new(file.try_clone().unwrap());
         TrackedFile(backend, written.clone()).write(2 * PAGE_BYTES, &[2; 2 * PAGE]).unwrap();
         let mut free = PageSet::default();
         free.insert(1..5);

@@ -361,6 +361,11 @@ fn free_pages_are_listed_only_for_a_current_allocator_in_a_known_format() {
     let counted = db.begin_write().unwrap().stats().unwrap().allocated_pages();
     // After a commit, redb frees the allocator's previous copy.
     assert!((counted..counted + 100).contains(&used), "{used} {counted}");
+    let mut flags = [0];
+    file.read_exact_at(&mut flags, 9).unwrap();
+    file.write_all_at(&[flags[0] | 8], 9).unwrap();
+    assert!(free_pages::Allocation::read(&file).is_none());
+    file.write_all_at(&flags, 9).unwrap();
     for slot in [64, 192] {
         file.write_all_at(&[4], slot).unwrap();
     }

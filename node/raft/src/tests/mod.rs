@@ -2,6 +2,7 @@
 
 mod cluster;
 mod openraft_suite;
+mod plain;
 mod replication;
 mod rollback;
 mod state_machine;

@@ -2,12 +2,12 @@
 
 use super::cluster::{World, count, leader, propose, until};
 use crate::network::pipeline::Append;
+use crate::plain::PlainAppendReply;
 use crate::protocol::to_member;
 use crate::{Entry, LogId};
 use futures::future::join_all;
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::AppendEntriesResponse;
 use quorate_deployment::config::StoreKind;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +21,7 @@ async fn a_leader_that_missed_its_replacement_confirms_no_read() {
     let old = nodes.remove(id as usize - 1);
     // It can still call the others, but has no reason to, and they cannot call it.
     old.group(0).raft().runtime_config().tick(false);
+    old.group(0).may_lead(false);
     old.stop.cancel();
     assert_eq!(propose(&nodes, 0, b"new").await, 2);
     assert!(count(&old.group(0)) < 2);
@@ -74,11 +75,11 @@ async fn a_follower_accepts_appends_that_arrive_in_the_wrong_order() {
             entries: vec![Entry { log_id: id(ahead), payload: EntryPayload::Blank }],
             leader_commit: None,
         };
-        let message = to_member::Append(0, append, None, ahead > 1);
+        let message = to_member::Append(0, append.into(), None, ahead > 1);
         router.ask(at.id % 3 + 1, message, Duration::from_secs(10)).await.unwrap()
     };
     for answer in join_all([send(2, 0), send(1, 50)]).await {
-        assert!(matches!(answer, AppendEntriesResponse::Success), "{answer}");
+        assert!(matches!(answer, PlainAppendReply::Success), "{answer:?}");
     }
     for node in nodes {
         node.kill().await;
