@@ -278,10 +278,14 @@ impl Cluster {
         server.register(services::RAFT, Allow::SameCluster, RAFT_IN_FLIGHT_MAX, Arc::new(service));
         for (id, open) in groups {
             let start = |reason: String| ClusterError::Start { group: id, reason };
-            let (log, heartbeat) =
-                (open.log.clone(), Duration::from_millis(config.heartbeat_interval));
-            let factory =
-                Factory { router: router.clone(), group: id, log: log.clone(), heartbeat };
+            let log = open.log.clone();
+            let factory = Factory {
+                router: router.clone(),
+                group: id,
+                log: log.clone(),
+                heartbeat: Duration::from_millis(config.heartbeat_interval),
+                election_min: Duration::from_millis(config.election_timeout_min),
+            };
             let raft = Raft::new(options.node, config.clone(), factory, open.log, open.state);
             let raft = raft.await.map_err(|e| start(e.to_string()))?;
             let (reader, ask_vote) = (open.reader, router.vote_query(id));

@@ -28,6 +28,7 @@ pub struct Factory {
     pub group: GroupId,
     pub log: LogStore,
     pub heartbeat: Duration,
+    pub election_min: Duration,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Factory {
@@ -38,6 +39,11 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
         let (router, log) = (self.router.clone(), self.log.clone());
         let append_wait = self.heartbeat.max(APPEND_WAIT_MIN);
         Replica { router, group: self.group, node, log, append_wait }
+    }
+
+    /// openraft sends no heartbeat while one is unanswered, so that wait must cause no election.
+    async fn new_heartbeat_client(&mut self, node: NodeId, member: &BasicNode) -> Replica {
+        Replica { append_wait: self.election_min, ..self.new_client(node, member).await }
     }
 }
 
