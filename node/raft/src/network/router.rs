@@ -240,6 +240,10 @@ impl Router {
         }
         let _hold = source.hold_log();
         let (meta, SnapshotFile { id, path, len }) = blocking(move || source.into_file()).await?;
+        // openraft panics at a follower that gets entries of a later leader than the sender.
+        if meta.last_log_id.is_some_and(|last| last.leader_id > vote.leader_id) {
+            return Err(RequestError::Answer("this node is no longer the leader".into()));
+        }
 
         // The open file stays readable even if a newer snapshot replaces it.
         let file = Arc::new(blocking(move || File::open(path)).await?);
