@@ -328,7 +328,6 @@ impl Cluster {
         }
         for group in cluster.groups() {
             let (router, options) = (cluster.0.router.clone(), cluster.0.options.raft.clone());
-            super::group::finish_voter_changes(&group, &workers);
             let level_raised = router.processes.level.raised.wakeup(0);
             crate::migrate::start(&cluster.0.options.name, &group, level_raised, &workers);
             cluster.spawn(partition::watch(group, router, options));

@@ -18,7 +18,7 @@ use openraft::{BasicNode, ChangeMembers, Raft};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::machine::Position;
 use quorate_core::types::{NodeId, Outcome};
-use quorate_net::workers::{ChangeSignals, Next, Step, WorkResult, Worker, Workers};
+use quorate_net::workers::ChangeSignals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -374,7 +374,7 @@ impl Group {
 
     /// Waits until the group's task ends, and returns the reason.
     pub(super) async fn ended(&self) -> String {
-        // Unlike the full metrics, these do not wake this task for each entry.
+        // Unlike the full metrics, these do not wake this task for each entry at a leader.
         let mut changes = self.raft().server_metrics();
         while changes.changed().await.is_ok() {}
         match &self.raft().metrics().borrow_watched().running_state {
@@ -414,6 +414,8 @@ impl Group {
     }
 
     /// Executes one membership step. This node must be the leader.
+    ///
+    /// A step changes at most one voter, so it is one log entry and cannot stop halfway.
     pub(super) async fn change(&self, change: Change) -> Result<(), String> {
         let s = self.status();
         if !self.is_leader() {
@@ -453,50 +455,12 @@ impl Group {
     }
 }
 
-/// Completes changes of voters whose caller or leader stopped between their two log entries.
-///
-/// Until then, the group needs a majority of both the old and the new voters.
-pub(super) fn finish_voter_changes(group: &Group, workers: &Workers) {
-    let finisher = VoterChanges { group: group.clone(), previous: Vec::new() };
-    workers.scope(&format!("group-{}", group.id())).add("finish-voter-change").spawn(finisher);
-}
-
-struct VoterChanges {
-    group: Group,
-    /// The sets of voters at the last step.
-    previous: Vec<BTreeSet<NodeId>>,
-}
-
-impl Worker for VoterChanges {
-    async fn work(&mut self, _: &Step) -> WorkResult {
-        const CHECK_EVERY: Duration = Duration::from_secs(5);
-        let Self { group, previous } = self;
-        let configs: Vec<BTreeSet<NodeId>> = {
-            let receiver = group.raft().metrics();
-            let metrics = receiver.borrow_watched();
-            metrics.membership_config.membership().get_joint_config().to_vec()
-        };
-        let is_stalled = configs.len() > 1 && configs == *previous && group.is_leader();
-        let stays = configs.last().is_some_and(|voters| voters.contains(&group.node()));
-        *previous = configs;
-        if is_stalled && stays {
-            tracing::warn!(group = group.id(), "finishing an interrupted change of voters");
-            // An empty change leads to the newer set of voters.
-            let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
-            group.raft().change_membership(nobody, false).await?;
-        } else if is_stalled {
-            return Err("this node is half removed; repeat `cluster remove-node`".into());
-        }
-        Ok(Next::After(CHECK_EVERY))
-    }
-}
-
 fn watch_leadership(
     node: NodeId,
     raft: &RaftHandle,
     signals: Arc<ChangeSignals>,
 ) -> watch::Receiver<Leadership> {
-    // Unlike the full metrics, those of the server do not change with each entry.
+    // Unlike the full metrics, those of the server do not change with each entry at a leader.
     let (mut metrics, mut server) = (raft.metrics(), raft.server_metrics());
     let (tx, rx) = watch::channel(Leadership::default());
     tokio::spawn(async move {

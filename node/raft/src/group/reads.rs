@@ -85,8 +85,8 @@ impl ReadRounds {
         let [voters] = &m.membership_config.membership().get_joint_config()[..] else {
             return None;
         };
-        // Metrics lag. But each majority overlaps with these voters' majorities until this node has
-        // applied the first step of a membership change.
+        // Metrics lag, but openraft publishes them between two membership changes. One change adds
+        // or removes one voter, so each majority overlaps with these voters' majorities.
         let stable = m.running_state.is_ok()
             && m.current_leader == Some(m.id)
             && leader.node_id == m.id

@@ -219,7 +219,7 @@ impl<'a> Pipeline<'a> {
                 if sent.entries > 0 {
                     self.is_spare = is_spare && sent.entries < CATCH_UP_ENTRIES_MIN;
                 }
-                // openraft would count a later append without entries as answered, too. It would
+                // An answer must not count for a later append that ends at the same entry. It would
                 // then confirm reads that began after the follower wrote this answer.
                 let is_repeated = self.in_flight.front().is_some_and(|(next, _)| next.entries == 0);
                 return (!is_repeated).then_some(Ok(Ok(sent.last)));

@@ -299,7 +299,7 @@ async fn the_leader_finishes_an_interrupted_removal() {
             let members = leader.reader().members();
             let is_done = leader.voters().len() < 3;
             if !is_done && members.membership().get_joint_config().len() == 1 {
-                // One poll proposes the joint configuration, and nobody proposes the second step.
+                // One poll proposes the change. Nobody would propose a second step.
                 let removal = leader.change(crate::group::Change::Remove(leader.node() % 3 + 1));
                 let _ = futures::FutureExt::now_or_never(removal);
                 std::thread::sleep(Duration::from_secs(1));
