@@ -361,7 +361,7 @@ fn main() {
     let node = Arc::new(OneNode {
         signals: ChangeSignals::default(),
         log: log.group(0),
-        store: store::open(StoreKind::Redb, &dir.path().join("state"), CACHE_BYTES).unwrap(),
+        store: store::open(StoreKind::Redb, &dir.path().join("state"), CACHE_BYTES, false).unwrap(),
         machine: Custody::new(id("ch"), [2; 32]).serving(DEPLOYMENT),
         index: Mutex::new(0),
     });

@@ -57,6 +57,7 @@ fn options(store: StoreKind, groups: u32, fatal: Fatal) -> StorageOptions {
         wal: WalOptions { segment_bytes: SEGMENT_BYTES, fatal, ..WalOptions::default() },
         cache_bytes: 16 << 20,
         groups: groups as usize,
+        punch_holes: true,
     }
 }
 

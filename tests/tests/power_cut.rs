@@ -160,7 +160,7 @@ fn nothing_acknowledged_is_lost_while_space_is_returned() {
         let dir = tempfile::tempdir().unwrap();
         let mut image = Image::create(dir.path(), "node", IMAGE_MIB, journal).unwrap();
         let data = image.dir().join("data");
-        let open = || store::open(StoreKind::Redb, &data, 1 << 20).unwrap();
+        let open = || store::open(StoreKind::Redb, &data, 1 << 20, true).unwrap();
         let mut round = 0;
         for _ in 0..cuts().div_ceil(4) {
             let (store, acknowledged, returned) =

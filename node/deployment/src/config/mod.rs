@@ -415,6 +415,8 @@ pub struct HomeOptions {
     pub bucket_credentials: PathBuf,
     /// The time in which a shard's leader reads each chunk in a bucket once.
     pub bucket_check_period_s: u64,
+    /// Whether `redb` returns its free pages to the file system. A custodian never does that.
+    pub punch_holes: bool,
     /// Whether this is the node of a restore drill. Its certificate and its data must agree.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
@@ -429,6 +431,7 @@ impl Default for HomeOptions {
             margin_wait_ms: 3_000,
             bucket_credentials: "bucket.env".into(),
             bucket_check_period_s: 30 * 24 * 3_600,
+            punch_holes: true,
             drill: false,
         }
     }
@@ -610,6 +613,11 @@ impl Config {
     /// How many raft groups this node runs: the shards of a home, one at a custodian.
     pub fn groups(&self) -> u32 {
         self.home.as_ref().map_or(1, |h| h.shards)
+    }
+
+    /// Never at a custodian: a wrong hole could destroy shares, and those have no backup.
+    pub fn punches_holes(&self) -> bool {
+        self.role == ClusterRole::Home && self.home.as_ref().is_none_or(|home| home.punch_holes)
     }
 
     pub fn is_drill(&self) -> bool {

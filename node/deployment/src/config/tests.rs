@@ -99,6 +99,15 @@ fn roles_have_their_own_keys() {
 }
 
 #[test]
+fn only_a_home_can_punch_holes() {
+    let home = |line| parse(&example_home().replace("punch_holes = true", line)).unwrap();
+    assert!(home("").punches_holes() && !home("punch_holes = false").punches_holes());
+    assert!(!parse(example_custodian()).unwrap().punches_holes());
+    let e = refused(&format!("{}\n[home]\npunch_holes = true", example_custodian()));
+    assert!(e.contains("only a home has this"), "{e}");
+}
+
+#[test]
 fn wrong_types_and_broken_toml_name_the_line() {
     let e = refused(&example_custodian().replace("node = 1  ", "node = \"one\"  "));
     assert!(e.contains("line 5"), "{e}");

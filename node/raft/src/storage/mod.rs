@@ -105,6 +105,8 @@ pub struct StorageOptions {
     pub cache_bytes: usize,
     /// Number of groups that share the cache; 0 counts as 1.
     pub groups: usize,
+    /// See [`store::open`].
+    pub punch_holes: bool,
 }
 
 pub const STORE_CACHE_BYTES: usize = 128 << 20;
@@ -169,7 +171,7 @@ impl Storage {
         };
         let cache = Space::of(&self.dir).map_or(cache, |disk| cache.min(disk.cache_bytes_max()));
         let cache = (cache / self.options.groups.max(1)).max(STORE_CACHE_BYTES_MIN);
-        let store = store::open(self.options.store, &dir, cache)?;
+        let store = store::open(self.options.store, &dir, cache, self.options.punch_holes)?;
         let fatal = self.options.wal.fatal.clone();
         let state = StateMachine::open(store, machine, &dir, id, self.wal.group(id), fatal)?;
         let reader = state.reader();

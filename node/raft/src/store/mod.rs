@@ -189,10 +189,21 @@ pub trait Store: Send + Sync + 'static {
 }
 
 /// Opens a store of `kind` in the directory `dir`, which is created if missing.
-pub fn open(kind: StoreKind, dir: &Path, cache_bytes: usize) -> Result<Arc<dyn Store>, StoreError> {
+///
+/// Without `punch_holes`, redb keeps its free pages for new rows.
+pub fn open(
+    kind: StoreKind,
+    dir: &Path,
+    cache_bytes: usize,
+    punch_holes: bool,
+) -> Result<Arc<dyn Store>, StoreError> {
     create_dir_durably(dir).map_err(backend(dir, "creating the directory"))?;
     Ok(match kind {
-        StoreKind::Redb => Arc::new(redb::RedbStore::open(&dir.join("state.redb"), cache_bytes)?),
+        StoreKind::Redb => {
+            let mut store = redb::RedbStore::open(&dir.join("state.redb"), cache_bytes)?;
+            store.punch_holes = punch_holes;
+            Arc::new(store)
+        }
         StoreKind::Sled => Arc::new(sled::SledStore::open(&dir.join("state.sled"), cache_bytes)?),
         StoreKind::Memory => Arc::new(memory::MemoryStore::default()),
     })

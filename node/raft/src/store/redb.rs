@@ -65,6 +65,8 @@ pub struct RedbStore {
     mover: Mutex<Option<JoinHandle<()>>>,
     /// Held while free pages are returned, which relies on all of [`Backend::written`].
     reclaiming: Mutex<()>,
+    /// If false, the list of free pages serves only to measure the [`Usage`].
+    pub(super) punch_holes: bool,
 }
 
 struct Backend {
@@ -166,7 +168,12 @@ impl RedbStore {
                 .map_err(backend(path, "creating"))?;
         }
         let shared = Arc::new(catch_damage(path, || Backend::open(path, cache_bytes))?);
-        Ok(Self { shared, mover: Mutex::default(), reclaiming: Mutex::default() })
+        Ok(Self {
+            shared,
+            mover: Mutex::default(),
+            reclaiming: Mutex::default(),
+            punch_holes: false,
+        })
     }
 
     /// Starts moving the buffer into the tree. Waits for a running move only if it is full.
@@ -464,7 +471,7 @@ impl Store for RedbStore {
             // Each rewritten page frees its old copy, and the next writes will need as many.
             (false, false) => SPARE_BYTES.max(before / 16).max(written_bytes),
         };
-        if before <= live_bytes + spare {
+        if !self.punch_holes || before <= live_bytes + spare {
             return Ok(Usage { allocated_bytes: before, live_bytes, returned_bytes: 0 });
         }
         punch(&shared.file, &allocation.free, &shared.written)

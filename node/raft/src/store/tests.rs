@@ -21,7 +21,7 @@ trait Home {
 struct OnDisk(StoreKind, tempfile::TempDir);
 impl Home for OnDisk {
     fn open(&self) -> Arc<dyn Store> {
-        super::open(self.0, self.1.path(), CACHE_BYTES).unwrap()
+        super::open(self.0, self.1.path(), CACHE_BYTES, true).unwrap()
     }
     fn killed(&self, store: Arc<dyn Store>) -> Arc<dyn Store> {
         // Dropping a redb database flushes it, so simulate a kill with a copy made before the drop.
@@ -321,6 +321,23 @@ fn spare_pages_stay_only_while_rows_are_written() {
     assert_eq!(store.reclaim(false).unwrap().returned_bytes, 0);
     let quiet = store.reclaim(false).unwrap();
     assert!(quiet.returned_bytes > 2 << 20, "{quiet:?}");
+}
+
+#[test]
+fn without_holes_free_pages_are_counted_and_used_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = super::open(StoreKind::Redb, dir.path(), CACHE_BYTES, false).unwrap();
+    let commit = |table: u8, keep: bool| {
+        let row = |n: u8| (vec![table, n], keep.then(|| vec![1; 65_000]));
+        store.commit(Changes { rows: (0..128).map(row).collect(), meta: None }, true).unwrap();
+        store.reclaim(true).unwrap()
+    };
+    commit(1, true);
+    commit(2, true);
+    let freed = commit(1, false);
+    assert!(freed.returned_bytes == 0 && freed.unused_bytes() > 7 << 20, "{freed:?}");
+    let refilled = commit(3, true);
+    assert!(refilled.unused_bytes() < freed.unused_bytes() / 2, "{freed:?} {refilled:?}");
 }
 
 #[test]

@@ -33,7 +33,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, (tempfile::TempDir, Wal)> 
             "crash" => Arc::new(CrashStore::open(CrashDisk::default())),
             kind => {
                 let kind: StoreKind = kind.parse().unwrap();
-                store::open(kind, &dir.path().join("0"), 1 << 20).unwrap()
+                store::open(kind, &dir.path().join("0"), 1 << 20, true).unwrap()
             }
         };
         let log = LogStore::new(wal.group(0));

@@ -50,7 +50,7 @@ fn open(dir: &Path, kind: &str, disk: &CrashDisk) -> Result<Node, StateError> {
     let wal = Wal::open(&dir.join("wal"), options)?;
     let store: Arc<dyn Store> = match kind {
         "crash" => Arc::new(CrashStore::open(disk.clone())),
-        kind => store::open(kind.parse::<StoreKind>().unwrap(), &dir.join("0"), 1 << 20)?,
+        kind => store::open(kind.parse::<StoreKind>().unwrap(), &dir.join("0"), 1 << 20, true)?,
     };
     let g = wal.group(0);
     let sm = StateMachine::open(store, Arc::new(Counter), &dir.join("0"), 0, g.clone(), fatal)?;

@@ -340,6 +340,7 @@ pub fn open_storage(config: &Config) -> Result<Storage, StorageError> {
         store,
         groups: config.groups() as usize,
         cache_bytes: config.limits.store_cache_bytes_max,
+        punch_holes: config.punches_holes(),
         ..StorageOptions::default()
     };
     options.wal.fatal.set_voters(count_known_nodes(&config.data_dir));

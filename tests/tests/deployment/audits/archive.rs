@@ -358,7 +358,7 @@ fn archiving_a_million_entries_leaves_a_tenth_of_the_state() {
     let began = Instant::now();
     value(scene.quorate(&["custodian", "archive", "verify", name]), 0);
     println!("verified all files in {:.1?}", began.elapsed());
-    // The node returns free pages in rounds, which are 30 s apart.
+    // The node measures its state in rounds, which are 30 s apart.
     let on_disk = || scene.world.metric(&node(name, 1), "quorate_state_bytes");
     println!("the state takes {} bytes on disk", on_disk());
     let began = Instant::now();

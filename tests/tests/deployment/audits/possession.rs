@@ -26,7 +26,7 @@ pub(crate) fn edit_store<K: Key, R: RowFormat<Borrowed = R>>(
 ) {
     let config = Config::load(config).unwrap();
     let dir = group_dir(&config.data_dir, GROUP);
-    let store: Arc<dyn Store> = store::open(StoreKind::Redb, &dir, CACHE_BYTES).unwrap();
+    let store: Arc<dyn Store> = store::open(StoreKind::Redb, &dir, CACHE_BYTES, false).unwrap();
     let view: Arc<dyn View> = store.view().unwrap();
 
     let mut changes = Changes::default();
