@@ -17,11 +17,13 @@ use quorate_authz::officers::{
 use quorate_authz::orders::order_id;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP, SIGN_OFFICER};
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::crypto::vault::KeyKind;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::*;
 use quorate_custody::*;
+use quorate_log::Operator;
 use quorate_protocol::erasure::{EraseCause, EraseKey};
 use quorate_protocol::peer::{FreezeScope, KeyRef, Reason};
 

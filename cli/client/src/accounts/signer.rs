@@ -33,7 +33,6 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Most keys that each custodian releases under one grant.
 const CEILING: u32 = 4_096;
@@ -57,8 +56,7 @@ const USED_HOMES_DIR: &str = "used-homes";
 
 /// Milliseconds since the Unix epoch.
 pub fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
+    quorate_platform::now_ms()
 }
 
 struct KeptGrant {

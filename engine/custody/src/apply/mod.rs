@@ -23,10 +23,7 @@ mod timers;
 mod trust;
 mod witness;
 
-pub use {
-    destroy::ABANDON_MS_MAX, evidence::DELETION_EVIDENCE_MS, keys::HANDOVER_MS_MIN,
-    release::REQUEST_KEEP_MS,
-};
+pub use {keys::HANDOVER_MS_MIN, release::REQUEST_KEEP_MS};
 
 use crate::command::reply::{Applied, ApplyReply, Effect};
 use crate::command::{Command, HomeCluster, Proposal, REASON_BYTES_MAX, Stamped};
@@ -36,7 +33,7 @@ use crate::state::rows::{self, Tombstone, TombstoneCause};
 use crate::state::standings::{Rows, Standings};
 use crate::state::storage::{MeteredKv, Written, charge_storage};
 use crate::state::{epochs, releases, tables};
-use quorate_authz::budget::Budget;
+use quorate_authz::budget::{Budget, Spender};
 use quorate_authz::grant::{Grant, KnownGrants, NoGrantCache};
 use quorate_authz::officers::{COOL_OFF_MS_MIN, Floor};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
@@ -460,7 +457,7 @@ impl Run<'_> {
         budget: Budget,
         n: u64,
     ) -> Result<Option<Effect>, KvError> {
-        let spender = draft.entry.home.clone().map_or(rows::Spender::Anybody, rows::Spender::Home);
+        let spender = draft.entry.home.clone().map_or(Spender::Anybody, Spender::Home);
         Ok(budget.spend_for(self.kv, &spender, draft.time_ms(), n)?.err().map(|retry_ms| {
             draft.refuse(format!("the {} budget is exhausted", budget.name));
             Effect::OverBudget { retry_ms }

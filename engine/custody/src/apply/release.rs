@@ -11,7 +11,7 @@ use crate::state::rows::{self, RequestKey, RequestRow, ShareRow, TombstoneCause}
 use crate::state::tables;
 use crate::state::view::{self, Held};
 use quorate_authz::budget::{
-    ACCOUNT_BUDGET, Budget, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET, SEARCH_BUDGET,
+    ACCOUNT_BUDGET, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET, SEARCH_BUDGET,
 };
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::grant::GrantRefusal;

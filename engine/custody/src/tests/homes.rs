@@ -3,7 +3,7 @@
 use super::chains::{World, of_account, of_chat, public, signed};
 use super::charter::{accept, any_of, ids, moving, revision};
 use super::*;
-use quorate_authz::budget::{ABANDON_BUDGET, ACCOUNT_BUDGET, change_budget};
+use quorate_authz::budget::{ABANDON_BUDGET, ACCOUNT_BUDGET, Spender, change_budget};
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
@@ -165,7 +165,7 @@ fn only_the_home_of_a_chat_submits_its_statements_and_hears_of_them() {
 #[test]
 fn a_home_uses_up_only_its_own_budget() {
     let mut b = Bench::ready();
-    let zz = rows::Spender::Home(home("zz"));
+    let zz = Spender::Home(home("zz"));
     ABANDON_BUDGET.spend_for(&mut b.kv, &zz, T0, ABANDON_BUDGET.capacity - 1).unwrap().unwrap();
     let mut abandon = |name: &str, k: u8| {
         b.effect(Command::Abandon(Abandon { home: home(name), ca: CA, keys: vec![key_ref(1, k)] }))

@@ -1,7 +1,7 @@
 //! Moves that are interrupted, and restrictions that meet a move.
 
 use super::*;
-use quorate_authz::budget::MOVE_BUDGET;
+use quorate_authz::budget::{MOVE_BUDGET, Spender};
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome};
 
 #[test]
@@ -218,7 +218,7 @@ fn the_largest_batch_fits_into_a_log_entry_and_the_budget_ends() {
     let command = Command::Move(Box::new(Move { ca: CA, batch: s.batch.clone(), step }));
     let x = &mut s.at('x').bench;
     MOVE_BUDGET
-        .spend_for(&mut x.kv, &rows::Spender::Home(home("ae")), T0, MOVE_BUDGET.capacity - 1)
+        .spend_for(&mut x.kv, &Spender::Home(home("ae")), T0, MOVE_BUDGET.capacity - 1)
         .unwrap()
         .unwrap();
     assert!(matches!(x.effect(command.clone()), Effect::Received(_)));

@@ -75,7 +75,7 @@ impl TrustStore {
         let mut entries = (*self.entries()).clone();
         entries.insert(new.id.clone(), entry(Arc::new(new.clone()))?);
         replace_entries(&mut self.state.write().0, entries);
-        self.changed.raise();
+        self.changed.send_replace(());
         tracing::info!(cluster = new.id, revision = new.revision, "stored a newer descriptor");
         Ok(true)
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::peer::descriptors::{DescriptorNews, exchange};
-use crate::workers::Workers;
+use crate::workers::{Wakeup, Workers};
 
 fn move_to(entity: &mut Entity, server: &Server) {
     let mut body = (*entity.descriptor).clone();
@@ -20,7 +20,8 @@ async fn a_moved_cluster_announces_itself_and_a_third_party_relays_that() {
     move_to(&mut w.is, &is);
 
     // Node 2 of ch is down, and gets the first attempt.
-    let (workers, mut changed) = (Workers::new(is.stop.clone()), at_ch.changed.wakeup(0));
+    let (workers, mut changed) =
+        (Workers::new(is.stop.clone()), Wakeup::from(at_ch.changed.subscribe()));
     descriptors::start(w.client(&w.is, certs(&w.is, 1), &ch), Vec::new, &workers);
     tokio::time::timeout(4 * WAIT, changed.wait()).await.unwrap();
     assert!(exchange(&home, &ch.target).await.unwrap());
