@@ -74,7 +74,7 @@ pub struct SnapshotFile {
 
 pub type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub type LogId = openraft::LogId<LeaderId>;
-pub type Vote = <TypeConfig as openraft::RaftTypeConfig>::Vote;
+pub type Vote = openraft::Vote<LeaderId>;
 pub type Entry = <TypeConfig as openraft::RaftTypeConfig>::Entry;
 pub type Membership = openraft::Membership<u64, openraft::BasicNode>;
 pub type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;

@@ -62,13 +62,13 @@ impl From<PlainVote> for Vote {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct PlainLogEnd {
     pub log: Option<LogPos>,
     pub leader: Option<PlainLeader>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct PlainMembers {
     /// A commit needs a majority of each set.
     voters: Vec<BTreeSet<NodeId>>,
@@ -96,7 +96,7 @@ impl TryFrom<PlainMembers> for Membership {
 }
 
 /// The last applied entry and membership of a state or a snapshot.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct PlainApplied {
     last: Option<LogPos>,
     members_at: Option<LogPos>,
@@ -124,14 +124,14 @@ impl TryFrom<PlainApplied> for SnapshotMeta {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 enum PlainPayload {
     Blank,
     Command(Command),
     Members(PlainMembers),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct PlainAppend {
     pub vote: PlainVote,
     previous: Option<LogPos>,
@@ -198,7 +198,7 @@ impl From<AppendResult<TypeConfig>> for PlainAppendReply {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct PlainVoteRequest {
     pub vote: PlainVote,
     last: Option<LogPos>,
@@ -246,7 +246,7 @@ impl From<PlainVoteReply> for VoteResponse<TypeConfig> {
 }
 
 /// A leader's request that the node `to` takes over, once it has the entry `last`.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct PlainTransfer {
     pub vote: PlainVote,
     to: NodeId,

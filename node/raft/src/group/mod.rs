@@ -135,7 +135,7 @@ fn timed_out() -> ProposeError {
 async fn write_many(raft: &RaftHandle, commands: Vec<Command>) -> Vec<Proposed> {
     let count = commands.len();
     let mut out = Vec::with_capacity(count);
-    match raft.client_write_many(commands).await {
+    match raft.client_write_many(commands, Default::default()).await {
         Err(f) => out.push(Err(stopped(f))),
         Ok(mut replies) => {
             while let Some(reply) = replies.next().await {
@@ -402,7 +402,7 @@ impl Group {
             last_applied: index(&m.last_applied),
             snapshot: index(&m.snapshot),
             voters: membership.voter_ids().map(|id| (id, address(id))).collect(),
-            learners: membership.learner_ids().map(|id| (id, address(id))).collect(),
+            learners: membership.non_write_voter_ids().map(|id| (id, address(id))).collect(),
             lag: lag
                 .map(|(id, at)| (*id, at.as_ref().map(|l| last_log.saturating_sub(l.index()))))
                 .collect(),

@@ -413,7 +413,7 @@ fn sled_without_a_clean_stop_is_wiped() {
         c.rows.insert(b"k".to_vec(), Some(b"v".to_vec()));
         store.commit(c, true).unwrap();
     };
-    let open = || super::open(StoreKind::Sled, dir.path(), CACHE_BYTES).unwrap();
+    let open = || super::open(StoreKind::Sled, dir.path(), CACHE_BYTES, true).unwrap();
     let store = open();
     put(&*store);
     drop(store);
