@@ -3,7 +3,7 @@
 //! A partition holds packets back until it ends, as retransmission would. Callers therefore see
 //! timeouts, and requests that arrive long after their sender has given up.
 
-use super::{Pid, now_ms};
+use super::{CRASHED, Pid, now_ms};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -188,6 +188,11 @@ impl Network {
 
     fn send(&mut self, sender: EndId, payload: Payload) {
         let Some(end) = self.ends.get_mut(&sender) else { return };
+        // After a crash at a failpoint, the process's other tasks run until they wait.
+        let has_crashed = self.exits.get(&end.owner).is_some_and(|why| why == CRASHED);
+        if has_crashed && matches!(payload, Payload::Data(_)) {
+            return;
+        }
         let (from, to) = (end.local, end.remote);
         let delay_of = |host: Host| self.delays_ms.get(&host.site).copied();
         let delay_ms = match from.site == to.site {
