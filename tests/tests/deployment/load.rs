@@ -1,6 +1,6 @@
 //! Background writers and readers for fault tests, with a ledger to verify chats against.
 
-use crate::world::{World, all, message};
+use crate::world::{World, all, message, sleep};
 use quorate_client::client::{Client, ClientError};
 use quorate_core::types::Outcome;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,7 @@ impl Load {
         let tasks = chats.iter().map(|chat| {
             let client = world.client();
             let (stop, acked) = (stop.clone(), acked.clone());
-            world.rt.spawn(work(client, chat.clone(), stop, acked))
+            world.spawn(work(client, chat.clone(), stop, acked))
         });
         let tasks = tasks.collect();
         Self { stop, acked, tasks }
@@ -53,7 +53,7 @@ impl Load {
         let until = Instant::now() + limit;
         while self.acked.load(Ordering::Relaxed) < goal {
             assert!(Instant::now() < until, "fewer than {more} writes in {limit:?}");
-            std::thread::sleep(Duration::from_millis(20));
+            sleep(Duration::from_millis(20));
         }
     }
 

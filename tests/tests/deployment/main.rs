@@ -16,6 +16,7 @@ mod homes;
 mod hostile_home;
 mod lifecycle;
 mod load;
+mod nodes;
 mod operators;
 mod planes;
 mod replays;

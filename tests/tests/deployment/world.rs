@@ -2,6 +2,7 @@
 //!
 //! Every process costs memory and elections, so each test uses the smallest topology in which it can fail.
 
+use crate::nodes::Nodes;
 use crate::simulated;
 use anyhow::Context;
 use quorate_client::accounts::{Keystore, Signer};
@@ -16,7 +17,7 @@ use quorate_deployment::pki::{Descriptor, enrolment};
 use quorate_node::embedded::topology::Topology;
 use quorate_node::server;
 use quorate_protocol::api::{Content, NewMessage};
-use quorate_tests::deployment::{Deployment, NodeName, binary, http_get};
+use quorate_tests::deployment::{Deployment, NodeName, binary};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::TcpListener;
@@ -161,7 +162,7 @@ pub fn run_node(config: &Path) -> Ran {
 
 /// A running deployment.
 pub struct World {
-    pub d: Deployment,
+    pub d: Nodes,
     pub rt: Runtime,
     person: OnceLock<Arc<Signer>>,
     dir: TempDir,
@@ -180,9 +181,9 @@ impl World {
     /// Like [`World::start`], on simulated machines. Call it first in a test, and return on `None`.
     ///
     /// Waiting costs no time there, and a test repeats exactly. It may not use threads, signals or
-    /// failpoints, and it starts and stops nodes through the module [`simulated`].
+    /// nodes' logs, and it sets failpoints with [`simulated::crash_at`].
     pub fn simulated(topology: &Topology) -> Option<Self> {
-        let d = Deployment::of(simulated::lay_out(topology)?);
+        let d = Nodes(Deployment::of(simulated::lay_out(topology)?));
         simulated::start_all();
         simulated::wait_ready();
         let rt = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -196,7 +197,7 @@ impl World {
         let mut topology = topology.clone();
         topology.options.base_port = Some(slot.base_port());
         let dir = tempfile::tempdir().unwrap();
-        let d = Deployment::lay_out(&topology, &dir.path().join("d")).unwrap();
+        let d = Nodes(Deployment::lay_out(&topology, &dir.path().join("d")).unwrap());
         let rt = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
@@ -207,10 +208,7 @@ impl World {
 
     /// Waits until every running node is ready.
     pub fn wait_ready(&mut self) {
-        match simulated::is_active() {
-            true => simulated::wait_ready(),
-            false => self.d.wait_ready(quorate_tests::deployment::READY_WAIT).unwrap(),
-        }
+        self.d.wait_ready(quorate_tests::deployment::READY_WAIT).unwrap();
     }
 
     /// Returns a directory for temporary files.
@@ -260,6 +258,14 @@ impl World {
 
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> T {
         if simulated::is_active() { simulated::wait(future) } else { self.rt.block_on(future) }
+    }
+
+    /// Runs `future` in the background.
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> tokio::task::JoinHandle<T> {
+        self.wait(async { tokio::runtime::Handle::current() }).spawn(future)
     }
 
     /// Creates a chat and returns its id.
@@ -349,7 +355,7 @@ impl World {
         let signatures =
             Vec::from_iter(self.officer_keys().iter().filter(|_| has_officers).map(sign));
         args.extend(signatures.iter().map(String::as_str));
-        let runs = simulated::is_active() || self.d.running.keys().any(|name| name.0 == company);
+        let runs = !self.d.running_in(company).is_empty();
         args.extend((!runs).then_some("--no-push"));
         self.setup(company, &[&args[..], options].concat())
     }
@@ -383,7 +389,7 @@ impl World {
     pub fn prepare_cluster(&mut self, role: ClusterRole, name: &str) -> String {
         let nodes = self.d.layout.clusters.iter().flat_map(|cluster| &cluster.nodes);
         let last = nodes.filter_map(|node| node.audit.or(node.client)).max().unwrap();
-        let peer = std::net::SocketAddr::new(last.ip(), last.port() + 1);
+        let peer = simulated::new_address(last.port() + 1);
         let dir = self.dir().join(name);
         let request = enrolment::prepare(&dir.join("node-1"), &peer.to_string()).unwrap();
         let text = request.to_string();
@@ -418,7 +424,12 @@ impl World {
     /// Enrols and starts the node of [`Self::join_custodian`], and adds it to `layout.toml`.
     pub fn start_joined(&mut self, name: &str) {
         let dir = format!("{}/{name}/node-1", self.dir().display());
-        if !self.d.node(&node(name, 1)).config.exists() {
+        let is_new = !self.d.node(&node(name, 1)).config.exists();
+        if is_new && simulated::is_active() {
+            let token = std::fs::read(format!("{dir}.token")).unwrap();
+            let token = enrolment::Token::parse(&token).unwrap();
+            enrolment::enrol(dir.as_ref(), &token, quorate_client::now_ms()).unwrap();
+        } else if is_new {
             let ran = run(
                 "quorate-node",
                 &["enrol", &format!("{dir}.token"), "--dir", &dir, "--no-start"],
@@ -442,7 +453,8 @@ impl World {
 
     /// Waits until all running nodes of `cluster` have the same state at the same index.
     pub fn wait_equal_states(&self, cluster: &str, limit: Duration) {
-        let nodes: Vec<&NodeName> = self.d.running.keys().filter(|n| n.0 == cluster).collect();
+        let nodes = self.d.running_in(cluster);
+        assert!(!nodes.is_empty(), "no node of {cluster} runs");
         let mut seen: BTreeMap<(u64, u64), (String, u64)> = BTreeMap::new();
         let round = eventually(limit, || {
             let mut states = Vec::new();
@@ -467,11 +479,8 @@ impl World {
 
     /// Returns a node's metrics in the text format of Prometheus.
     pub fn metrics(&self, node: &NodeName) -> String {
-        let health = self.d.node(node).health.to_string();
-        match simulated::is_active() {
-            true => simulated::metrics(&health, node),
-            false => http_get(&health, "/metrics").unwrap().1,
-        }
+        let (_, page) = http_get(&self.d.node(node).health.to_string(), "/metrics").unwrap();
+        if simulated::is_active() { simulated::own_metrics(&page, node) } else { page }
     }
 
     /// Returns a node's metric summed over its labels, or 0 if it is absent.
@@ -483,6 +492,14 @@ impl World {
             .filter(|l| matches!(l.as_bytes().get(name.len()), Some(b'{' | b' ')))
             .filter_map(value)
             .sum()
+    }
+}
+
+/// Returns the status and the body of a page of a real or simulated health listener.
+pub fn http_get(health: &str, path: &str) -> anyhow::Result<(u16, String)> {
+    match simulated::is_active() {
+        true => simulated::http_get(health, path),
+        false => quorate_tests::deployment::http_get(health, path),
     }
 }
 
@@ -555,10 +572,14 @@ pub fn node(cluster: &str, id: u64) -> NodeName {
 pub fn offline<T>(config: &Path, group: u32, look: impl FnOnce(&dyn KvRead) -> T) -> T {
     let config = Config::load(config).unwrap();
     let own = Descriptor::load(&config.trust.own).unwrap();
-    let storage = server::open_storage(&config).unwrap();
-    let open = storage.group(group, server::machine(&own).unwrap()).unwrap();
-    let seen = open.reader.view(look).unwrap();
-    drop(open);
-    storage.close().unwrap();
-    seen
+    let read = || {
+        let storage = server::open_storage(&config).unwrap();
+        let open = storage.group(group, server::machine(&own).unwrap()).unwrap();
+        let seen = open.reader.view(look).unwrap();
+        drop(open);
+        storage.close().unwrap();
+        seen
+    };
+    // A simulated write-ahead log needs a runtime.
+    if simulated::is_active() { simulated::wait(async { read() }) } else { read() }
 }

@@ -2,11 +2,11 @@
 
 use super::audit::{text, value};
 use super::verdicts::{
-    BundleFiles, WAIT, assert_private, audited_world, clean, run, select, until, verify_edited,
+    BundleFiles, WAIT, assert_private, clean, first_audit, run, select, until, verify_edited,
 };
 use crate::custody::officers::{Officers, refused};
 use crate::failures::old_disks::{image, log_checkpoint, not_ready, put_back};
-use crate::world::{CUSTODIANS, World, eventually, node};
+use crate::world::{CUSTODIANS, World, eventually, node, topology};
 use quorate_cli::audit::AuditorKey;
 use quorate_review::{ACKNOWLEDGEMENTS, Finding};
 use quorate_tests::deployment::{binary, http_get};
@@ -63,7 +63,8 @@ fn events(file: &Path, event: &str, kind: &str) -> usize {
 #[test]
 #[ignore = "nightly: 12 s of processor time"]
 fn an_accepted_rollback_is_reported_once_and_closed_by_a_signed_acknowledgement() {
-    let (mut world, kept) = audited_world();
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let kept = first_audit(&world);
     let [key, log, bundle] =
         ["auditor.key", "events.jsonl", "audit.bundle"].map(|f| kept.with_file_name(f));
     let here = ["--key", text(&key), "--keep", text(&kept)];
@@ -158,7 +159,8 @@ fn an_accepted_rollback_is_reported_once_and_closed_by_a_signed_acknowledgement(
 
 #[test]
 fn a_running_watch_serves_metrics_and_expired_requests_stay_erased() {
-    let (world, kept) = audited_world();
+    let world = World::start(&topology(1, [1; 3], ""));
+    let kept = first_audit(&world);
     let [key, log] = ["auditor.key", "events.jsonl"].map(|name| kept.with_file_name(name));
     let mut watch = Command::new(binary("quorate").unwrap());
     watch.args([

@@ -1,6 +1,7 @@
 //! A custodian's root user, who serves any files as the custodian's log and holds all its keys.
 
 use crate::custody::rotation::copy;
+use crate::simulated;
 use crate::world::{World, node};
 use http_body_util::Full;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -11,18 +12,19 @@ use quorate_deployment::config::Config;
 use quorate_deployment::pki::files::read_secret32;
 use quorate_log::publish::*;
 use quorate_log::{DisclosedField, Entry, Log, NodeRows};
+use quorate_platform::TcpListener;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_rustls::{TlsAcceptor, rustls};
 
-/// A second audit plane of `ch`. The real node keeps working for the home and the witnesses.
+/// A second, simulated audit plane of `ch`. Its node keeps serving the home and the witnesses.
 pub(crate) struct Forger<'a> {
     world: &'a World,
     config: Config,
     served: PathBuf,
-    address: String,
+    address: std::net::SocketAddr,
 }
 
 impl<'a> Forger<'a> {
@@ -32,15 +34,16 @@ impl<'a> Forger<'a> {
         let key = PrivateKeyDer::from_pem_file(&config.tls.key).unwrap();
         let tls = rustls::ServerConfig::builder().with_no_client_auth();
         let tls = TlsAcceptor::from(Arc::new(tls.with_single_cert(chain.collect(), key).unwrap()));
-        let listener = world.wait(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+        let place = world.d.node(&node("ch", 1));
+        let address = std::net::SocketAddr::new(place.peer.ip(), 443);
         let served = world.scratch().join("served");
         let root = served.clone();
         let files = hyper::service::service_fn(move |request: hyper::Request<_>| {
             let file = fs::read(root.join(&request.uri().path()[1..]));
             async { file.map(|bytes| hyper::Response::new(Full::new(bytes::Bytes::from(bytes)))) }
         });
-        world.rt.spawn(async move {
+        simulated::start_beside(place, async move {
+            let listener = TcpListener::bind(address).await.unwrap();
             while let Ok((tcp, _)) = listener.accept().await {
                 let (handshake, files) = (tls.accept(tcp), files.clone());
                 tokio::spawn(async move {

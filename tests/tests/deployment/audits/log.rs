@@ -29,7 +29,7 @@ async fn send(
     body: String,
 ) -> (u16, String, bytes::Bytes) {
     let nobody = Credential { name: "nobody", files: None, bearer: None, cookie: None };
-    let tcp = tokio::net::TcpStream::connect(at).await.unwrap();
+    let tcp = quorate_platform::TcpStream::connect(&at.to_string()).await.unwrap();
     let name = ServerName::try_from("127.0.0.1").unwrap();
     let tls = connector(&nobody, &[]).connect(name, tcp).await.unwrap();
     let (mut sender, connection) = http1::handshake(TokioIo::new(tls)).await.unwrap();
@@ -70,7 +70,7 @@ fn wait_for_witnesses(world: &World) {
     let client = world.client();
     let cosigned = eventually(Duration::from_secs(60), || {
         anyhow::ensure!(world.wait(client.status())?.outbox == 0, "shares are on their way");
-        for name in world.d.running.keys().filter(|name| name.0 == "ch") {
+        for name in &world.d.running_in("ch") {
             let lag = world.metric(name, "quorate_custodian_cosigning_lag_entries");
             anyhow::ensure!(lag == 0.0, "{name:?} lacks {lag} cosignatures");
         }
@@ -181,7 +181,7 @@ fn asked_for_cosignatures_as_the_standard_says(world: &World) {
 
 #[test]
 fn auditors_whom_the_officers_admitted_read_entries() {
-    let world = World::start(&topology(1, [1; 3], ""));
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("audited");
     world.send(&chat, &["a record".into()]);
     let officers = Officers::new(&world);
@@ -255,7 +255,7 @@ fn auditors_whom_the_officers_admitted_read_entries() {
 
 #[test]
 fn a_cluster_of_three_publishes_one_log() {
-    let world = World::start(&topology(1, [3, 1, 1], ""));
+    let Some(world) = World::simulated(&topology(1, [3, 1, 1], "")) else { return };
     world.send(&world.chat("three"), &["a".into(), "b".into()]);
     wait_for_witnesses(&world);
     world.wait_equal_states("ch", std::time::Duration::from_secs(20));

@@ -70,7 +70,7 @@ fn codes(value: &Value) -> Vec<&str> {
 
 #[test]
 fn a_share_that_a_disk_lost_is_found_before_somebody_needs_it() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("to be lost");
     world.send(&chat, &["a record".into()]);
     let key = auditor(&world);

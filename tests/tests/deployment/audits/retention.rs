@@ -42,7 +42,8 @@ pub(super) fn enter(world: &World, accounts: &str) -> Value {
 #[test]
 #[ignore = "nightly: 23 s of processor time"]
 fn audited_entries_go_and_whoever_kept_them_can_still_tell() {
-    let mut world = World::lay_out(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    world.d.stop(&node("ch", 1)).unwrap();
     let config = world.d.node(&node("ch", 1)).config.clone();
     let mut file = std::fs::OpenOptions::new().append(true).open(&config).unwrap();
     writeln!(file, "\n[retention]\nentries_days = 0").unwrap();

@@ -6,7 +6,7 @@ use super::possession::edit_store;
 use crate::custody::officers::{Officers, done};
 use crate::custody::rotation::copy;
 use crate::failures::old_disks::{image, log_checkpoint, not_ready, put_back};
-use crate::world::{CUSTODIANS, Ran, World, eventually, node, topology};
+use crate::world::{CUSTODIANS, Ran, World, eventually, node, sleep, topology};
 use quorate_authz::officers::{Action, Officer};
 use quorate_log::{Entry, EntryKind};
 use quorate_review::{Bundle, DAY_MS, Files, ManifestEntry, Packer};
@@ -21,14 +21,13 @@ pub(super) const WAIT: Duration = Duration::from_secs(90);
 /// For audits that are expected to fail: they neither write nor wait.
 const QUICK: [&str; 2] = ["--read-only", "--wait=0"];
 
-/// Starts a deployment with one chat, and makes a clean audit in the returned directory.
-pub(super) fn audited_world() -> (World, PathBuf) {
-    let world = World::start(&topology(1, [1; 3], ""));
+/// Creates one chat, and makes a clean audit in the returned directory.
+pub(super) fn first_audit(world: &World) -> PathBuf {
     world.send(&world.chat("audited"), &["a record".into()]);
-    auditor(&world);
+    auditor(world);
     let kept = world.scratch().join("kept");
-    clean(&world, &kept);
-    (world, kept)
+    clean(world, &kept);
+    kept
 }
 
 pub(super) fn run(world: &World, keep: &Path, more: &[&str]) -> Ran {
@@ -112,7 +111,8 @@ fn copy_of(kept: &Path, name: &str) -> PathBuf {
 #[test]
 #[ignore = "nightly: 16 s of processor time"]
 fn a_custodian_cannot_hide_a_release_a_freeze_or_an_officer_behind_a_second_log() {
-    let (world, kept) = audited_world();
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let kept = first_audit(&world);
     let last_year = copy_of(&kept, "last-year");
     let mut officers = Officers::new(&world);
     let named = format!("mallory={}", officers.key("mallory"));
@@ -178,7 +178,8 @@ fn a_custodian_cannot_hide_a_release_a_freeze_or_an_officer_behind_a_second_log(
 
 #[test]
 fn a_rollback_and_an_officer_written_into_the_database_are_reported() {
-    let (mut world, kept) = audited_world();
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let kept = first_audit(&world);
     let ch = node("ch", 1);
     let old = image(&mut world, &ch);
     world.quorate_ok(&["custodian", "freeze", "ch", "--reason", "a raid"]);
@@ -277,7 +278,8 @@ fn export_bundle(world: &World, kept: &Path) -> PathBuf {
 
 #[test]
 fn a_bundle_with_missing_files_is_never_clean_and_blames_nobody() {
-    let (world, kept) = audited_world();
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let kept = first_audit(&world);
     let bundle = export_bundle(&world, &kept);
     let [key, signed] = ["auditor.key", "signed"].map(|name| kept.with_file_name(name));
     assert_private(&kept);
@@ -330,7 +332,8 @@ fn a_bundle_with_missing_files_is_never_clean_and_blames_nobody() {
 
 #[test]
 fn an_audit_with_a_wrong_date_is_never_clean_and_blames_nobody() {
-    let (world, kept) = audited_world();
+    let world = World::start(&topology(1, [1; 3], ""));
+    let kept = first_audit(&world);
     let (bundle, key) = (export_bundle(&world, &kept), kept.with_file_name("auditor.key"));
     let control = value(verify_edited(&world, &bundle, |_| {}), 0);
     let later = control["about"]["made_ms"].as_u64().unwrap() + 60 * DAY_MS;
@@ -349,7 +352,8 @@ fn an_audit_with_a_wrong_date_is_never_clean_and_blames_nobody() {
 
 #[test]
 fn an_audit_that_cannot_read_every_log_is_never_clean_and_blames_nobody() {
-    let (mut world, kept) = audited_world();
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let kept = first_audit(&world);
     let trust = copy_of(&kept.join("descriptors"), "trust");
     fs::remove_file(trust.join("sg.json")).unwrap();
     let other = copy_of(&kept, "other");
@@ -390,11 +394,12 @@ fn an_audit_that_cannot_read_every_log_is_never_clean_and_blames_nobody() {
 #[test]
 #[ignore = "nightly: waits until the first releases are old enough to be judged"]
 fn an_honest_deployment_stays_clean_under_traffic() {
-    let (world, kept) = audited_world();
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let kept = first_audit(&world);
     let until_ms = quorate_client::now_ms() + 70_000;
     while clean(&world, &kept)["date"]["ms"].as_u64().unwrap() < until_ms {
         world.quorate_ok(&["audit", "drill", "--keep", text(&kept)]);
-        std::thread::sleep(Duration::from_secs(10));
+        sleep(Duration::from_secs(10));
     }
     assert_eq!(clean(&world, &kept)["margins"][0]["margin"], 1);
 }

@@ -74,7 +74,7 @@ fn with_secrets(world: &World, keystore: &[&str], args: &[&str], secrets: &[&str
 
 #[test]
 fn a_device_that_made_its_own_key_is_let_in_by_another_and_by_nothing_less() {
-    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     json(&world.quorate(&["--json", "login", "--name", "anna"]));
     let chat = json(&world.quorate_as("anna", &["--json", "chat", "create", "tea"]));
     let chat = of(&chat, "id");

@@ -2,7 +2,9 @@
 
 use crate::custody::officers::wait_for_permissions;
 use crate::lifecycle::guide::Shell;
-use crate::world::{CUSTODIANS, Slot, World, eventually, run_within, topology, topology_text};
+use crate::world::{
+    CUSTODIANS, Slot, World, eventually, run_within, sleep, topology, topology_text,
+};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -16,7 +18,7 @@ const NO_QUORUM: Option<i32> = Some(4);
 
 #[test]
 fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() {
-    let world = World::start(&topology(3, [1; 3], ""));
+    let Some(world) = World::simulated(&topology(3, [1; 3], "")) else { return };
     let chat = world.chat("to be frozen");
     world.send(&chat, &["before".into()]);
     let get = ["message", "get", &chat, "1"];
@@ -29,7 +31,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
         world.quorate_ok(&args);
     };
     freeze(CUSTODIANS[0]);
-    std::thread::sleep(UNAVAILABLE_MAX);
+    sleep(UNAVAILABLE_MAX);
     assert!(world.quorate_ok(&get).contains("before"));
 
     // Two frozen custodians block reads.

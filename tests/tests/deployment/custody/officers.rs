@@ -66,7 +66,7 @@ impl<'a> Officers<'a> {
 /// A command waits only three seconds for them, and then succeeds before its decision takes effect.
 pub fn wait_for_permissions(world: &World, custodian: &str) {
     let carried_out = eventually(Duration::from_secs(60), || {
-        for name in world.d.running.keys().filter(|name| name.0 == custodian) {
+        for name in &world.d.running_in(custodian) {
             let waiting = world.metric(name, "quorate_custodian_permissions_waiting");
             anyhow::ensure!(waiting == 0.0, "{waiting} permissions wait at {name:?}");
         }
@@ -269,7 +269,7 @@ fn a_waiting_thaw_fails_if_an_officer_who_approved_it_is_removed() {
 
 #[test]
 fn two_custodians_declare_the_third_lost_and_thaw_the_same_day() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("kept");
     world.send(&chat, &["a record".into()]);
     let auditor = auditor(&world);

@@ -1,12 +1,12 @@
 //! Disclosure orders through the CLI, from approval to decryption by the recipient.
 //!
-//! To skip the one-hour cool-off, custodians restart with the failpoint `custodian-clock` set two
-//! hours ahead.
+//! To skip the one-hour cool-off, real custodians restart with the failpoint `custodian-clock` set
+//! two hours ahead.
 
 use crate::audits::verdicts::{could_not_tell, state_of, with_clock};
 use crate::custody::officers::{Officers, done, refused};
 use crate::simulated;
-use crate::world::{World, eventually, message, node, offline, topology};
+use crate::world::{World, eventually, message, node, offline, sleep, topology};
 use quorate_home::EPOCH_RECORDS_MAX;
 use quorate_log::{Entry, EntryKind};
 use serde_json::Value;
@@ -27,9 +27,9 @@ fn text(path: &Path) -> &str {
 /// Returns a timestamp that separates earlier writes from later ones.
 fn moment() -> String {
     let pause = Duration::from_millis(30);
-    std::thread::sleep(pause);
+    sleep(pause);
     let now = quorate_net::clock::system_clock()();
-    std::thread::sleep(pause);
+    sleep(pause);
     now.to_string()
 }
 
@@ -118,7 +118,7 @@ fn report_counts(world: &World, officers: &[(&str, PathBuf)], result: &Path) {
 
 #[test]
 fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, other) = (world.chat("asked for"), world.chat("not asked for"));
     world.send(&other, &["of somebody else".into()]);
     world.send(&chat, &["before the dates".into()]);

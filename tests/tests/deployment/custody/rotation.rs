@@ -1,8 +1,10 @@
 //! Rotation of wrapping keys, under crashes and against old disk images.
 
 use crate::custody::keys::{approve_slot, remove_key_file, set_provider, with_passphrase};
-use crate::failures::failpoints::died_there;
-use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, offline, run_node, topology};
+use crate::simulated;
+use crate::world::{
+    CUSTODIANS, HOME, Ran, World, eventually, node, offline, run_node, sleep, topology,
+};
 use anyhow::Context;
 use quorate_cli::local::attacks::disk::{KeySplit, StolenDisk};
 use quorate_core::crypto::seal::Place;
@@ -124,7 +126,7 @@ fn request_rotation(world: &World, custodian: &str) -> Ran {
     let ask = ["custodian", "keys", "rotate", custodian, "--kind=wrapping", "--reason", "a drill"];
     let ran = world.quorate(&ask);
     if ran.out.contains("nothing to do") {
-        std::thread::sleep(Duration::from_secs(1));
+        sleep(Duration::from_secs(1));
     }
     ran
 }
@@ -304,7 +306,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
 /// recover it. One image plus all current state does not.
 #[test]
 fn old_images_count_as_custodians_that_destroyed_nothing() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (gone, stays) = (world.chat("to be shredded"), world.chat("stays"));
     world.send(&gone, &["secret".into(), "and more".into()]);
     world.send(&stays, &["kept".into()]);
@@ -325,7 +327,7 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
     world.d.start_all().unwrap();
     world.wait_ready();
 
-    let home_then = StolenDisk::read(&then.join("home/config.toml")).unwrap();
+    let home_then = world.wait(async { StolenDisk::read(&then.join("home/config.toml")) }).unwrap();
     let id = |chat: &str| chat.parse().unwrap();
     let [of_gone, of_stays] = [&gone, &stays].map(|c| home_then.split_of(&id(c)).unwrap());
     for name in &names {
@@ -346,7 +348,7 @@ fn old_images_count_as_custodians_that_destroyed_nothing() {
     for name in world.d.names() {
         world.d.stop(&name).unwrap();
     }
-    let home_now = StolenDisk::read(&home.join("config.toml")).unwrap();
+    let home_now = world.wait(async { StolenDisk::read(&home.join("config.toml")) }).unwrap();
     let have = |disks: &[Disk], vaults: &[Disk]| -> Vec<BTreeMap<KeyId, Share>> {
         let open = |(d, v): (&Disk, &Disk)| d.shares(&v.vault());
         disks.iter().zip(vaults).map(open).collect()
@@ -400,7 +402,7 @@ const POINTS: [&str; 7] = [
 #[test]
 #[ignore = "nightly: 89 s of processor time"]
 fn a_leader_that_dies_at_any_step_of_a_rotation_loses_no_share() {
-    let mut world = World::start(&topology(1, [3, 1, 1], ""));
+    let Some(mut world) = World::simulated(&topology(1, [3, 1, 1], "")) else { return };
     let chats: Vec<String> = (0..6).map(|n| world.chat(&format!("chat {n}"))).collect();
     for chat in &chats {
         world.send(chat, &["kept".into()]);
@@ -412,11 +414,11 @@ fn a_leader_that_dies_at_any_step_of_a_rotation_loses_no_share() {
     for (i, point) in POINTS.into_iter().enumerate() {
         let victim = &ch[i % 3];
         world.d.stop(victim).unwrap();
-        let armed = format!("{point}=panic");
-        world.d.start_node_with(victim, &[("FAILPOINTS", &armed)]).unwrap();
+        simulated::crash_at(victim, point, 0);
+        world.d.start_node(victim).unwrap();
         world.wait_ready();
         let until = Instant::now() + WAIT;
-        while !died_there(&mut world, victim, point) {
+        while world.d.is_running(victim) {
             assert!(Instant::now() < until, "{point} was never hit");
             let id = victim.1.to_string();
             if world.leader("ch") != victim.1 {

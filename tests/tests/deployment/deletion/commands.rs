@@ -160,8 +160,7 @@ fn in_a_group(admin: User<'_>, member: User<'_>) {
 }
 
 /// Runs `scenario` for Anna and Boris, in a chat that Anna makes with the command `create`.
-fn in_new_chat(home_nodes: usize, create: &str, scenario: fn(User<'_>, User<'_>)) {
-    let world = World::start(&topology(home_nodes, [1; 3], ""));
+fn in_new_chat(world: World, create: &str, scenario: fn(User<'_>, User<'_>)) {
     let [anna, boris] = ["anna", "boris"].map(|name| {
         world.quorate_ok(&["login", "--name", name]);
         User { world: &world, name, chat: "" }
@@ -172,22 +171,25 @@ fn in_new_chat(home_nodes: usize, create: &str, scenario: fn(User<'_>, User<'_>)
 
 #[test]
 fn bad_input_deletes_nothing() {
-    in_new_chat(1, "chat create two --with boris", with_bad_input);
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    in_new_chat(world, "chat create two --with boris", with_bad_input);
 }
 
 #[test]
 fn in_a_dialogue_either_person_deletes_messages_objects_and_the_chat() {
-    in_new_chat(3, "chat create two --with boris", in_a_dialogue);
+    let world = World::start(&topology(3, [1; 3], ""));
+    in_new_chat(world, "chat create two --with boris", in_a_dialogue);
 }
 
 #[test]
 fn in_a_group_only_an_admin_deletes_what_others_sent() {
-    in_new_chat(3, "chat create many", in_a_group);
+    let Some(world) = World::simulated(&topology(3, [1; 3], "")) else { return };
+    in_new_chat(world, "chat create many", in_a_group);
 }
 
 #[test]
 fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = &world.chat("tea");
     world.send(chat, &["deleted".into(), "kept".into()]);
     let [early, proof] = ["early", "proof"].map(|n| world.scratch().join(n).display().to_string());

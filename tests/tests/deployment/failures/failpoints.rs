@@ -1,10 +1,10 @@
 //! A crash at every durable step of opening, writing, storing and releasing.
 //!
 //! Each failpoint crashes the leader while clients write, read and open epochs. A failpoint that
-//! is never hit fails the test. Needs a `quorate-node` with the `failpoints` feature, which
-//! `cargo build --workspace --bins` enables.
+//! is never hit fails the test.
 
 use crate::load::{Ledger, Load};
+use crate::simulated;
 use crate::world::{
     CUSTODIANS, HOME, World, content, eventually, message, node, offline, topology,
 };
@@ -12,7 +12,6 @@ use quorate_client::client::{Client, NewChat};
 use quorate_core::types::{ChatId, CustodianId, KeyId};
 use quorate_home::read;
 use quorate_home::rows::LeafState;
-use quorate_net::failpoints::EXIT_FAILPOINT;
 use quorate_raft::wal::fatal::EXIT_CONSENSUS_ENDED;
 use quorate_tests::deployment::{NodeName, tail};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,21 +82,6 @@ async fn open_one(client: &Client) -> String {
     chat
 }
 
-/// Returns whether the node exited at the given failpoint.
-pub fn died_there(world: &mut World, victim: &NodeName, point: &str) -> bool {
-    let process = world.d.running.get_mut(victim).unwrap();
-    if process.running() {
-        return false;
-    }
-    let log = process.log.clone();
-    let code = process.wait(Duration::from_secs(1)).unwrap();
-    assert_eq!(code, Some(EXIT_FAILPOINT), "{point}:\n{}", tail(&log));
-    let text = std::fs::read_to_string(&log).unwrap();
-    assert!(text.contains(&format!("failpoint {point} panic")), "{text}");
-    world.d.kill(victim);
-    true
-}
-
 #[test]
 #[ignore = "nightly: 91 s of processor time"]
 fn a_home_that_crashes_at_any_step_loses_nothing_and_deals_no_epoch_twice() {
@@ -140,7 +124,12 @@ fn a_node_whose_raft_group_ended_stops_and_is_started_again() {
 }
 
 fn crash_at_each(points: &[(&str, &str, u32)]) {
-    let mut world = World::start(&topology(3, [3, 1, 1], "snapshot_entries = 200\n"));
+    let Some(mut world) = World::simulated(&topology(3, [3, 1, 1], "snapshot_entries = 200\n"))
+    else {
+        return;
+    };
+    // Computing takes no simulated time, so only the distance limits the rate of the load.
+    simulated::delay(HOME, Duration::from_millis(40));
     let standing: Vec<String> = (0..2).map(|i| world.chat(&format!("standing {i}"))).collect();
     let mut opened: Vec<String> = Vec::new();
     for (i, (point, cluster, skip)) in points.iter().copied().enumerate() {
@@ -148,18 +137,16 @@ fn crash_at_each(points: &[(&str, &str, u32)]) {
         let releases = point.contains("release");
         let load = Load::start(&world, &standing);
         world.d.stop(&victim).unwrap();
-        let armed = format!("{point}={skip}*off->panic");
-        let armed = armed.replace("0*off->", "");
-        world.d.start_node_with(&victim, &[("FAILPOINTS", &armed)]).unwrap();
-        // The node may hit the failpoint before it becomes ready.
-        let _ = world.d.wait_ready(Duration::from_secs(30));
+        simulated::crash_at(&victim, point, skip);
+        world.d.start_node(&victim).unwrap();
+        world.wait_ready();
         if releases {
             world.d.stop(&node("sg", 1)).unwrap();
         }
         let client = world.client();
         let until = Instant::now() + HIT_MAX;
         let mut home_leader = 1;
-        while !died_there(&mut world, &victim, point) {
+        while world.d.is_running(&victim) {
             assert!(Instant::now() < until, "{point} was never hit on {victim:?}");
             transfer(&world, &victim);
             if releases {

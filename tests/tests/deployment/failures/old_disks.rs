@@ -5,8 +5,8 @@ use crate::custody::rotation::{copy, dir_of};
 use crate::lifecycle::guide::Shell;
 use crate::load::{Load, check};
 use crate::operators::operations::join;
-use crate::world::{HOME, World, eventually, node, topology};
-use quorate_tests::deployment::{NodeName, http_get};
+use crate::world::{HOME, World, eventually, http_get, node, sleep, topology};
+use quorate_tests::deployment::NodeName;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -108,7 +108,7 @@ fn cosigned(o: &Officers<'_>) -> (u64, u64) {
 
 #[test]
 fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("before the image");
     world.send(&chat, &["kept".into()]);
     let is = node("is", 1);
@@ -152,7 +152,7 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     .unwrap();
 
     // The witness keeps the old checkpoint until its own officers accept the new one.
-    std::thread::sleep(Duration::from_secs(3));
+    sleep(Duration::from_secs(3));
     let (_, lag) = cosigned(&o);
     assert!(lag > 0, "ch cosigned another history");
     Shell::at(&world, "ch", 1)

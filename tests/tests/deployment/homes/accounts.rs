@@ -51,7 +51,7 @@ pub(super) fn wait_for_shares(world: &World, custodians: &[&str], count: u64) {
 
 #[test]
 fn changes_of_one_account_through_two_homes_need_no_officers_and_reach_both() {
-    let mut world = World::start(&topology(""));
+    let Some(mut world) = World::simulated(&topology("")) else { return };
     let (laptop, phone) = Device::pair(&world, "anna");
     let [ae, us] = HOMES.map(|home| client(&world, &laptop, home));
     let (h, chat) = (Hostile::new(&world), create(&world, &us));
@@ -125,7 +125,7 @@ fn submit_now(world: &World, client: &Client, of: &Device, statement: &Envelope)
 
 #[test]
 fn closing_an_account_destroys_its_keys_at_every_home_also_at_one_that_was_down() {
-    let mut world = World::start(&topology(""));
+    let Some(mut world) = World::simulated(&topology("")) else { return };
     let anna = Device::load(&world, &world.wait(world.d.log_in("anna")).unwrap().dir);
     let [ae, us] = HOMES.map(|home| client(&world, &anna, home));
     let [_, at_us] = [&ae, &us].map(|client| create(&world, client));

@@ -22,7 +22,7 @@ fn assert_other_home(reply: CustodianReply) {
 
 #[test]
 fn a_second_home_stores_reads_and_destroys_nothing_of_another_homes_chat() {
-    let world = World::start(&topology(""));
+    let Some(world) = World::simulated(&topology("")) else { return };
     let [own, other] = [HOME, SECOND_HOME].map(|name| HomeId::new(name).unwrap());
     let ae = Hostile::new(&world);
     let us = Hostile::of(&world, other.clone(), &world.dir().join(SECOND_HOME).join("node-1"));

@@ -48,7 +48,7 @@ fn suggestion(world: &World, custodian: &str, chat: ChatId) -> String {
 #[test]
 #[ignore = "nightly: 12 s of processor time"]
 fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (laptop, phone) = Device::pair(&world, "anna");
     let boris = Device::load(&world, &world.wait(world.d.log_in("boris")).unwrap().dir);
     world.wait(world.d.log_in("cy")).unwrap();

@@ -196,7 +196,7 @@ fn attack(world: &World) -> ChatId {
 
 #[test]
 fn a_legal_hold_delays_a_deletion_and_a_restored_custodian_erases_again() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, restored) = (world.chat("under investigation"), world.chat("restored"));
     world.send(&chat, &["kept".into(), "deleted".into()]);
     let auditor_key = auditor(&world);

@@ -225,7 +225,7 @@ fn an_unconfirmed_revocation_is_reported_as_possibly_in_force() {
 #[test]
 #[ignore = "nightly: 14 s of processor time"]
 fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
-    let mut world = World::start(&topology(1, [1, 1, 1], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let [anna, boris, cy, dora, emil, finn] =
         ["anna", "boris", "cy", "dora", "emil", "finn"].map(|name| Device::pair(&world, name));
     let h = Hostile::new(&world);
@@ -254,13 +254,11 @@ fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
     world.d.kill(&sg);
     world.d.start_node(&ch).unwrap();
     let h = Hostile::new(&world);
+    for (_, second) in &pairs {
+        h.account_statement("ch", second).unwrap();
+    }
     // A renewal fails, and reaches one custodian only.
-    std::thread::scope(|scope| {
-        scope.spawn(|| assert_ne!(emil.0.run(&["device", "renew"]).code, Some(0)));
-        for (_, second) in &pairs {
-            h.account_statement("ch", second).unwrap();
-        }
-    });
+    assert_ne!(emil.0.run(&["device", "renew"]).code, Some(0));
     let saved = std::fs::read_dir(emil.0.dir.join("submitted")).unwrap().next().unwrap().unwrap();
     let renewal: Envelope = serde_json::from_slice(&std::fs::read(saved.path()).unwrap()).unwrap();
     h.account_statement("ch", &renewal).unwrap();

@@ -2,10 +2,11 @@
 
 use super::restore::{lose_home, restore, start, texts};
 use crate::audits::audit::{auditor, text, value};
-use crate::audits::verdicts::{select, state_of, with_clock};
+use crate::audits::verdicts::{select, state_of};
 use crate::custody::officers::{Officers, wait_for_permissions};
 use crate::custody::orders::fill;
-use crate::world::{HOME, Ran, World, eventually, libfaketime, node, topology};
+use crate::simulated;
+use crate::world::{HOME, Ran, World, eventually, node, topology};
 use anyhow::ensure;
 use quorate_cli::audit::AuditorKey;
 use serde_json::Value;
@@ -26,11 +27,11 @@ fn succeeds(command: impl Fn() -> Ran) -> Ran {
 
 /// Waits for an audit that ends with 0. An earlier one may lack an input, but must accuse nobody.
 #[track_caller]
-fn assert_clean(world: &World, step: &str, offset: &str, more: &[&str]) -> Value {
+fn assert_clean(world: &World, step: &str, more: &[&str]) -> Value {
     let [key, kept] = ["auditor.key", "kept"].map(|name| world.scratch().join(name));
     let run = ["--json", "audit", "run", "--key", text(&key), "--keep", text(&kept)];
     let audit = eventually(WAIT, || {
-        let ran = with_clock(world, offset, &[&run[..], more].concat()).unwrap();
+        let ran = world.quorate(&[&run[..], more].concat());
         let audit: Value =
             serde_json::from_str(&ran.out).unwrap_or_else(|_| panic!("{step}: {ran:?}"));
         assert_ne!(ran.code, Some(1), "after {step}: {:#}", audit["findings"]);
@@ -61,7 +62,7 @@ fn replace(world: &mut World, new: &str, working: &[&str], change: &[&str]) {
 }
 
 /// Has an order for `chat` approved, and executes it two hours later. Returns the audit's options.
-fn execute_order(world: &mut World, chat: &str, faketime: &str) -> [String; 4] {
+fn execute_order(world: &mut World, chat: &str) -> [String; 4] {
     let [key, order, result, served] =
         ["court.key", "order.json", "result", "served"].map(|name| world.scratch().join(name));
     let (ruling, recipient) = (served.join("ruling.pdf"), format!("{}.pub", text(&key)));
@@ -82,44 +83,40 @@ fn execute_order(world: &mut World, chat: &str, faketime: &str) -> [String; 4] {
         let by = ["--key", officers.file(officer), "--reason", "lawful here"];
         world.quorate_ok(&[&approve[..], &by].concat());
     }
-    let later =
-        [("LD_PRELOAD", faketime), ("FAKETIME", "+2h"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
-    let running = Vec::from_iter(world.d.running.keys().cloned());
-    running.iter().for_each(|name| world.d.stop(name).unwrap());
-    running.iter().for_each(|name| world.d.start_node_with(name, &later).unwrap());
-    world.wait_ready();
+    world.d.names().iter().for_each(|name| world.d.stop(name).unwrap());
+    simulated::skip(Duration::from_secs(2 * 3_600));
+    start(world);
     let execute = ["order", "execute", text(&order), "--out", text(&result)];
-    succeeds(|| with_clock(world, "+2h", &execute).unwrap());
+    succeeds(|| world.quorate(&execute));
     ["--result", text(&result), "--documents", text(&served)].map(String::from)
 }
 
 #[test]
 #[ignore = "nightly: two moves, a restore and eight audits"]
 fn an_honest_deployment_audits_as_clean_after_each_event_of_its_life() {
-    let Some(faketime) = libfaketime("the audited life") else { return };
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("audited");
     world.send(&chat, &["goes".into(), "stays".into()]);
     auditor(&world);
-    assert_clean(&world, "the start", "+0", &[]);
+    assert_clean(&world, "the start", &[]);
 
     let delete = ["--json", "message", "delete", &chat, "1", "--now", "--wait", "unreadable"];
     assert_eq!(value(world.quorate(&delete), 0)["level"], "unreadable");
-    assert_clean(&world, "a deletion", "+0", &[]);
+    assert_clean(&world, "a deletion", &[]);
 
     replace(&mut world, "nz", &["ch", "is", "sg"], &["--replace", "sg=nz"]);
-    assert_clean(&world, "a move", "+0", &[]);
+    assert_clean(&world, "a move", &[]);
     world.decide("sg", &["leave"]);
-    assert_clean(&world, "the end of a log", "+0", &[]);
+    assert_clean(&world, "the end of a log", &[]);
     accept(&world, &[HOME, "ch", "is", "nz"], &["--remove", "sg"]);
     world.d.kill(&node("sg", 1));
-    let audit = assert_clean(&world, "leaving", "+0", &[]);
+    let audit = assert_clean(&world, "leaving", &[]);
     assert_eq!(audit["custodians"]["sg"]["state"], "left");
 
     world.d.kill(&node("is", 1));
     replace(&mut world, "br", &["ch", "nz"], &["--replace", "is=br", "--lost", "is"]);
     accept(&world, &[HOME, "ch", "nz", "br"], &["--remove", "is"]);
-    let audit = assert_clean(&world, "a loss", "+0", &[]);
+    let audit = assert_clean(&world, "a loss", &[]);
     assert_eq!(audit["custodians"]["is"]["state"], "lost");
 
     let target = world.scratch().join("backups");
@@ -133,11 +130,11 @@ fn an_honest_deployment_audits_as_clean_after_each_event_of_its_life() {
     assert_eq!(restored.code, Some(6), "{restored:?}");
     assert!(restored.out.contains("chats with known losses: 1"), "{restored:?}");
     world.wait_ready();
-    let audit = assert_clean(&world, "a restore", "+0", &[]);
+    let audit = assert_clean(&world, "a restore", &[]);
     assert_eq!(select(&audit["findings"], "code", "home_restored").len(), 1);
     assert_eq!(texts(&world, &chat), ["stays"]);
 
-    let inputs = execute_order(&mut world, &chat, &faketime);
-    let audit = assert_clean(&world, "an order", "+2h", &inputs.each_ref().map(String::as_str));
+    let inputs = execute_order(&mut world, &chat);
+    let audit = assert_clean(&world, "an order", &inputs.each_ref().map(String::as_str));
     assert_eq!(state_of(&audit, "order_results"), "done");
 }

@@ -2,6 +2,7 @@
 //!
 //! `PAGE#ANCHOR` names all blocks below one heading, and `PAGE#ANCHOR/2` only the second one.
 
+use crate::simulated;
 use crate::world::{HOME, Ran, World, eventually, node};
 use quorate_tests::deployment::binary;
 use quorate_tests::source::{files, read};
@@ -114,11 +115,17 @@ impl Shell {
     /// Runs any script, up to its first failing command.
     pub fn execute(&self, script: &str) -> Ran {
         let save = r#"{ export -p; declare -f; } >"$1""#;
-        let script = format!("source \"$1\"; PWD=$(pwd); set -aeuo pipefail\n{script}\n{save}");
+        let prelude = if simulated::is_active() { simulated::SHELL_PRELUDE } else { "" };
+        let script =
+            format!("{prelude}source \"$1\"; PWD=$(pwd); set -aeuo pipefail\n{script}\n{save}");
         let mut command = Command::new("timeout");
         command.args(["--signal=KILL", "300"]).args(&self.launcher);
         command.args(["bash", "-c", &script, "guide"]).arg(self.state.path());
-        let output = command.current_dir(&self.dir).output().unwrap();
+        command.current_dir(&self.dir);
+        if simulated::is_active() {
+            return simulated::run_shell(&mut command);
+        }
+        let output = command.output().unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ran { code: output.status.code(), out: text(&output.stdout), err: text(&output.stderr) }
     }

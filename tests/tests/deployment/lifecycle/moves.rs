@@ -20,14 +20,14 @@ const NEXT: &str = "next.charter";
 const LAST: &str = "last.charter";
 const ALL: [&str; 4] = ["ch", "is", "nz", "sg"];
 
-/// Lays out four custodians, of which any two of `members` open a key.
-fn lay_out(members: &[&str]) -> World {
+/// Builds four custodians, of which any two of `members` open a key.
+fn four(members: &[&str]) -> Topology {
     let text =
         topology_text(1, [1; 3], "").replace(&format!("{CUSTODIANS:?}"), &format!("{members:?}"));
     let fields = ["name", "jurisdiction", "entity", "provider", "network"]
         .map(|f| format!("{f} = \"nz\"\n"));
     let text = format!("{text}[[custodian]]\nnodes = 1\n{}", fields.concat());
-    World::lay_out(&Topology::parse("four custodians", &text).unwrap())
+    Topology::parse("four custodians", &text).unwrap()
 }
 
 fn start(world: &mut World, custodians: &[&str]) {
@@ -275,7 +275,7 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
 #[test]
 #[ignore = "nightly: 18 s of processor time"]
 fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_hold() {
-    let mut world = lay_out(&ALL);
+    let mut world = World::lay_out(&four(&ALL));
     start(&mut world, &ALL);
     let (chats, shell) = (chats::<3>(&world), Shell::at(&world, HOME, 1));
     shell.set("AUDITOR_KEY", auditor(&world).display());
@@ -349,8 +349,7 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
 #[test]
 #[ignore = "nightly: 15 s of processor time"]
 fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
-    let mut world = lay_out(&CUSTODIANS);
-    start(&mut world, &ALL);
+    let Some(mut world) = World::simulated(&four(&CUSTODIANS)) else { return };
     let ([before], shell) = (chats(&world), Shell::at(&world, HOME, 1));
     revise(&world, "--replace sg=nz");
     assert!(sh(&shell, "quorate policy explain next.charter").contains("any 2 of ch, is, nz"));
@@ -409,7 +408,7 @@ fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
 #[test]
 #[ignore = "nightly: 18 s of processor time"]
 fn a_refresh_survives_crashes_liars_and_a_home_from_before_it() {
-    let mut world = lay_out(&ALL);
+    let mut world = World::lay_out(&four(&ALL));
     start(&mut world, &ALL);
     let (chats, shell, home) = (chats::<2>(&world), Shell::at(&world, HOME, 1), node(HOME, 1));
     read_all(&world, &chats, &["ch", "is"]);
@@ -457,7 +456,7 @@ fn a_refresh_survives_crashes_liars_and_a_home_from_before_it() {
 #[test]
 #[ignore = "nightly: three moves and two restores"]
 fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
-    let mut world = lay_out(&CUSTODIANS);
+    let mut world = World::lay_out(&four(&CUSTODIANS));
     restart(&mut world, "ch", &[("QUORATE_PLANTED", "dealer-lies")]);
     start(&mut world, &["is", "nz"]);
     let (chats, shell) = (chats::<1>(&world), Shell::at(&world, HOME, 1));

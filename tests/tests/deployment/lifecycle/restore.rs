@@ -2,6 +2,7 @@
 
 use super::guide::Shell;
 use crate::operators::addresses::edit_config;
+use crate::simulated;
 use crate::world::{HOME, Ran, TESTER, World, eventually, message, node, topology};
 use anyhow::Context;
 use quorate_core::types::codec;
@@ -229,12 +230,9 @@ fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
 #[test]
 #[ignore = "nightly: 13 s of processor time"]
 fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
-    let mut world = World::lay_out(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let crash_at = |world: &mut World, point: &str| {
-        world
-            .d
-            .start_node_with(&node(HOME, 1), &[("FAILPOINTS", &format!("home::{point}=panic"))])
-            .unwrap();
+        simulated::crash_at(&node(HOME, 1), &format!("home::{point}"), 0);
         start(world);
     };
     let restart = |world: &mut World| {
@@ -338,7 +336,7 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
 #[test]
 #[ignore = "nightly: 15 s of processor time"]
 fn a_restore_pages_through_many_chats_and_a_home_without_one_cannot_replace_the_backups() {
-    let mut world = World::start(&topology(1, [1; 3], ""));
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let target = world.scratch().join("target").display().to_string();
     let chats = Vec::from_iter((0..CHATS_PER_PAGE + 2).map(|_| world.chat("many")));
     let (first, last) = (chats.iter().min().unwrap(), chats.iter().max().unwrap());

@@ -2,9 +2,13 @@
 
 use super::guide::Shell;
 use super::restore::{assert_fails, files_in, restore_args};
+use crate::custody::officers::done;
+use crate::nodes::Nodes;
+use crate::simulated;
 use crate::world::{HOME, Ran, TESTER, World, eventually, node, run, topology};
 use anyhow::ensure;
 use quorate_deployment::layout::Layout;
+use quorate_deployment::pki::enrolment;
 use quorate_tests::deployment::{Deployment, READY_WAIT};
 use std::time::Duration;
 
@@ -12,7 +16,7 @@ const WAIT: Duration = Duration::from_secs(90);
 pub(super) const REPLACED: &str = "another cluster has taken this home over";
 
 /// An empty home with the certificates of the world's home, on other ports.
-pub(super) struct OtherCluster(Deployment);
+pub(super) struct OtherCluster(Nodes);
 
 impl OtherCluster {
     pub(super) fn start(world: &World, port_offset: u16) -> Self {
@@ -25,20 +29,20 @@ impl OtherCluster {
     fn lay_out(world: &World, port_offset: u16) -> Self {
         let dir = world.scratch().join(format!("other-{port_offset}"));
         let place = world.d.node(&node(HOME, 1));
-        let ports = [place.peer, place.operator, place.health, place.client.unwrap()];
-        let ports =
-            [0, 1, 2, 3].map(|n| (ports[n].port(), ports[0].port() + port_offset + n as u16));
-        let edits = String::from_iter(ports.map(|(old, new)| format!("s/:{old}\"/:{new}\"/;")));
-        let ran = Shell::of(world).set("OTHER", dir.display()).execute(&format!(
-            "mkdir $OTHER; tar -c --exclude=data --exclude=process.log . | tar -xp -C $OTHER
-             REQUEST=$(quorate-node prepare 127.0.0.1:{} --dir $OTHER/ae/node-1)
-             quorate home move-node $OTHER/ae --node 1=$REQUEST --no-push
-             sed -i '{edits}' $OTHER/layout.toml
-             rm -f $OTHER/client.toml",
-            ports[0].1
+        let old = [place.peer, place.operator, place.health, place.client.unwrap()];
+        let new = [0, 1, 2, 3].map(|n| simulated::new_address(place.peer.port() + port_offset + n));
+        let edits = old.iter().zip(new).map(|(old, new)| format!("s/{old}\"/{new}\"/;"));
+        let (edits, shell) = (String::from_iter(edits), Shell::of(world));
+        done(shell.set("OTHER", dir.display()).execute(
+            "mkdir $OTHER; tar -c --exclude=data --exclude=process.log . | tar -xp -C $OTHER",
         ));
-        assert_eq!(ran.code, Some(0), "{ran:?}");
-        Self(Deployment::of(Layout::load(&dir).unwrap()))
+        let request = enrolment::prepare(&dir.join("ae/node-1"), &new[0].to_string()).unwrap();
+        done(shell.execute(&format!(
+            "quorate home move-node $OTHER/ae --node 1={request} --no-push
+             sed -i '{edits}' $OTHER/layout.toml
+             rm -f $OTHER/client.toml"
+        )));
+        Self(Nodes(Deployment::of(Layout::load(&dir).unwrap())))
     }
 
     fn restart(&mut self, env: &[(&str, &str)]) {
@@ -65,13 +69,12 @@ fn until(command: impl Fn() -> Ran, is_done: bool, text: &str) -> Ran {
     eventually(WAIT, attempt).unwrap()
 }
 
-fn start_with_backup() -> (World, String, String) {
-    let world = World::start(&topology(1, [1; 3], ""));
+fn back_up_a_chat(world: &World) -> (String, String) {
     let (chat, target) = (world.chat("takeover"), world.scratch().join("target"));
     world.send(&chat, &["first".into(), "second".into()]);
     let target = target.display().to_string();
     world.quorate_ok(&["home", "backup", &target]);
-    (world, chat, target)
+    (chat, target)
 }
 
 fn restart(world: &mut World, cluster: &str) {
@@ -83,7 +86,8 @@ fn restart(world: &mut World, cluster: &str) {
 #[test]
 #[ignore = "nightly: 14 s of processor time"]
 fn a_restore_replaces_the_running_home_and_can_be_reversed() {
-    let (mut world, chat, target) = start_with_backup();
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let (chat, target) = back_up_a_chat(&world);
     let (copy, restore) = (OtherCluster::start(&world, 100), restore_args(&world, &target));
     let history = ["message", "history", &chat];
 
@@ -142,7 +146,8 @@ fn a_restore_replaces_the_running_home_and_can_be_reversed() {
 #[test]
 #[ignore = "nightly: 12 s of processor time"]
 fn of_two_racing_restores_one_is_served_and_a_reversal_names_what_it_destroyed() {
-    let (world, chat, target) = start_with_backup();
+    let world = World::start(&topology(1, [1; 3], ""));
+    let (chat, target) = back_up_a_chat(&world);
     let [mut winner, mut loser] = [100, 110].map(|offset| OtherCluster::lay_out(&world, offset));
     winner.restart(&[]);
     let restore = &restore_args(&world, &target);
