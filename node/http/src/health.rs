@@ -99,7 +99,7 @@ async fn in_turn<T: Send + 'static>(
         let _guard = guard;
         work()
     };
-    quorate_platform::spawn_blocking(work).await.map_err(|e| e.to_string())
+    quorate_platform::panics::catch_blocking(work).await.map_err(|e| e.to_string())
 }
 
 async fn state_hash(State(node): Node) -> HttpResult<Json<Vec<GroupHash>>> {

@@ -149,7 +149,7 @@ impl Handle<PublishDescriptor> for Registry {
             return Err(problem::STATEMENT_INVALID.because("this is another company's descriptor"));
         }
         let (trust, revision) = (self.trust.clone(), new.revision);
-        let stored = quorate_platform::spawn_blocking(move || trust.update(&new)).await;
+        let stored = quorate_platform::panics::catch_blocking(move || trust.update(&new)).await;
         stored.map_err(Failure::unavailable)?.map_err(|e| match e {
             TrustError::File(_) | TrustError::Descriptor(_) => {
                 tracing::error!("cannot store a descriptor: {e}");

@@ -194,7 +194,7 @@ struct StreamExecutor;
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
-        tokio::spawn(panics::catch_async(Box::pin(stream)));
+        panics::spawn_caught(stream);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | where the panic happens | effect |
 //! |---|---|
-//! | inside [`catch`] or [`catch_async`] | only that work fails |
+//! | inside [`catch`] or one of its variants | only that work fails |
 //! | there, but while a [`storing`] guard exists | the process ends |
 //! | anywhere else, also in a task or thread that such work has started | the process ends |
 //!
@@ -12,8 +12,10 @@
 //! Catch panics in work whose input another party chooses, and that stores nothing itself.
 //! Otherwise one bug would let that party stop every node of a cluster.
 
+use futures::FutureExt;
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::io;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -46,6 +48,18 @@ pub async fn catch_async<F: Future + Unpin>(mut work: F) -> Result<F::Output, Pa
         Err(panicked) => Poll::Ready(Err(panicked)),
     })
     .await
+}
+
+/// Starts a task whose panic ends only that task.
+pub fn spawn_caught(work: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(catch_async(work.boxed()));
+}
+
+/// Like [`spawn_blocking`](crate::spawn_blocking), but a panic is only an error.
+pub async fn catch_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    crate::spawn_blocking(|| catch(work)).await?.map_err(io::Error::other)
 }
 
 /// Makes a panic end the process even inside [`catch`], until the result is dropped.

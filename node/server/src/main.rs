@@ -129,7 +129,9 @@ async fn serve(config: Config) -> Result<(), Exit> {
         }
     }
     tracing::info!("stopping");
-    node.shutdown().await.map_err(|e| failed(format!("cannot close the storage: {e}")))?;
+    node.shutdown()
+        .await
+        .map_err(|e| Exit(EXIT_DISK_FAILED as u8, format!("cannot close the storage: {e}")))?;
     logging::flush();
     exit_without_handlers()
 }

@@ -234,8 +234,7 @@ impl Publisher {
         read: impl FnOnce(&dyn KvRead) -> Result<T, KvError> + Send + 'static,
     ) -> AuditResult<T> {
         let replica = self.replica.clone();
-        let work = quorate_platform::spawn_blocking(move || panics::catch(|| replica.view(read)));
-        let done = work.await.map_err(|e| AuditError::Unavailable(e.to_string()))?;
+        let done = panics::catch_blocking(move || replica.view(read)).await;
         done.map_err(|e| AuditError::Unavailable(e.to_string()))?.map_err(unavailable)
     }
 

@@ -56,8 +56,7 @@ impl Pool {
             return Ok(work());
         }
         let _slot = self.slots.acquire().await.expect("the semaphore is never closed");
-        let done = quorate_platform::spawn_blocking(|| panics::catch(work)).await;
-        done.map_err(|e| e.to_string())?.map_err(|e| format!("a computation failed: {e}"))
+        panics::catch_blocking(work).await.map_err(|e| format!("a computation failed: {e}"))
     }
 }
 

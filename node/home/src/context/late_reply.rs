@@ -54,7 +54,7 @@ impl Drop for LastingCall {
             let on_late = self.on_late.clone();
             runtime.spawn(async move {
                 if let Ok(bytes) = call.await {
-                    on_late(&bytes);
+                    let _ = quorate_platform::panics::catch(|| on_late(&bytes));
                 }
                 drop(place);
             });

@@ -184,8 +184,9 @@ async fn collect(
     }
     if !calls.is_empty() {
         // Custodians that are no longer needed still log a release, so wait for their receipts.
-        let receipts = Box::pin(async move { while calls.next().await.is_some() {} });
-        tokio::spawn(quorate_platform::panics::catch_async(receipts));
+        quorate_platform::panics::spawn_caught(
+            async move { while calls.next().await.is_some() {} },
+        );
     }
     let elapsed_ms = cx.clock.mono().saturating_sub(asked);
     metrics::histogram!("quorate_home_quorum_seconds").record(elapsed_ms as f64 / 1000.0);

@@ -88,7 +88,7 @@ async fn deliver(
             by_session.entry(share.session.id).or_default().push(share);
         }
         let (cx, sessions, custodian) = (cx.clone(), sessions.clone(), custodian.clone());
-        tokio::spawn(async move {
+        quorate_platform::panics::spawn_caught(async move {
             for shares in by_session.into_values() {
                 request(&cx, &sessions, &custodian, shares).await;
             }

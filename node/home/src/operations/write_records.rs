@@ -134,7 +134,7 @@ impl Writers {
             }
             queue.push_back(job);
             if !busy {
-                tokio::spawn(run(self.clone(), data_keys.clone(), chat));
+                quorate_platform::panics::spawn_caught(run(self.clone(), data_keys.clone(), chat));
             }
         }
         wait.await.unwrap_or_else(|_| Err(OperationError::Unknown("the write's task ended".into())))

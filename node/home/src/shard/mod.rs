@@ -241,10 +241,7 @@ pub(crate) fn sleep_ms(ms: u64) -> tokio::time::Sleep {
 
 /// Runs file I/O or heavy cryptography outside the async runtime. A panic is an error.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    quorate_platform::spawn_blocking(|| panics::catch(work))
-        .await
-        .map_err(not_done)?
-        .map_err(not_done)
+    panics::catch_blocking(work).await.map_err(not_done)
 }
 
 #[cfg(test)]

@@ -202,7 +202,7 @@ async fn stream<H: HomeApi>(
     (from, to): (u64, u64),
 ) -> HttpResult<Body> {
     let (ready, mut pieces) = mpsc::channel::<Result<Bytes, HomeError>>(1);
-    let download = Box::pin(async move {
+    panics::spawn_caught(async move {
         let mut next = from;
         while next < to {
             let (index, start) = (next / u64::from(chunk_bytes), next % u64::from(chunk_bytes));
@@ -219,7 +219,6 @@ async fn stream<H: HomeApi>(
             }
         }
     });
-    tokio::spawn(panics::catch_async(download));
     let first = pieces.recv().await.transpose()?;
     let rest = futures::stream::poll_fn(move |context| pieces.poll_recv(context));
     // Because of `Content-Length`, the client sees an early end as an error, not as a short file.

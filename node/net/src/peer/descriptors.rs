@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use quorate_core::types::{NodeId, codec};
 use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_platform::join_few;
-use quorate_platform::spawn_blocking;
+use quorate_platform::panics::catch_blocking;
 use quorate_platform::system_rng;
 use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
@@ -86,7 +86,7 @@ impl DescriptorNews {
             let trust = trust.clone();
             let store =
                 move || -> WorkResult<bool> { Ok(trust.update(&serde_json::from_str(&json)?)?) };
-            if let Ok(Err(e)) = spawn_blocking(store).await {
+            if let Ok(Err(e)) = catch_blocking(store).await {
                 let why: String = e.to_string().escape_debug().take(300).collect();
                 crate::warn_throttled!(peer = %from, "ignored a descriptor: {why}");
             }

@@ -13,6 +13,7 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::codec;
 use quorate_deployment::pki::{CertIdentity, CertSource, TrustStore, ca, tls};
+use quorate_platform::panics;
 use quorate_platform::{TcpStream, system_rng};
 use rand::RngExt;
 use rustls_pki_types::ServerName;
@@ -164,7 +165,10 @@ async fn run(
             continue;
         };
         let mut refused = None;
-        let connecting = connect(&strong, &target, &mut refused);
+        let connecting = async {
+            let connected = panics::catch_async(Box::pin(connect(&strong, &target, &mut refused)));
+            connected.await.map_err(|e| format!("connecting failed: {e}"))?
+        };
         let connected = tokio::time::timeout(CONNECT_WAIT_MAX, connecting).await;
         strong.refused.lock().insert(target.clone(), refused);
         let trust = strong.trust.clone();
@@ -279,7 +283,7 @@ async fn serve(
                 match frame::read(&mut reader).await {
                     Ok(f) => {
                         heard.store(began.elapsed().as_millis() as u64, Ordering::Relaxed);
-                        deliver(&waiting, f);
+                        let _ = panics::catch(|| deliver(&waiting, f));
                     }
                     Err(e) => return e,
                 }

@@ -129,11 +129,10 @@ impl PeerServer {
                     return;
                 };
                 let (server, acceptor, stop) = (server.clone(), acceptor.clone(), stop.clone());
-                tokio::spawn(async move {
-                    let connection = std::pin::pin!(server.connection(acceptor, incoming));
+                panics::spawn_caught(async move {
                     tokio::select! {
                         () = stop.cancelled() => {}
-                        _ = panics::catch_async(connection) => {}
+                        () = server.connection(acceptor, incoming) => {}
                     }
                 });
             }

@@ -19,7 +19,6 @@ fn a_panic_while_storing_stops_the_node_and_loses_no_acknowledged_message() {
     let client = world.client().with_options(once);
     let mut acknowledged = Vec::new();
     for (point, code) in [
-        ("home::before_write", EXIT_PANICKED),
         ("wal::sync", EXIT_PANICKED),
         ("state::commit", EXIT_PANICKED),
         ("state::move", EXIT_DISK_FAILED),

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_bucket::{Bucket, BucketError};
 use quorate_log::archive::{ArchiveFile, ArchivedEntry, BundleFiles, EntryMetadata, bundle_range};
 use quorate_log::{Hash, leaf_hash};
-use quorate_platform::spawn_blocking;
+use quorate_platform::panics::catch_blocking;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -145,7 +145,7 @@ impl Folder {
         open: fn(&BundleFiles, &[u8]) -> Option<T>,
     ) -> ArchiveResult<T> {
         let (files, bytes) = (files.clone(), self.get(&file.name, file.bytes).await?);
-        let opened = spawn_blocking(move || open(&files, &bytes)).await.map_err(unavailable)?;
+        let opened = catch_blocking(move || open(&files, &bytes)).await.map_err(unavailable)?;
         opened.ok_or(ArchiveError::Damaged(file.name))
     }
 

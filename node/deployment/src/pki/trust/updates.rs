@@ -69,6 +69,7 @@ impl TrustStore {
         if !is_news(&known, new)? {
             return Ok(false);
         }
+        let _storing = quorate_platform::panics::storing();
         if let Some(dir) = &self.dir {
             store_update(dir, new)?;
         }

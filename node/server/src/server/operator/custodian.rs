@@ -138,7 +138,8 @@ impl Handle<ListErasuresAfter> for NodeState {
 
 async fn list_erasures(custodian: Custodian, after: Option<KeyId>) -> Reply<ErasuresView> {
     let unreadable = |e: String| Failure::unavailable(format!("cannot read the erasures: {e}"));
-    let page = quorate_platform::spawn_blocking(move || custodian.pending_erasures(after)).await;
+    let page =
+        quorate_platform::panics::catch_blocking(move || custodian.pending_erasures(after)).await;
     page.map_err(|e| unreadable(e.to_string()))?.map_err(|e| unreadable(e.0))
 }
 
@@ -153,7 +154,8 @@ impl Handle<GetOrder> for NodeState {
         let custodian = custodian(self)?.clone();
         // This may scan thousands of rows.
         let found =
-            quorate_platform::spawn_blocking(move || officers::order(&custodian, &order)).await;
+            quorate_platform::panics::catch_blocking(move || officers::order(&custodian, &order))
+                .await;
         let found =
             found.map_err(|e| Failure::unavailable(format!("cannot read the order: {e}")))??;
         found.ok_or_else(|| not_submitted("order", order))
