@@ -157,7 +157,7 @@ pub(super) struct ClusterState {
 struct Maintenance {
     cluster: WeakCluster,
     leader_since: BTreeMap<GroupId, Instant>,
-    members: BTreeMap<GroupId, BTreeSet<NodeId>>,
+    members: BTreeSet<NodeId>,
     warned: Vec<String>,
 }
 
@@ -176,12 +176,12 @@ impl Worker for Maintenance {
         metrics::gauge!("quorate_feature_level").set(cluster.feature_level());
         metrics::gauge!("quorate_feature_level_max").set(Build::current().level_max);
         cluster.maintain_disk().await;
+        cluster.note_removals(members);
         for group in cluster.groups() {
             rejoin::broadcast_acknowledged(&group, &cluster.0.router);
             let status = group.status();
             publish_metrics(&cluster.0.options.name, &status, group.rolled_back().len());
             cluster.update_addresses(&status);
-            cluster.note_removals(&group, members);
             cluster.spread(&group, &status, leader_since).await;
         }
         Ok(Next::After(MAINTAIN_EVERY))
@@ -318,7 +318,7 @@ impl Cluster {
         let maintenance = Maintenance {
             cluster: cluster.downgrade(),
             leader_since: BTreeMap::new(),
-            members: BTreeMap::new(),
+            members: BTreeSet::new(),
             warned: Vec::new(),
         };
         workers.add("maintain-cluster").start_after(MAINTAIN_EVERY).spawn(maintenance);
@@ -493,17 +493,17 @@ impl Cluster {
     /// Records removed members, so that their ids are refused permanently.
     ///
     /// Uses the applied membership, because an uncommitted one may still be reverted.
-    fn note_removals(&self, group: &Group, members: &mut BTreeMap<GroupId, BTreeSet<NodeId>>) {
-        let applied = group.reader().members();
-        let now: BTreeSet<NodeId> = applied.nodes().map(|(id, _)| *id).collect();
-        if now.is_empty() {
-            return;
+    /// A node counts as removed only when no group has it, because any group may need its vote.
+    pub(crate) fn note_removals(&self, members: &mut BTreeSet<NodeId>) {
+        let mut now = BTreeSet::new();
+        for group in self.groups() {
+            now.extend(group.reader().members().nodes().map(|(id, _)| *id));
         }
-        let before = members.insert(group.id(), now.clone()).unwrap_or_default();
+        let before = std::mem::replace(members, now.clone());
         let gone: BTreeSet<NodeId> =
             before.difference(&now).copied().filter(|id| *id != self.node()).collect();
         if !gone.is_empty() {
-            tracing::info!(group = group.id(), ?gone, "nodes were removed");
+            tracing::info!(?gone, "nodes were removed");
             self.0.router.known.mark_removed(&gone);
         }
     }

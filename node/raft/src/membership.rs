@@ -191,15 +191,7 @@ impl Cluster {
             self.update_addresses(&group.status());
             let leader = group.leadership().borrow().leader;
             let result = match leader {
-                // The next leader executes the removal. If none takes over, try again.
-                Some(l) if l == self.node() && change == Change::Remove(l) => {
-                    self.hand_over(group).await;
-                    Err("this node leads the group and is to be removed".into())
-                }
                 Some(l) if l == self.node() => group.change(change.clone()).await,
-                Some(l) if change == Change::Remove(l) => {
-                    Err(format!("node {l} leads and is to be removed: waiting for it to step down"))
-                }
                 Some(l) => {
                     let message = to_member::Change(group.id(), change.clone());
                     let sent = self.0.router.ask(l, message, CHANGE_WAIT_MAX).await;

@@ -424,6 +424,13 @@ impl Group {
                 None => "no leader".into(),
             });
         }
+        // The status already shows an uncommitted change, which the next leader may drop.
+        let applied = self.reader().members();
+        if !applied.voter_ids().eq(s.voters.keys().copied())
+            || applied.nodes().count() != s.voters.len() + s.learners.len()
+        {
+            return Err("the last change of members is not committed yet".into());
+        }
         let raft = self.raft();
         let done = match change {
             Change::AddLearner(id, address) => {
@@ -439,7 +446,13 @@ impl Group {
                 raft.change_membership(add, true).await
             }
             Change::Remove(id) if s.voters.contains_key(&id) => {
+                // The next leader executes the removal.
                 if id == self.node() {
+                    let others = s.voters.keys().filter(|other| **other != id);
+                    let lags = others.filter_map(|other| Some(((*s.lag.get(other)?)?, *other)));
+                    if let Some((_, next)) = lags.min() {
+                        self.transfer_to(next).await?;
+                    }
                     return Err("this node leads the group and is to be removed: leadership must move first".into());
                 }
                 let remove = ChangeMembers::RemoveVoters(BTreeSet::from([id]));

@@ -2,6 +2,7 @@
 //! memory store unless a node restarts.
 
 use crate::cluster::{Cluster, ClusterOptions};
+use crate::group::Change;
 use crate::group::{Group, ProposeError, ReadError};
 use crate::membership::MembershipError;
 use crate::storage::{Storage, StorageOptions};
@@ -300,7 +301,7 @@ async fn the_leader_finishes_an_interrupted_removal() {
             let is_done = leader.voters().len() < 3;
             if !is_done && members.membership().get_joint_config().len() == 1 {
                 // One poll proposes the change. Nobody would propose a second step.
-                let removal = leader.change(crate::group::Change::Remove(leader.node() % 3 + 1));
+                let removal = leader.change(Change::Remove(leader.node() % 3 + 1));
                 let _ = futures::FutureExt::now_or_never(removal);
                 std::thread::sleep(Duration::from_secs(1));
             }
@@ -311,6 +312,44 @@ async fn the_leader_finishes_an_interrupted_removal() {
     for n in nodes {
         n.kill().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_half_removed_node_still_votes_and_then_hands_over_its_last_group() {
+    let mut w = World::new(2, 2, StoreKind::Memory).await;
+    let nodes = w.start_all().await;
+    let leaving = leader(&nodes, 1).await.id;
+    let staying = &nodes[2 - leaving as usize];
+    let first_step = async {
+        while leader(&nodes, 0).await.group(0).change(Change::Remove(leaving)).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(WAIT, first_step).await.unwrap();
+    staying.cluster.note_removals(&mut [1, 2].into());
+    assert!(staying.cluster.removed_nodes().is_empty());
+    propose(&nodes, 1, b"needs both").await;
+    staying.cluster.remove_node(leaving).await.unwrap();
+    assert_eq!(propose(std::slice::from_ref(staying), 1, b"alone").await, 2);
+    for n in nodes {
+        n.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_repeated_removal_fails_while_it_is_uncommitted() {
+    let mut w = World::new(3, 1, StoreKind::Memory).await;
+    (w.raft.election_ms_min, w.raft.election_ms_max) = (3_000, 4_000);
+    let nodes = w.start_all().await;
+    propose(&nodes, 0, b"x").await;
+    let group = leader(&nodes, 0).await.group(0);
+    let (leaving, silent) = (group.node() % 3 + 1, (group.node() + 1) % 3 + 1);
+    nodes[silent as usize - 1].group(0).raft().shutdown().await.unwrap();
+    tokio::select! {
+        result = group.change(Change::Remove(leaving)) => panic!("{result:?}"),
+        () = until("it is proposed", || !group.status().has_member(leaving)) => {}
+    }
+    assert!(group.change(Change::Remove(leaving)).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
