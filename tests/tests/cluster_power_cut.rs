@@ -12,6 +12,9 @@
 //! goes through a quorum of custodians.
 
 #[allow(dead_code)] // The same holds as for `world`, which needs it.
+#[path = "deployment/nodes.rs"]
+mod nodes;
+#[allow(dead_code)] // The same holds as for `world`, which needs it.
 #[path = "deployment/simulated.rs"]
 mod simulated;
 #[allow(dead_code)] // Shared with the deployment tests, which use all of it.
