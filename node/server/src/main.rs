@@ -112,7 +112,7 @@ async fn serve(config: Config) -> Result<(), Exit> {
     // With a handler, a write beyond `ulimit -f` fails with an error instead of killing the process.
     let _file_too_large = listen(SignalKind::from_raw(libc::SIGXFSZ))?;
     let node = Node::start(config).await.map_err(|e| match e {
-        StartError::Storage(StorageError::Version { .. }) => {
+        StartError::Storage(StorageError::Version { .. } | StorageError::Candidate { .. }) => {
             Exit(EXIT_WRONG_VERSION as u8, e.to_string())
         }
         StartError::Disk { .. } => Exit(EXIT_DISK_FAILED as u8, e.to_string()),
