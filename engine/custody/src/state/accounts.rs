@@ -12,6 +12,7 @@ use quorate_authz::identity::{
     self, AccountChange, AccountHistory, AccountPayload, IdentityContext, IdentityRefusal,
     account_id,
 };
+use quorate_core::types::codec::DECODE_BYTES_MAX;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeploymentId, HomeId, StatementHash, WallMs};
 use quorate_log::Log;
@@ -77,7 +78,10 @@ fn check_size(
         _ if change.removes_rights() => HISTORY_WITH_REVOCATIONS_BYTES_MAX,
         _ => HISTORY_BYTES_MAX,
     };
-    let fits = tables::HISTORY.encode_row(&next).len() <= bytes_max;
+    let row = tables::HISTORY.encode_row(&next);
+    // The decoder's limit counts a small integer as up to 8 bytes, so the length proves too little.
+    let fits = row.len() <= bytes_max
+        && (row.len() <= DECODE_BYTES_MAX / 8 || tables::HISTORY.decode_row(row.to_vec()).is_ok());
     fits.then_some(next).ok_or(IdentityRefusal::Full)
 }
 
