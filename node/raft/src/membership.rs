@@ -143,7 +143,10 @@ impl Cluster {
     /// Removes `node` from every group. Its id is refused permanently.
     pub async fn remove_node(&self, node: NodeId) -> Result<(), MembershipError> {
         let statuses: Vec<GroupStatus> = self.groups().iter().map(Group::status).collect();
-        if !statuses.iter().any(|s| s.has_member(node)) {
+        // An earlier attempt may have left the removal uncommitted.
+        let has_applied =
+            |group: &Group| group.reader().members().nodes().any(|(id, _)| *id == node);
+        if !statuses.iter().any(|s| s.has_member(node)) && !self.groups().iter().any(has_applied) {
             return Err(MembershipError::NoMember(node));
         }
         if statuses.iter().any(|s| s.voters.len() == 1 && s.voters.contains_key(&node)) {
