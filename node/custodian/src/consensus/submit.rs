@@ -178,7 +178,8 @@ impl Proposer {
             Some(turn) => {
                 let task = tokio::spawn(async move {
                     let _turn = turn;
-                    propose.await
+                    let done = quorate_platform::panics::catch_async(propose).await;
+                    done.map_err(|e| SubmitError::Unknown(e.to_string()))?
                 });
                 task.await.map_err(|e| SubmitError::Unknown(e.to_string()))??
             }

@@ -298,10 +298,12 @@ impl PeerServer {
         tokio::spawn(async move {
             #[cfg(debug_assertions)]
             let request = frame.body.clone();
-            let answer = match is_drill {
-                true => registered.service.answer_drill(from, frame.body),
-                false => registered.service.answer_from(from, source, frame.body),
-            };
+            let answer = std::pin::pin!(async {
+                match is_drill {
+                    true => registered.service.answer_drill(from, frame.body).await,
+                    false => registered.service.answer_from(from, source, frame.body).await,
+                }
+            });
             let result = match panics::catch_async(answer).await {
                 Ok(Ok(answer)) if answer.body.len() > BODY_BYTES_MAX => {
                     Err(ServiceError::Failed(format!("the reply has {} bytes", answer.body.len())))

@@ -154,6 +154,11 @@ fn catch_damage<T>(
     panics::catch(work).map_err(backend(path, "the database"))?
 }
 
+/// Like [`catch_damage`], for a read of the tree.
+fn catch_read<T>(read: impl FnOnce() -> Result<T, KvError>) -> Result<T, KvError> {
+    panics::catch(read).map_err(|_| kv("a read of state.redb panicked; the file may be damaged"))?
+}
+
 impl RedbStore {
     pub fn open(path: &Path, cache_bytes: usize) -> Result<Self, StoreError> {
         // A power cut while redb lays out a new file leaves one that it cannot
@@ -526,16 +531,20 @@ impl Tree {
 
     /// Returns the first key in the span's direction, without copying its value.
     fn first_key(&self, span: Span<'_>) -> Result<Option<Vec<u8>>, KvError> {
-        let mut range = self.rows.range(span.bounds()).map_err(kv)?;
-        let row = if span.reverse { range.next_back() } else { range.next() };
-        Ok(row.transpose().map_err(kv)?.map(|(key, _)| key.value().to_vec()))
+        let mut first = None;
+        self.visit(Span { limit: 1, ..span }, &mut |key, _| {
+            first = Some(key.to_vec());
+            Ok(())
+        })?;
+        Ok(first)
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
         if self.fences.exclude_key(key, |table| self.fence(table)) {
             return Ok(None);
         }
-        self.lookups.get(key, || Ok(self.rows.get(key).map_err(kv)?.map(|v| v.value().to_vec())))
+        let read = || Ok(self.rows.get(key).map_err(kv)?.map(|v| v.value().to_vec()));
+        self.lookups.get(key, || catch_read(read))
     }
 
     fn span(&self, span: Span<'_>) -> Result<Vec<Row>, KvError> {
@@ -551,10 +560,14 @@ impl Tree {
         if span.is_empty() || self.fences.exclude_span(span, |table| self.fence(table)) {
             return Ok(());
         }
-        let mut range = self.rows.range(span.bounds()).map_err(kv)?;
+        self.visit(span, visit)
+    }
+
+    fn visit(&self, span: Span<'_>, visit: RowVisitor<'_>) -> Result<(), KvError> {
+        let mut range = catch_read(|| self.rows.range(span.bounds()).map_err(kv))?;
+        let mut next = || if span.reverse { range.next_back() } else { range.next() };
         for _ in 0..span.limit {
-            let row = if span.reverse { range.next_back() } else { range.next() };
-            let Some((key, value)) = row.transpose().map_err(kv)? else { break };
+            let Some((key, value)) = catch_read(|| next().transpose().map_err(kv))? else { break };
             visit(key.value(), value.value())?;
         }
         Ok(())
@@ -669,6 +682,8 @@ mod tests {
         let mut pages = file.chunks_mut(PAGE_BYTES as usize);
         pages.find(|page| page.windows(500).any(|row| row == [100; 500])).unwrap().fill(0);
         std::fs::write(&path, file).unwrap();
+        let view = store.view().unwrap();
+        assert!(view.get(&[1, 100]).is_err() && view.rows_after(None, 200).is_err());
 
         store.commit(change(&[100, 250], RECENT_BYTES_MIN), false).unwrap();
         join(store.mover.lock().take());
