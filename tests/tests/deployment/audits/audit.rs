@@ -183,6 +183,8 @@ fn a_custodian_that_releases_without_a_lasting_entry_is_found_by_its_receipts() 
     for chat in &chats {
         assert_eq!(world.texts(chat), ["a record"]);
     }
+    // The home writes receipts to its journal a moment after the reads, or when it stops.
+    world.d.stop(&home).unwrap();
     world.d.start_all().unwrap();
     world.wait_ready();
     let scratch = world.scratch().to_owned();
