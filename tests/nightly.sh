@@ -12,7 +12,7 @@
 #   deny          licences, sources and known vulnerabilities of the crates; needs the internet, or $ADVISORIES_OFFLINE
 #   simulation    new seeds for 40 minutes, each the whole life of a deployment
 #   seeds         whole lives must repeat exactly, and random ones must find every planted fault
-#   scripts       the slow simulation tests with fixed steps or a fixed seed, and those of failures that were fixed
+#   readme        the two commands of the README, without optimisation and without real chats
 #   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
 #   attacks       the long tests of real processes
 #   typescript    all tests of the TypeScript SDK and of the chat app
@@ -40,8 +40,8 @@ results=${NIGHTLY_DIR:-target/nightly-results}
 mapfile -t all_parts < <(sed -n '2,/^set /s/^#   \([a-z-]\+\)  .*/\1/p' tests/nightly.sh)
 
 run_tests() {
-    cargo build --locked --workspace --bins
-    cargo test --locked -p quorate-tests --test "$@"
+    cargo build --locked --profile nightly --workspace --bins
+    cargo test --locked --profile nightly -p quorate-tests --test "$@"
 }
 # Selects the packaged node, and tools of the profile `nightly`, for the rest of the part.
 use_package() {
@@ -68,10 +68,12 @@ part_deny() {
     for copy in "${CARGO_HOME:-$HOME/.cargo}"/advisory-dbs/*/; do git -C "$copy" log -1 --format='Advisories of %cs, commit %h.'; done
 }
 part_simulation() { cargo run --locked --profile nightly -p quorate-simulation -- --minutes 40 --out target/simulation; }
-# The part `seeds` runs the ignored simulation tests with these words in their names, and `scripts` runs the others.
-many_lives=(with_random_seeds whole_lives_repeat)
-part_seeds() { cargo test --locked --profile nightly -p quorate-simulation -- --ignored --nocapture "${many_lives[@]}"; }
-part_scripts() { cargo test --locked -p quorate-simulation -- --ignored "${many_lives[@]/#/--skip=}"; }
+part_seeds() { cargo test --locked --profile nightly -p quorate-simulation -- --ignored --nocapture with_random_seeds whole_lives_repeat; }
+part_readme() {
+    unset QUORATE_TEST_EXPORT
+    cargo run -- demo
+    cargo test --workspace
+}
 part_exhaustive() {
     cargo test --locked -p quorate-home --lib -- --ignored
     cargo test --locked -p quorate --test telegram -- --ignored
@@ -92,7 +94,7 @@ part_typescript() {
 part_install() {
     install_packaging_tools
     [ -x /opt/docker-compose/bin/docker-compose ] || micromamba create -q -y -p /opt/docker-compose -c conda-forge docker-compose
-    cargo build --locked -p quorate --example manuals
+    cargo build --locked --profile nightly -p quorate --example manuals
     run_tests deployment -- --ignored --test-threads 1 lifecycle::install
 }
 part_demo() {

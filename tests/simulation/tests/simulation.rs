@@ -149,7 +149,7 @@ fn plan(seed: u64, steps: &str) -> String {
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn a_whole_life_passes() {
     let ran = simulate("--seed 1 --shrink-minutes 0", "", None);
     ran.assert_passed();
@@ -158,7 +158,7 @@ fn a_whole_life_passes() {
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn runs_with_faults_repeat_exactly_and_differ_between_seeds() {
     // The backup makes the trace depend on the home's stored rows, too.
     let steps = "forward 1, forward 2, back-up 1, \
@@ -243,27 +243,27 @@ finds_planted_fault! {
     an_ignored_takedown_is_found: MODERATION,
     a_fork_of_the_charter_is_found: CHARTER,
     a_home_that_reaches_a_chat_of_the_other_is_found: OTHER_HOME,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     a_missing_message_is_found: DURABILITY,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     a_deletion_that_never_ends_is_found: DELETION,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     a_deleted_chat_whose_keys_stay_is_found: DELETED_CHAT,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     a_release_without_a_log_entry_is_found: LOGGING,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     a_change_that_a_stream_misses_is_found: MISSED_CHANGE,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     a_restore_that_never_ends_is_found: PROGRESS,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     an_audit_that_a_bug_makes_unclean_is_found: HONEST_AUDIT,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     an_audit_that_misses_a_hidden_release_is_found: DISHONEST_AUDIT,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     a_failing_worker_that_the_status_hides_is_found: VISIBLE_FAILURE,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     a_panic_is_found: NO_CRASH,
-    #[ignore = "nightly: slow in a debug build"]
+    #[ignore = "slow"]
     entries_that_are_dropped_before_their_upload_are_found: LOST_BUNDLE,
 }
 
@@ -277,7 +277,7 @@ fn a_cancelled_deletion_loses_nothing_in_a_restore() {
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn the_same_steps_pass_without_planted_faults() {
     let steps = ALL_PLANTED.map(|fault| fault.steps).join(", repair 1, ");
     simulate("--replay steps", &plan(4, &steps), None).assert_passed();
@@ -300,7 +300,7 @@ fn a_home_can_neither_reach_nor_stop_the_chats_of_the_other() {
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn orders_moves_restores_and_closings_cover_a_home_that_joins_later() {
     assert_all_take_effect(
         "send 1, add-home 1, send 2, back-up 1, restore 1, export 1, open-order 1, \
@@ -309,7 +309,7 @@ fn orders_moves_restores_and_closings_cover_a_home_that_joins_later() {
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn archiving_loses_no_entry_to_crashes_or_damaged_files() {
     assert_all_take_effect(
         "crash-while-archiving 1, damage-archive 1, decide-budget 1, audit 1, stop-archive 1",
@@ -317,14 +317,14 @@ fn archiving_loses_no_entry_to_crashes_or_damaged_files() {
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn a_drill_opens_a_backup_from_before_a_move_and_its_audit_is_clean() {
     let steps = "send 1, send 2, send 3, back-up 1, replace-custodian 1, wait 3, restore-drill 1";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn an_audit_names_the_custodian_that_released_for_a_forged_or_expired_grant() {
     let steps = "send 1, custodian-skips-grant-check 1, repair 1, custodian-skips-grant-check 2, \
                  repair 1, custodian-skips-grant-check 3";
@@ -338,7 +338,7 @@ fn an_audit_names_the_custodian_that_released_for_a_forged_or_expired_grant() {
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn a_restored_copy_costs_the_running_home_nothing() {
     let steps = "send 1, send 2, back-up 1, restore-beside-home 1, use-second-home 1, \
                  use-second-home 2, send 3, restore 1, use-second-home 3";
@@ -353,21 +353,21 @@ fn freezes_and_cancellations_keep_the_keys_that_a_hostile_home_asks_to_erase() {
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn a_cancelled_deletion_ends_after_its_retry() {
     let steps = "send 1, send 2, delete 3, delete 4, cancel-erasures 1";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn a_deletion_ends_although_its_signer_rejoins_with_a_later_epoch() {
     let steps = "send 5, send 6, delete 1, rejoin-with-altered-link 1";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn a_failed_run_is_shrunk_told_in_words_and_replayed_from_its_file() {
     let switch = Some(("QUORATE_PLANTED", "freeze-unchecked"));
     let steps = "send 1, freeze-everywhere 1, home-asks-for-shares 1, read 1";
@@ -397,7 +397,7 @@ fn each_known_failure_still_occurs() {
 }
 
 #[test]
-#[ignore = "nightly: slow in a debug build"]
+#[ignore = "slow"]
 fn no_fixed_failure_returns() {
     let scripts: toml::Table = include_str!("../fixed-failures.toml").parse().unwrap();
     let failed = Vec::from_iter(scripts.iter().filter_map(|(name, steps)| {

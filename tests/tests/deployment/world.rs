@@ -43,7 +43,7 @@ pub const POLL: Duration = Duration::from_millis(100);
 const RUN_MAX: Duration = Duration::from_secs(60);
 
 /// Deployments that run at once. Most of a test is waiting, but more would delay elections on two cores.
-const SLOTS: u16 = 4;
+const SLOTS: u16 = 5;
 /// The slots' ports are below those that the kernel and `quorate dev` choose from.
 const FIRST_PORT: u16 = 8_200;
 const PORTS_PER_SLOT: u16 = 150;

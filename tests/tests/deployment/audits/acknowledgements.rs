@@ -61,7 +61,7 @@ fn events(file: &Path, event: &str, kind: &str) -> usize {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn an_accepted_rollback_is_reported_once_and_closed_by_a_signed_acknowledgement() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let kept = first_audit(&world);

@@ -146,7 +146,7 @@ fn hand_over(dev: &Path, to: &Path) {
 }
 
 #[test]
-#[ignore = "nightly: 24 s of processor time"]
+#[ignore = "slow"]
 fn a_newcomer_follows_the_audit_guide_against_quorate_dev_and_every_command_succeeds() {
     let (slot, temporary) = (Slot::acquire(), tempfile::tempdir().unwrap());
     let desk = temporary.path();

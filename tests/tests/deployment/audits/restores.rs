@@ -37,7 +37,7 @@ fn work(world: &World, chat: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 15 s of processor time"]
+#[ignore = "slow"]
 fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, kept) = (world.chat("restored"), world.scratch().join("kept"));
@@ -74,7 +74,7 @@ fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
 }
 
 #[test]
-#[ignore = "nightly: 11 s of processor time"]
+#[ignore = "slow"]
 fn each_rollback_of_a_home_is_a_finding_of_its_own() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, kept, key) =

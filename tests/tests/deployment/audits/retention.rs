@@ -40,7 +40,7 @@ pub(super) fn enter(world: &World, accounts: &str) -> Value {
 }
 
 #[test]
-#[ignore = "nightly: 23 s of processor time"]
+#[ignore = "slow"]
 fn audited_entries_go_and_whoever_kept_them_can_still_tell() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     world.d.stop(&node("ch", 1)).unwrap();

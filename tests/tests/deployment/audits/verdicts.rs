@@ -109,7 +109,7 @@ fn copy_of(kept: &Path, name: &str) -> PathBuf {
 }
 
 #[test]
-#[ignore = "nightly: 16 s of processor time"]
+#[ignore = "slow"]
 fn a_custodian_cannot_hide_a_release_a_freeze_or_an_officer_behind_a_second_log() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let kept = first_audit(&world);
@@ -392,7 +392,7 @@ fn an_audit_that_cannot_read_every_log_is_never_clean_and_blames_nobody() {
 
 /// Receipts and fault tolerance are judged only after a minute, by a date that lags a minute.
 #[test]
-#[ignore = "nightly: waits until the first releases are old enough to be judged"]
+#[ignore = "slow"]
 fn an_honest_deployment_stays_clean_under_traffic() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let kept = first_audit(&world);

@@ -232,7 +232,7 @@ fn restart_ahead(world: &mut World, cluster: &str, ms: u64) {
 }
 
 #[test]
-#[ignore = "nightly: 11 s of processor time"]
+#[ignore = "slow"]
 fn an_absent_account_closes_by_the_clocks_of_a_majority() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let [anna, bo, cem] = ["anna", "bo", "cem"].map(|name| Person::log_in(&world, name));

@@ -254,7 +254,7 @@ impl Drop for Watch {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn watch_follows_old_and_new_chats_across_nodes_until_its_device_is_revoked() {
     let mut w = World::start(&topology(3, [1; 3], ""));
     let [laptop, bo] = ["anna", "bo"].map(|name| Device::log_in(&w, name));

@@ -164,7 +164,7 @@ fn shares_to_find(w: &World, name: &str) -> usize {
 }
 
 #[test]
-#[ignore = "nightly: 10 s of processor time"]
+#[ignore = "slow"]
 fn cached_titles_need_no_key_and_go_with_their_chat_a_restore_or_the_device() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     check_title_cache(w, 10);

@@ -65,7 +65,7 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
 }
 
 #[test]
-#[ignore = "nightly: 24 s of processor time"]
+#[ignore = "slow"]
 fn a_drill_times_a_freeze_notified_cut_off_and_through_a_restart() {
     let slot = Slot::acquire();
     let dir = tempfile::tempdir().unwrap();

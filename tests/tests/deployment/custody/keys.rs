@@ -121,7 +121,7 @@ fn holds_nothing_of(vault: &Path, texts: &[&str]) {
 }
 
 #[test]
-#[ignore = "nightly: 20 s of processor time"]
+#[ignore = "slow"]
 fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     let mut world = World::start(&topology(1, [3, 1, 1], ""));
     let chat = world.chat("behind shares");

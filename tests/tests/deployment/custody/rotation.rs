@@ -159,7 +159,7 @@ fn rotated(world: &World, name: &NodeName) {
 /// Property P6: current keys cannot open an old image, and its keys cannot open current state.
 /// The image still opens with its own root key, so its shares count as not destroyed.
 #[test]
-#[ignore = "nightly: 16 s of processor time"]
+#[ignore = "slow"]
 fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     for n in 0..4 {
@@ -400,7 +400,7 @@ const POINTS: [&str; 7] = [
 ];
 
 #[test]
-#[ignore = "nightly: 89 s of processor time"]
+#[ignore = "slow"]
 fn a_leader_that_dies_at_any_step_of_a_rotation_loses_no_share() {
     let Some(mut world) = World::simulated(&topology(1, [3, 1, 1], "")) else { return };
     let chats: Vec<String> = (0..6).map(|n| world.chat(&format!("chat {n}"))).collect();

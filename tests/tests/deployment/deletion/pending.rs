@@ -54,7 +54,7 @@ pub(crate) fn lose_and_restore_home(world: &World, backup: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 11 s of processor time"]
+#[ignore = "slow"]
 fn a_stolen_phone_ends_no_chat_even_if_the_home_is_lost_twice() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, backup) = (group(&world), world.scratch().join("backup").display().to_string());
@@ -172,7 +172,7 @@ fn beyond_a_hundred_foreign_messages_a_deletion_is_pending_and_members_are_told(
 }
 
 #[test]
-#[ignore = "nightly: 11 s of processor time"]
+#[ignore = "slow"]
 fn a_pending_deletion_ends_although_its_epoch_got_a_new_key_after_the_revocation() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
@@ -185,7 +185,7 @@ fn a_pending_deletion_ends_although_its_epoch_got_a_new_key_after_the_revocation
 }
 
 #[test]
-#[ignore = "nightly: 11 s of processor time"]
+#[ignore = "slow"]
 fn a_pending_deletion_that_a_restore_postponed_destroys_the_keys_of_that_time() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, backup) = (group(&world), world.scratch().join("backup").display().to_string());

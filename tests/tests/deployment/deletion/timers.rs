@@ -192,7 +192,7 @@ fn check_metadata_after_a_year(world: &mut World, chat: &str, deletion: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 17 s of processor time"]
+#[ignore = "slow"]
 fn timers_end_on_time_despite_wrong_clocks_and_the_home_forgets_within_a_year() {
     if crate::world::libfaketime("timers").is_none() {
         return;

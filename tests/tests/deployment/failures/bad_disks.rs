@@ -124,7 +124,7 @@ fn a_node_whose_files_somebody_removed_does_not_go_on_as_if_they_were_there() {
 }
 
 #[test]
-#[ignore = "nightly: 19 s of processor time"]
+#[ignore = "slow"]
 fn a_node_whose_disk_is_nearly_full_stops_copying_until_there_is_space() {
     if skipped("full disk") {
         return;

@@ -104,7 +104,7 @@ fn wait_refusing(world: &World, name: &NodeName, chat: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 11 s of processor time"]
+#[ignore = "slow"]
 fn wrong_clocks_cause_no_refusals_and_no_wrong_dates() {
     let Some(library) = crate::world::libfaketime("wrong clocks") else { return };
     let mut world = World::lay_out(&topology(3, [3, 1, 1], ""));

@@ -53,7 +53,7 @@ fn kill_9_of_one_node_in_every_cluster_at_once_loses_nothing_acknowledged() {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn sigterm_hands_leaders_over_and_exits_0_without_an_election_pause() {
     let mut world = World::lay_out(&topology(3, [1; 3], ""));
     // An election begins at least 11 s after the last heartbeat, so a slow request is not

@@ -194,7 +194,7 @@ fn a_full_home_on_redb_finishes_deletions_and_then_accepts_writes() {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn a_full_home_on_sled_finishes_deletions_and_then_accepts_writes() {
     // During a rebuild the disk looks empty, so writing until a refusal can store more than fits.
     a_full_home_deletes_and_writes_again("sled", 160, 30);

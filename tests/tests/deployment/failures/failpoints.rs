@@ -83,13 +83,13 @@ async fn open_one(client: &Client) -> String {
 }
 
 #[test]
-#[ignore = "nightly: 91 s of processor time"]
+#[ignore = "slow"]
 fn a_home_that_crashes_at_any_step_loses_nothing_and_deals_no_epoch_twice() {
     crash_at_each(&HOME_POINTS);
 }
 
 #[test]
-#[ignore = "nightly: 52 s of processor time"]
+#[ignore = "slow"]
 fn a_custodian_that_crashes_at_any_step_loses_nothing_and_keeps_no_second_share() {
     crash_at_each(&CUSTODIAN_POINTS);
 }

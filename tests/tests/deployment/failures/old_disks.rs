@@ -43,7 +43,7 @@ pub(crate) fn not_ready(world: &World, name: &NodeName, why: &str) -> String {
 }
 
 #[test]
-#[ignore = "nightly: 17 s of processor time"]
+#[ignore = "slow"]
 fn a_home_node_with_an_old_disk_is_closed_and_replaced_while_writes_go_on() {
     let mut world = World::start(&topology(3, [1; 3], ""));
     let chats: Vec<String> = (0..3).map(|i| world.chat(&format!("chat {i}"))).collect();

@@ -27,7 +27,7 @@ pub(super) fn at(world: &World, home: &str, args: &[&str]) -> Value {
 }
 
 #[test]
-#[ignore = "nightly: 14 s of processor time"]
+#[ignore = "slow"]
 fn an_audit_is_clean_only_with_one_journal_of_each_home() {
     let Some(world) = World::simulated(&super::topology("")) else { return };
     let (key, scratch) = (auditor(&world), world.scratch());

@@ -25,7 +25,7 @@ fn move_shares(world: &World, home: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn a_custodian_leaves_only_when_every_home_has_moved_its_keys() {
     let Some(mut world) = World::simulated(&topology("")) else { return };
     let clients = [HOME, SECOND_HOME].map(|home| world.client_of(home));

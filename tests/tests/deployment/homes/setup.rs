@@ -81,7 +81,7 @@ fn company(world: &World, name: &str) -> Shell {
 }
 
 #[test]
-#[ignore = "nightly: 17 s of processor time"]
+#[ignore = "slow"]
 fn a_home_joins_a_running_deployment_and_is_removed_again() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let old = chat_at(&world, HOME);
@@ -227,7 +227,7 @@ fn check_that_a_merge_reunites(world: &World) {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn competing_revisions_do_not_divide_custodians_and_none_drops_one_too_early() {
     let mut four = super::topology("");
     let mut nz = four.custodians[0].clone();

@@ -46,7 +46,7 @@ fn suggestion(world: &World, custodian: &str, chat: ChatId) -> String {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (laptop, phone) = Device::pair(&world, "anna");

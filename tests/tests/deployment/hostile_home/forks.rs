@@ -223,7 +223,7 @@ fn an_unconfirmed_revocation_is_reported_as_possibly_in_force() {
 }
 
 #[test]
-#[ignore = "nightly: 14 s of processor time"]
+#[ignore = "slow"]
 fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
     let Some(mut world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let [anna, boris, cy, dora, emil, finn] =

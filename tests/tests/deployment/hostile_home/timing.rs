@@ -176,7 +176,7 @@ fn revoked_device() -> ShareResult {
 }
 
 #[test]
-#[ignore = "nightly: 11 s of processor time"]
+#[ignore = "slow"]
 fn one_wrong_clock_of_three_moves_no_time_and_opens_nothing() {
     let mut world = World::start(&topology(1, [3, 1, 1], ""));
     let began = now_ms();

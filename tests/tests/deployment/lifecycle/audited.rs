@@ -92,7 +92,7 @@ fn execute_order(world: &mut World, chat: &str) -> [String; 4] {
 }
 
 #[test]
-#[ignore = "nightly: two moves, a restore and eight audits"]
+#[ignore = "slow"]
 fn an_honest_deployment_audits_as_clean_after_each_event_of_its_life() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("audited");

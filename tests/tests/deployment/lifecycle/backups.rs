@@ -201,7 +201,7 @@ fn verify_gives_no_verdict_on_a_backup_that_is_pruned_meanwhile() {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn a_backup_waits_for_a_throttled_bucket_makes_room_in_a_full_one_and_asks_little() {
     let (mut world, s3) = (World::start(&topology(1, [1; 3], "")), FaultyS3::start());
     let (chat, sh) = (own_chat(&world), Shell::of(&world));

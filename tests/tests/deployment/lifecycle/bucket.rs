@@ -150,7 +150,7 @@ fn fails(ran: Ran, code: i32, text: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 17 s of processor time"]
+#[ignore = "slow"]
 fn objects_move_to_a_bucket_and_back_while_they_are_read_and_written() {
     let Some(mut s) = Scene::start(3) else { return };
     let (mut photos, deleted) = (vec![s.upload(1), s.upload(3)], s.upload(1));

@@ -122,7 +122,7 @@ fn a_drill_works_after_a_takeover_and_fails_in_a_freeze_or_after_seven_days() {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn neither_a_drill_nor_a_replaced_home_changes_the_bucket_or_the_target() {
     let (mut world, s3) = (World::lay_out(&topology(1, [1; 3], "")), FaultyS3::start());
     check_bucket_every(&world, 10);

@@ -18,7 +18,7 @@ fn assert_ends(ran: &Ran, code: i32, error: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 15 s of processor time"]
+#[ignore = "slow"]
 fn a_node_starts_from_its_token_and_replaces_invalid_certificates_by_itself() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     let shell = Shell::at(&world, HOME, 1);

@@ -199,7 +199,7 @@ fn assert_prints(ran: &Ran, code: i32, texts: &[&str]) {
 }
 
 #[test]
-#[ignore = "nightly: 29 s of processor time"]
+#[ignore = "slow"]
 fn seven_companies_follow_the_guide_to_the_first_message_and_replace_a_lost_custodian() {
     if Shell::new(Path::new("/")).execute("unshare --net --pid --fork ip link").code != Some(0) {
         return quorate_tests::shared::skip("seven companies", "needs root and iproute2");

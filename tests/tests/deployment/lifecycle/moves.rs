@@ -273,7 +273,7 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
 }
 
 #[test]
-#[ignore = "nightly: 18 s of processor time"]
+#[ignore = "slow"]
 fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_hold() {
     let mut world = World::lay_out(&four(&ALL));
     start(&mut world, &ALL);
@@ -347,7 +347,7 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
 }
 
 #[test]
-#[ignore = "nightly: 15 s of processor time"]
+#[ignore = "slow"]
 fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
     let Some(mut world) = World::simulated(&four(&CUSTODIANS)) else { return };
     let ([before], shell) = (chats(&world), Shell::at(&world, HOME, 1));
@@ -406,7 +406,7 @@ fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
 }
 
 #[test]
-#[ignore = "nightly: 18 s of processor time"]
+#[ignore = "slow"]
 fn a_refresh_survives_crashes_liars_and_a_home_from_before_it() {
     let mut world = World::lay_out(&four(&ALL));
     start(&mut world, &ALL);
@@ -454,7 +454,7 @@ fn a_refresh_survives_crashes_liars_and_a_home_from_before_it() {
 }
 
 #[test]
-#[ignore = "nightly: three moves and two restores"]
+#[ignore = "slow"]
 fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     let mut world = World::lay_out(&four(&CUSTODIANS));
     restart(&mut world, "ch", &[("QUORATE_PLANTED", "dealer-lies")]);

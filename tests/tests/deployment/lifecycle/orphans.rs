@@ -12,7 +12,7 @@ fn keys_of(deletion: &Value) -> usize {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn repeated_deletions_end_in_a_lost_chat_and_after_the_revocation_of_their_device() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, target) = (own_chat(&world), world.scratch().join("target").display().to_string());

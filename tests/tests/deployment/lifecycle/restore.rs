@@ -228,7 +228,7 @@ fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
 }
 
 #[test]
-#[ignore = "nightly: 13 s of processor time"]
+#[ignore = "slow"]
 fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let crash_at = |world: &mut World, point: &str| {
@@ -334,7 +334,7 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
 }
 
 #[test]
-#[ignore = "nightly: 15 s of processor time"]
+#[ignore = "slow"]
 fn a_restore_pages_through_many_chats_and_a_home_without_one_cannot_replace_the_backups() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let target = world.scratch().join("target").display().to_string();

@@ -30,7 +30,7 @@ fn assert_readable(world: &mut World, chat: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 15 s of processor time"]
+#[ignore = "slow"]
 fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_say_so() {
     const STATUS: &str = "incidents#a-permission-waits/1";
     let (mut world, chat) = start();

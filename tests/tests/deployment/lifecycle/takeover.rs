@@ -84,7 +84,7 @@ fn restart(world: &mut World, cluster: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 14 s of processor time"]
+#[ignore = "slow"]
 fn a_restore_replaces_the_running_home_and_can_be_reversed() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, target) = back_up_a_chat(&world);
@@ -144,7 +144,7 @@ fn a_restore_replaces_the_running_home_and_can_be_reversed() {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn of_two_racing_restores_one_is_served_and_a_reversal_names_what_it_destroyed() {
     let world = World::start(&topology(1, [1; 3], ""));
     let (chat, target) = back_up_a_chat(&world);

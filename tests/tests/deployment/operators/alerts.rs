@@ -208,7 +208,7 @@ fn unknown_metrics<'a>(prometheus: &Prometheus, rules: &'a str) -> Vec<&'a str> 
 }
 
 #[test]
-#[ignore = "nightly: 39 s of processor time"]
+#[ignore = "slow"]
 fn five_outages_raise_the_right_alerts_and_their_runbooks_name_the_cause() {
     let (Some(server), Some(promtool)) = (program("prometheus"), program("promtool")) else {
         return;

@@ -13,7 +13,7 @@ fn bench(world: &World, arguments: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "nightly: 99 s of processor time"]
+#[ignore = "nightly: fills a deployment twice"]
 fn scale_fills_a_deployment_and_the_next_run_continues() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let table = bench(&world, &["bench", "scale", "--messages", "100"]);

@@ -165,7 +165,7 @@ pub(crate) fn check_names_other_home(world: &World, other: &str) {
 }
 
 #[test]
-#[ignore = "nightly: 21 s of processor time"]
+#[ignore = "slow"]
 fn a_viewer_gets_true_pages_in_a_real_browser_and_support_bundles_without_secrets() {
     let Some(program) = chromium() else { return };
     let mut world = World::lay_out(&topology(1, [1; 3], ""));

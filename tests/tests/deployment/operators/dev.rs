@@ -45,7 +45,7 @@ fn stop_reading(mut child: Child) -> String {
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn an_old_and_moved_dev_deployment_works_and_commands_end_with_their_reader() {
     if crate::world::libfaketime("an old dev deployment").is_none() {
         return;

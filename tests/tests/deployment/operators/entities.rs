@@ -79,7 +79,7 @@ fn new_node(world: &mut World, role: &str, cluster: &str, id: u64) {
 }
 
 #[test]
-#[ignore = "nightly: 22 s of processor time"]
+#[ignore = "slow"]
 fn nodes_made_by_new_node_join_and_carry_their_cluster() {
     let mut world = World::start(&topology(3, [3, 1, 1], ""));
     let chat = world.chat("new nodes");

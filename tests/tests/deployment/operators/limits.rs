@@ -124,7 +124,7 @@ fn decide(world: &World, action: &[&str]) {
 }
 
 #[test]
-#[ignore = "nightly: 30 s of processor time"]
+#[ignore = "slow"]
 fn officers_speed_up_an_export_and_a_bot_and_the_audit_follows_them() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     for n in 0..CHATS {

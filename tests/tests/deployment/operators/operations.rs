@@ -168,7 +168,7 @@ fn reads_only_with_ch(world: &mut World, chat: &str, texts: &[&str]) {
 }
 
 #[test]
-#[ignore = "nightly: 13 s of processor time"]
+#[ignore = "slow"]
 fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
     let mut world = World::start(&topology(1, [3, 1, 1], ""));
     let chat = world.chat("membership");

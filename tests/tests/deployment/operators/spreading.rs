@@ -148,7 +148,7 @@ fn people_refuse_the_thief(world: &World, ada: &Shell, stolen: &Arc<CertSource>)
 }
 
 #[test]
-#[ignore = "nightly: 12 s of processor time"]
+#[ignore = "slow"]
 fn new_nodes_revocations_and_rotations_reach_all_companies() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let chat = world.chat("spreading");
