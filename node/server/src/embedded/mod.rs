@@ -14,13 +14,17 @@ use layout::{Layout, NodeLayout};
 use quorate_core::types::PolicyId;
 use quorate_deployment::config::{Config, ConfigError};
 use quorate_platform::join_few;
-use std::collections::BTreeMap;
+use quorate_raft::storage::group_dir;
+use quorate_raft::store::{self, StoreKind};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 const READY_POLL: Duration = Duration::from_millis(100);
 
+/// Longer than any call that a task of a stopped node can still wait for.
+const STORE_WAIT_MAX: Duration = Duration::from_secs(60);
 /// An address that refuses connections.
 const NOWHERE: &str = "127.0.0.1:1";
 
@@ -40,13 +44,20 @@ pub enum EmbeddedError {
 pub struct Embedded {
     pub layout: Layout,
     nodes: BTreeMap<(String, u64), Node>,
+    /// The clusters that have run in this process before.
+    stopped: BTreeSet<String>,
     impostors: BTreeMap<String, Vec<(Arc<FalseShares>, CancellationToken)>>,
 }
 
 impl Embedded {
     /// Starts every node of `layout`. On an error, stops those that were started.
     pub async fn start(layout: Layout) -> Result<Self, EmbeddedError> {
-        let mut out = Self { layout, nodes: BTreeMap::new(), impostors: BTreeMap::new() };
+        let mut out = Self {
+            layout,
+            nodes: BTreeMap::new(),
+            stopped: BTreeSet::new(),
+            impostors: BTreeMap::new(),
+        };
         let names: Vec<String> = out.layout.clusters.iter().map(|c| c.name.clone()).collect();
         for name in names {
             if let Err(e) = out.start_cluster(&name).await {
@@ -69,7 +80,11 @@ impl Embedded {
             if self.nodes.contains_key(&key) {
                 continue;
             }
-            let started = Node::start(Config::load(&node.config)?).await;
+            let config = Config::load(&node.config)?;
+            if self.stopped.contains(cluster) {
+                wait_for_stores(&config).await;
+            }
+            let started = Node::start(config).await;
             self.nodes.insert(key, started.map_err(|e| start_failed(cluster, node.id, e))?);
         }
         Ok(())
@@ -80,6 +95,7 @@ impl Embedded {
         let keys: Vec<_> = self.nodes.keys().filter(|k| k.0 == cluster).cloned().collect();
         let nodes: Vec<_> = keys.iter().filter_map(|k| self.nodes.remove(k)).collect();
         stop_all(nodes).await;
+        self.stopped.insert(cluster.to_owned());
     }
 
     /// Waits until every running node is ready.
@@ -177,6 +193,17 @@ impl Embedded {
 
 fn start_failed(cluster: &str, node: u64, source: StartError) -> EmbeddedError {
     EmbeddedError::Start { cluster: cluster.to_owned(), node, source: Box::new(source) }
+}
+
+/// Waits until the last task of a stopped node has closed its redb files.
+///
+/// A task that waits for another node's reply outlives its node, because the process goes on.
+async fn wait_for_stores(config: &Config) {
+    let (kind, until) = (config.store.kind, Instant::now() + STORE_WAIT_MAX);
+    let opens = |group| store::open(kind, &group_dir(&config.data_dir, group), 0, false).is_ok();
+    while kind == StoreKind::Redb && !(0..config.groups()).all(opens) && Instant::now() < until {
+        tokio::time::sleep(READY_POLL).await;
+    }
 }
 
 async fn stop_all(nodes: Vec<Node>) {
