@@ -18,6 +18,7 @@ use quorate_client::{
 use quorate_core::types::ChatId;
 use quorate_core::types::content::ContentView;
 use quorate_node::embedded::Embedded;
+use quorate_protocol::api::drills::PostDrill;
 use quorate_protocol::api::{
     Content, DeletionLevel, DeletionTarget, GetDeletionProof, NewMessage, Status,
 };
@@ -30,8 +31,6 @@ use std::time::{Duration, Instant};
 const STATUS_WAIT: Duration = Duration::from_secs(30);
 /// Longest wait until a deleted message is unreadable.
 const DELETION_WAIT: Duration = Duration::from_secs(60);
-/// The home asks only some custodians, so it may take several rounds until it asks the lying one.
-const LIAR_TRIES_MAX: usize = 12;
 /// Longest word that the demo searches for.
 const WORD_BYTES_MAX: usize = 64;
 /// Attempts for each request: enough to wait for elections.
@@ -344,19 +343,21 @@ impl Demo {
         self.embedded.stop_cluster("br").await;
         let policy = self.status().await?.policy.id;
         self.embedded.start_false_shares("br", policy).await.map_err(failed)?;
-        let (mut warning, mut tries) = (None, 0..LIAR_TRIES_MAX);
-        while warning.is_none() && tries.next().is_some() {
-            restart_home(&mut self.embedded).await.map_err(failed)?;
-            self.until(|s| s.policy.available.len() >= 4).await?;
-            for chat in &self.chats {
-                self.client.page(chat, 1, 50).await?;
-            }
-            let home = self.embedded.layout.home();
-            let nodes = home.nodes.iter().filter_map(|n| self.embedded.node(&home.name, n.id));
-            for node in nodes.filter_map(|node| node.home()) {
-                let mut all = node.status().await.warnings.into_iter();
-                warning = warning.or(all.find(|w| w.contains("commitment") && w.contains("br")));
-            }
+        restart_home(&mut self.embedded).await.map_err(failed)?;
+        self.until(|s| s.policy.available.len() >= 5).await?;
+        // The home asks only the fastest custodians, so this read names a set that needs Brazil.
+        let custodians = ["br", "ch", "de"].map(String::from).into();
+        self.client
+            .drill(&self.chats[0], &PostDrill { custodians, ..PostDrill::default() })
+            .await?;
+        for chat in &self.chats {
+            self.client.page(chat, 1, 50).await?;
+        }
+        let (home, mut warning) = (self.embedded.layout.home(), None);
+        let nodes = home.nodes.iter().filter_map(|n| self.embedded.node(&home.name, n.id));
+        for node in nodes.filter_map(|node| node.home()) {
+            let mut all = node.status().await.warnings.into_iter();
+            warning = warning.or(all.find(|w| w.contains("commitment") && w.contains("br")));
         }
         let sent = self.embedded.stop_false_shares("br").await;
         let named = if warning.is_some() { "Brazil" } else { "nobody" };
