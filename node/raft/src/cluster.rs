@@ -5,7 +5,7 @@ pub use super::network::known_nodes::count_known_nodes;
 use super::GroupId;
 use super::acknowledged::{Acknowledged, LogEnd, LogEnds, Rollback, Standing};
 use super::group::{Group, GroupStatus};
-use super::network::known_nodes::{KnownNodes, KnownNodesError};
+use super::network::known_nodes::{GroupPeers, KnownNodes, KnownNodesError};
 use super::network::protocol::RequestError;
 use super::network::replica::Factory;
 use super::network::router::Router;
@@ -157,13 +157,12 @@ pub(super) struct ClusterState {
 struct Maintenance {
     cluster: WeakCluster,
     leader_since: BTreeMap<GroupId, Instant>,
-    members: BTreeSet<NodeId>,
     warned: Vec<String>,
 }
 
 impl Worker for Maintenance {
     async fn work(&mut self, _: &Step) -> WorkResult {
-        let Self { cluster, leader_since, members, warned } = self;
+        let Self { cluster, leader_since, warned } = self;
         let Some(cluster) = cluster.upgrade() else { return Ok(Next::Done) };
         if matches!(cluster.standing(), Standing::RolledBack(_)) {
             rejoin::exclude(&cluster.0.groups, &cluster.0.router);
@@ -176,7 +175,7 @@ impl Worker for Maintenance {
         metrics::gauge!("quorate_feature_level").set(cluster.feature_level());
         metrics::gauge!("quorate_feature_level_max").set(Build::current().level_max);
         cluster.maintain_disk().await;
-        cluster.note_removals(members);
+        cluster.note_removals();
         for group in cluster.groups() {
             rejoin::broadcast_acknowledged(&group, &cluster.0.router);
             let status = group.status();
@@ -318,7 +317,6 @@ impl Cluster {
         let maintenance = Maintenance {
             cluster: cluster.downgrade(),
             leader_since: BTreeMap::new(),
-            members: BTreeSet::new(),
             warned: Vec::new(),
         };
         workers.add("maintain-cluster").start_after(MAINTAIN_EVERY).spawn(maintenance);
@@ -493,19 +491,14 @@ impl Cluster {
     /// Records removed members, so that their ids are refused permanently.
     ///
     /// Uses the applied membership, because an uncommitted one may still be reverted.
-    /// A node counts as removed only when no group has it, because any group may need its vote.
-    pub(crate) fn note_removals(&self, members: &mut BTreeSet<NodeId>) {
-        let mut now = BTreeSet::new();
-        for group in self.groups() {
-            now.extend(group.reader().members().nodes().map(|(id, _)| *id));
-        }
-        let before = std::mem::replace(members, now.clone());
-        let gone: BTreeSet<NodeId> =
-            before.difference(&now).copied().filter(|id| *id != self.node()).collect();
-        if !gone.is_empty() {
-            tracing::info!(?gone, "nodes were removed");
-            self.0.router.known.mark_removed(&gone);
-        }
+    pub(crate) fn note_removals(&self) {
+        let applied = self.groups().into_iter().filter_map(|group| {
+            let members = group.reader().members();
+            let index = members.log_id().as_ref()?.index();
+            let others = members.nodes().map(|(id, _)| *id).filter(|id| *id != self.node());
+            Some((group.id(), GroupPeers { index, nodes: others.collect() }))
+        });
+        self.0.router.known.note_peers(applied.collect());
     }
 
     /// Transfers a group to its preferred leader, or away from a node that avoids leading.

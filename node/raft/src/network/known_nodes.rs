@@ -5,6 +5,7 @@
 //! node has forgotten votes and entries that its peers rely on. The ids of removed nodes are
 //! refused permanently.
 
+use crate::GroupId;
 use parking_lot::Mutex;
 use quorate_core::types::NodeId;
 use quorate_deployment::pki::files::{self, Access, FileError};
@@ -32,6 +33,14 @@ pub enum NodeRefusal {
     Another(NodeId),
 }
 
+/// The other members of a group, as the log entry at `index` names them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GroupPeers {
+    pub index: u64,
+    pub nodes: BTreeSet<NodeId>,
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FileForm {
@@ -39,6 +48,8 @@ struct FileForm {
     own: u64,
     seen: BTreeMap<NodeId, u64>,
     removed: BTreeSet<NodeId>,
+    /// Stored, so that a removal just before a restart is still noticed.
+    peers: BTreeMap<GroupId, GroupPeers>,
 }
 
 #[derive(Debug)]
@@ -58,6 +69,7 @@ impl KnownNodes {
             own: rand::random(),
             seen: BTreeMap::new(),
             removed: BTreeSet::new(),
+            peers: BTreeMap::new(),
         };
         let stored = path.as_deref().filter(|path| path.exists()).map(load).transpose()?;
         let is_new = stored.is_none();
@@ -104,6 +116,27 @@ impl KnownNodes {
         Ok(())
     }
 
+    /// Stores the `applied` memberships, and marks the nodes that have left as removed.
+    ///
+    /// A node counts as removed only when no group has it, because any group may need its vote.
+    pub fn note_peers(&self, mut applied: BTreeMap<GroupId, GroupPeers>) {
+        let mut state = self.state.lock();
+        // After a crash, a group applies earlier memberships again.
+        applied.retain(|group, new| state.peers.get(group).is_none_or(|old| old.index < new.index));
+        if applied.is_empty() {
+            return;
+        }
+        let before = state.all_peers();
+        state.peers.extend(applied);
+        let gone = &before - &state.all_peers();
+        if !gone.is_empty() {
+            tracing::info!(?gone, "nodes were removed");
+        }
+        state.removed.extend(gone);
+        drop(state);
+        self.save_or_warn();
+    }
+
     pub fn mark_removed(&self, nodes: &BTreeSet<NodeId>) {
         let mut state = self.state.lock();
         if !nodes.is_subset(&state.removed) {
@@ -124,6 +157,10 @@ impl KnownNodes {
 }
 
 impl FileForm {
+    fn all_peers(&self) -> BTreeSet<NodeId> {
+        self.peers.values().flat_map(|group| &group.nodes).copied().collect()
+    }
+
     fn check(&self, node: NodeId, incarnation: u64) -> Result<(), NodeRefusal> {
         if self.removed.contains(&node) {
             return Err(NodeRefusal::Removed(node));
@@ -154,6 +191,22 @@ fn load(path: &Path) -> Result<FileForm, FileError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restart_neither_hides_a_removal_nor_invents_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let restart_and_note = |group, index, nodes: &[NodeId]| {
+            let known = KnownNodes::open(Some(dir.path())).unwrap();
+            let nodes = nodes.iter().copied().collect();
+            known.note_peers([(group, GroupPeers { index, nodes })].into());
+            Vec::from_iter(known.removed())
+        };
+        assert!(restart_and_note(0, 5, &[2, 3]).is_empty());
+        assert!(restart_and_note(0, 0, &[2]).is_empty(), "the log is applied again");
+        assert!(restart_and_note(1, 5, &[2, 3]).is_empty());
+        assert!(restart_and_note(0, 6, &[2]).is_empty(), "group 1 still has the node");
+        assert_eq!(restart_and_note(1, 6, &[2]), [3]);
+    }
 
     #[test]
     fn an_id_is_one_data_directory_for_ever() {

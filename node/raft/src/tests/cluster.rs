@@ -320,13 +320,17 @@ async fn a_half_removed_node_still_votes_and_then_hands_over_its_last_group() {
     let nodes = w.start_all().await;
     let leaving = leader(&nodes, 1).await.id;
     let staying = &nodes[2 - leaving as usize];
+    propose(&nodes, 0, b"x").await;
+    until("it has applied the members", || count(&staying.group(0)) > 0).await;
+    until("of both groups", || staying.group(1).status().last_applied > 0).await;
+    staying.cluster.note_removals();
     let first_step = async {
         while leader(&nodes, 0).await.group(0).change(Change::Remove(leaving)).await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(WAIT, first_step).await.unwrap();
-    staying.cluster.note_removals(&mut [1, 2].into());
+    staying.cluster.note_removals();
     assert!(staying.cluster.removed_nodes().is_empty());
     propose(&nodes, 1, b"needs both").await;
     staying.cluster.remove_node(leaving).await.unwrap();
