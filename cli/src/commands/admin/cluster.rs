@@ -126,9 +126,15 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
                 return Err(Failure::usage(what, "give --with the id of the new node"));
             }
             let operator = context.deployment()?.operator(&cluster)?;
-            let view = operator.call(&GetCluster {}).await?;
+            let mut view = operator.call(&GetCluster {}).await?;
             let address = address_of(&cluster, with, address, context).await?;
             let add = AddClusterNode { body: AddNode { node: with, address } };
+            if view.members.iter().all(|m| m.node != node) {
+                // An earlier attempt may have left the removal uncommitted. Adding succeeds only
+                // after the leader has committed or dropped that entry.
+                operator.call(&add).await?;
+                view = operator.call(&GetCluster {}).await?;
+            }
             if view.members.iter().all(|m| m.node != node) {
                 remark(format!("Node {node} is not a member, so no node is removed."));
                 return operate(&cluster, &add, context).await;
