@@ -197,7 +197,7 @@ impl Demo {
         let why = "The list says who tries what, and what they get. A control is an attempt that must succeed:\n\
                    it shows that the attacker's tools work.";
         self.begin("Attack the chats", why)?;
-        self.embedded.stop_cluster(&layout.home().name).await;
+        self.embedded.stop_cluster(&layout.home().name).await.map_err(failed)?;
         let mut rows = attacks::run(&layout, user, &self.chats).await?;
         restart_home(&mut self.embedded).await.map_err(failed)?;
         rows.extend(attacks::replay_grant(&self.client, user, &self.chats[0]).await?);
@@ -340,7 +340,7 @@ impl Demo {
         for custodian in ["is", "sg", "de"] {
             self.embedded.start_cluster(custodian).await.map_err(failed)?;
         }
-        self.embedded.stop_cluster("br").await;
+        self.embedded.stop_cluster("br").await.map_err(failed)?;
         let policy = self.status().await?.policy.id;
         self.embedded.start_false_shares("br", policy).await.map_err(failed)?;
         restart_home(&mut self.embedded).await.map_err(failed)?;
@@ -377,7 +377,7 @@ impl Demo {
     /// Stops custodians and restarts the home.
     async fn stop(&mut self, custodians: &[&str]) -> Result<(), Failure> {
         for custodian in custodians {
-            self.embedded.stop_cluster(custodian).await;
+            self.embedded.stop_cluster(custodian).await.map_err(failed)?;
         }
         restart_home(&mut self.embedded).await.map_err(failed)
     }

@@ -54,7 +54,7 @@ async fn log_in(layout: &Layout, name: &str) -> Result<(Arc<Signer>, Vec<String>
 /// Restarts all nodes of the home, which wipes the keys in their memory.
 async fn restart_home(embedded: &mut Embedded) -> Result<(), EmbeddedError> {
     let home = embedded.layout.home().name.clone();
-    embedded.stop_cluster(&home).await;
+    embedded.stop_cluster(&home).await?;
     embedded.start_cluster(&home).await?;
     embedded.wait_ready(READY_WAIT).await
 }

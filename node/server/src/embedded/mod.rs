@@ -16,7 +16,7 @@ use quorate_deployment::config::{Config, ConfigError};
 use quorate_platform::join_few;
 use quorate_raft::storage::group_dir;
 use quorate_raft::store::{self, StoreKind};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -44,20 +44,13 @@ pub enum EmbeddedError {
 pub struct Embedded {
     pub layout: Layout,
     nodes: BTreeMap<(String, u64), Node>,
-    /// The clusters that have run in this process before.
-    stopped: BTreeSet<String>,
     impostors: BTreeMap<String, Vec<(Arc<FalseShares>, CancellationToken)>>,
 }
 
 impl Embedded {
     /// Starts every node of `layout`. On an error, stops those that were started.
     pub async fn start(layout: Layout) -> Result<Self, EmbeddedError> {
-        let mut out = Self {
-            layout,
-            nodes: BTreeMap::new(),
-            stopped: BTreeSet::new(),
-            impostors: BTreeMap::new(),
-        };
+        let mut out = Self { layout, nodes: BTreeMap::new(), impostors: BTreeMap::new() };
         let names: Vec<String> = out.layout.clusters.iter().map(|c| c.name.clone()).collect();
         for name in names {
             if let Err(e) = out.start_cluster(&name).await {
@@ -80,22 +73,24 @@ impl Embedded {
             if self.nodes.contains_key(&key) {
                 continue;
             }
-            let config = Config::load(&node.config)?;
-            if self.stopped.contains(cluster) {
-                wait_for_stores(&config).await;
-            }
-            let started = Node::start(config).await;
+            let started = Node::start(Config::load(&node.config)?).await;
             self.nodes.insert(key, started.map_err(|e| start_failed(cluster, node.id, e))?);
         }
         Ok(())
     }
 
-    /// Stops one cluster's nodes, all at once.
-    pub async fn stop_cluster(&mut self, cluster: &str) {
+    /// Stops one cluster's nodes, all at once, and waits until others can open their stores.
+    pub async fn stop_cluster(&mut self, cluster: &str) -> Result<(), EmbeddedError> {
+        stop_all(self.take_nodes(cluster)).await;
+        for node in self.cluster_nodes(cluster)? {
+            wait_for_stores(&Config::load(&node.config)?).await;
+        }
+        Ok(())
+    }
+
+    fn take_nodes(&mut self, cluster: &str) -> Vec<Node> {
         let keys: Vec<_> = self.nodes.keys().filter(|k| k.0 == cluster).cloned().collect();
-        let nodes: Vec<_> = keys.iter().filter_map(|k| self.nodes.remove(k)).collect();
-        stop_all(nodes).await;
-        self.stopped.insert(cluster.to_owned());
+        keys.iter().filter_map(|k| self.nodes.remove(k)).collect()
     }
 
     /// Waits until every running node is ready.
@@ -185,7 +180,7 @@ impl Embedded {
     pub async fn shutdown(mut self) {
         self.impostors.values().flatten().for_each(|(_, stop)| stop.cancel());
         for home in Vec::from_iter(self.layout.homes().map(|home| home.name.clone())) {
-            self.stop_cluster(&home).await;
+            stop_all(self.take_nodes(&home)).await;
         }
         stop_all(std::mem::take(&mut self.nodes).into_values().collect()).await;
     }

@@ -196,7 +196,7 @@ async fn status_metrics_and_readiness_agree_on_an_outage_and_its_causes() {
     }
 
     deployment.call("ch", "/v1/freeze", r#"{"scope":"all","reason":"seized"}"#).await;
-    deployment.nodes.stop_cluster("is").await;
+    deployment.nodes.stop_cluster("is").await.unwrap();
     let outage = [
         "quorate_home_fault_tolerance -1",
         r#"quorate_ready{scope="cluster"} 1"#,
