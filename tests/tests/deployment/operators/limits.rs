@@ -162,14 +162,9 @@ fn officers_speed_up_an_export_and_a_bot_and_the_audit_follows_them() {
     assert_eq!(estimate()["wait_s"], 0);
     assert!(world.quorate_ok(&["officer", "list", "ch"]).contains("296 keys left for an export"));
     let dir = world.scratch().join("export");
-    // On a busy machine custodians time out, and the next run continues.
-    let export = eventually(4 * WAIT, || {
-        let ran = world.quorate(&["account", "export", text(&dir)]);
-        assert!(ran.err.contains("It takes about") && !ran.err.contains("exhausted"), "{ran:?}");
-        ensure!(ran.code == Some(0), "{ran:?}");
-        Ok(())
-    });
-    export.unwrap();
+    let ran = world.quorate(&["account", "export", text(&dir)]);
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    assert!(ran.err.contains("It takes about") && !ran.err.contains("exhausted"), "{ran:?}");
     let left = CUSTODIANS.map(|custodian| {
         let listed = value(world.quorate(&["--json", "officer", "list", custodian]), 0);
         listed["extra_budgets"][0]["keys"].as_u64().unwrap() as usize
