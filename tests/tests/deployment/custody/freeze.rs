@@ -8,9 +8,9 @@ use crate::world::{
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// No read succeeds that begins this long after the freeze's confirmation.
+/// Limit from the freeze's confirmation to the end of the first refused read.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(2);
-const WAIT: Duration = Duration::from_secs(60);
+const WAIT: Duration = Duration::from_secs(10);
 /// Timeout for the drill: start, stop and three cases, one waiting out the feed grace.
 const DRILL_MAX: Duration = Duration::from_secs(300);
 /// Exit code for too few custodians.
@@ -38,13 +38,12 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
     freeze(CUSTODIANS[1]);
     let frozen = Instant::now();
     let refused = eventually(WAIT, || {
-        let began = frozen.elapsed();
         let ran = world.quorate(&get);
-        assert!(ran.code != Some(0) || began < UNAVAILABLE_MAX, "read {began:?} after the freeze");
         anyhow::ensure!(ran.code != Some(0), "still read: {ran:?}");
         Ok(ran)
     });
-    let refused = refused.unwrap();
+    let (refused, took) = (refused.unwrap(), frozen.elapsed());
+    assert!(took < UNAVAILABLE_MAX, "refused only {took:?} after the freeze");
     assert_eq!(refused.code, NO_QUORUM, "{refused:?}");
     for custodian in &CUSTODIANS[..2] {
         let said = format!("{custodian} refused");
