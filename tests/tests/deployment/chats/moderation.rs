@@ -92,13 +92,16 @@ fn a_blocked_account_reaches_the_blocker_in_no_shard() {
         s.world.wait(stream.until_synced()).unwrap();
     }
     s.ok(ANNA, &format!("account block {bo}"));
-    // Anna's request goes, and Bo no longer sees her mark.
-    let changes = streams.map(|mut stream| s.world.wait(stream.next()).unwrap());
-    let [InboxChange::Left(request), InboxChange::Chat(read)] = changes else {
-        panic!("{changes:?}")
-    };
-    // Bo may have needed more than two dialogues to reach both shards.
-    assert!(unread.contains(&request.chat), "{request:?}");
+    // Anna's requests go, and Bo no longer sees her mark.
+    let [of_anna, of_bo] = &mut streams;
+    while !unread.is_empty() {
+        let change = s.world.wait(of_anna.next()).unwrap();
+        let InboxChange::Left(request) = change else { panic!("{change:?}") };
+        assert!(unread.contains(&request.chat), "{request:?}");
+        unread.retain(|chat| *chat != request.chat);
+    }
+    let change = s.world.wait(of_bo.next()).unwrap();
+    let InboxChange::Chat(read) = change else { panic!("{change:?}") };
     assert_eq!((read.chat, read.partner_mark), (dialogues[0], 0));
     assert_eq!(s.ok(ANNA, "account blocks"), json!({"accounts": [bo], "incomplete": []}));
     assert_eq!(s.ok(BO, "account blocks")["accounts"], json!([]));
