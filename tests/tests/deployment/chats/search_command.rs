@@ -11,7 +11,7 @@ use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, Reason};
 use quorate_protocol::releases::{ListKeyReleases, ReleasesQuery};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Ends all epochs and leases.
 const EIGHT_DAYS: Duration = Duration::from_secs(8 * 86_400);
@@ -131,10 +131,14 @@ fn spend_search_budget(world: &World) {
         let custodian = name.parse().unwrap();
         world.wait(home.release(&custodian, Reason::Search, token.grant(), keys.clone())).is_ok()
     };
-    // The budget refills meanwhile, so a few more requests can succeed.
+    let began = Instant::now();
     let expected = SEARCH_BUDGET.capacity as usize / keys.len();
     let rounds = (0..2 * expected).position(|_| !CUSTODIANS.map(&is_released).contains(&true));
-    assert!(rounds.is_some_and(|rounds| rounds >= expected), "{rounds:?} of {expected} rounds");
+    let rounds = rounds.expect("the budget ends");
+    // The budget refills meanwhile, and each custodian can spend that in a different round.
+    let refilled = (began.elapsed().as_secs() + 1) * SEARCH_BUDGET.per_hour / 3_600;
+    let extra = CUSTODIANS.len() * (refilled as usize + 1).div_ceil(keys.len());
+    assert!((expected..=expected + extra).contains(&rounds), "{rounds} of {expected} rounds");
 }
 
 #[test]
