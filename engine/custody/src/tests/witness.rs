@@ -25,12 +25,18 @@ fn witness(log: &str, old: u64, proof: Vec<Hash>, note: &Note) -> Command {
 }
 
 /// Applies a command, asserts that it logs nothing, and returns its effect.
+///
+/// Only cosignatures and declared losses may log something: that a permission takes effect.
 pub(super) fn beside(b: &mut Bench, command: Command) -> Effect {
+    let may_log = matches!(command, Command::Cosigned(_) | Command::PeerLosses(_));
     let before = Log::load(&b.kv).unwrap();
     let bytes = Proposal::new(b.clock, vec![command], &mut b.rng).encode();
     b.index += 1;
     let at = Position { term: 1, index: b.index };
     let reply = b.machine.apply(&mut b.kv, at, &bytes).unwrap();
+    if !may_log {
+        assert_eq!(Log::load(&b.kv).unwrap(), before);
+    }
     for index in before.size()..Log::load(&b.kv).unwrap().size() {
         let json = quorate_log::entry_bytes(&b.kv, index).unwrap().unwrap();
         let kind = Entry::from_json(&json).unwrap().kind();
