@@ -192,6 +192,22 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     assert!(world.quorate_ok(&["message", "get", &chat, "1"]).contains("a record"));
 }
 
+/// With real processes, the cosignatures can come after the command has ended.
+#[test]
+fn the_second_approval_carries_a_thaw_out_before_its_command_ends() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    world.send(&world.chat("held"), &["a record".into()]);
+    let o = Officers::new(&world);
+    world.quorate_ok(&["custodian", "freeze", CH, "--reason", "drill"]);
+    world.decide(CH, &["--key", o.file("anna"), "thaw"]);
+    let open = o.json(&["officer", "list", CH]);
+    let id = open["proposals"][0]["id"].as_str().unwrap();
+    let carried = done(o.as_officer("bo", &["approve", CH, id]));
+    assert!(carried.contains("carried out: thaw"), "{carried}");
+    let status = world.quorate_ok(&["custodian", "status", CH]);
+    assert!(!status.contains("FROZEN"), "{status}");
+}
+
 #[test]
 fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
