@@ -74,6 +74,19 @@ fn what_a_blocking_set_has_shredded_is_refused_for_ever_and_the_rest_is_read() {
     named_by_dump(&mut world, &key);
 }
 
+/// With real processes, the cosignatures can come after the command has ended.
+#[test]
+fn a_shred_is_cosigned_before_its_command_ends() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = world.chat("to be shredded");
+    world.send(&chat, &["secret".into()]);
+    let key = format!("{chat}:{}", key_of(&mut world, &chat));
+    for custodian in CUSTODIANS {
+        let done = world.decide(custodian, &["shred", "--share", &key, "--yes"]);
+        assert!(done.contains("shares: destroyed (log entry "), "{done}");
+    }
+}
+
 /// Checks that `quorate-node dump` shows the key only with `--names`, on all clusters.
 fn named_by_dump(world: &mut World, key: &str) {
     let id = key.split_once(':').unwrap().1;
