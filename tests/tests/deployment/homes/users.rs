@@ -289,3 +289,11 @@ fn a_home_that_is_down_is_named_and_the_other_keeps_working() {
     assert_has(&fs::read_to_string(dir.join("contacts.json")).unwrap(), &["Boris"]);
     assert_eq!(json(w, "bo", 0, "account close --yes")["missing_homes"], json!([]));
 }
+
+#[test]
+fn a_closing_needs_one_attempt_while_another_home_is_down() {
+    let Some(mut world) = World::simulated(&topology("")) else { return };
+    two_regions(&world);
+    world.d.kill(&node(HOME, 1));
+    assert_eq!(json(&world, "bo", 3, "account close --yes")["missing_homes"], json!(["ae"]));
+}
