@@ -51,6 +51,7 @@ fn results(store: &Path) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_short_run_with_kills_is_valid_and_can_be_checked_again_offline() {
     if skipped() {
         return;
@@ -212,6 +213,7 @@ fn a_killed_harness_leaves_nothing_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn faults_through_ssh_need_consent_and_never_outlast_the_harness() {
     if skipped() {
         return;

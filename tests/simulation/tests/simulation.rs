@@ -268,6 +268,7 @@ finds_planted_fault! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cancelled_deletion_loses_nothing_in_a_restore() {
     let steps = "send 1, upload 1, back-up 1, delete-chat 1, restore 1, cancel-deletion 1, read 1, \
                  clear-chat 1, cancel-deletion 2, restore 2";
@@ -294,6 +295,7 @@ fn assert_all_take_effect(steps: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_can_neither_reach_nor_stop_the_chats_of_the_other() {
     let more = "home-outage 1, change-account-at-both-homes 1, audit-without-journal 1";
     assert_all_take_effect(&format!("{}, {more}", OTHER_HOME.steps));

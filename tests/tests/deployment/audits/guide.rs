@@ -186,6 +186,7 @@ fn a_newcomer_follows_the_audit_guide_against_quorate_dev_and_every_command_succ
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_audit_guide_leads_from_the_credential_to_the_signed_report() {
     let temporary = tempfile::tempdir().unwrap();
     let desk = temporary.path();

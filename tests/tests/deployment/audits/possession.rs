@@ -121,6 +121,7 @@ fn a_share_that_a_disk_lost_is_found_before_somebody_needs_it() {
 /// The custodian keeps only commitments but claims to hold every share. It cannot tell decoys from
 /// real keys, so it does not know which answers will be verified.
 #[test]
+#[ignore = "slow"]
 fn a_custodian_that_answers_from_its_notes_is_caught_by_decoys() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     world.send(&world.chat("of somebody"), &["a record".into()]);

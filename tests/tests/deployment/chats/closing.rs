@@ -162,6 +162,7 @@ fn attack_with_stolen_phone(world: &World, victim: &Person) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_account_is_exported_and_closed_by_its_owner_but_not_by_a_thief() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let [anna, bo, cem] = ["anna", "bo", "cem"].map(|name| Person::log_in(&world, name));

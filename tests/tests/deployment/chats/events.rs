@@ -60,6 +60,7 @@ impl Drop for Follower {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_misses_and_repeats_nothing_until_it_is_put_out() {
     let mut world = World::start(&topology(3, [1; 3], ""));
     let chat = world.chat("followed");

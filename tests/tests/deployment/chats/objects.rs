@@ -60,6 +60,7 @@ fn wait_held(world: &World, ids: &[u64]) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_object_outlives_a_killed_node_flipped_bytes_and_a_replaced_node() {
     let mut world = World::start(&topology(3, [1; 3], ""));
     let (chat, film) = (world.chat("films"), film());

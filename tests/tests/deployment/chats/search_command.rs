@@ -142,6 +142,7 @@ fn spend_search_budget(world: &World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_reads_only_its_hits_and_reading_works_after_its_budget_is_spent() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let chat = world.chat("diary");

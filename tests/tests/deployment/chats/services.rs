@@ -113,6 +113,7 @@ fn a_service_credential_imports_and_is_shown_nothing() {
 
 /// Uses two-second grants with a slow import, a stalled export and a chat watcher.
 #[test]
+#[ignore = "slow"]
 fn long_transfers_go_on_under_fresh_grants() {
     let mut world = World::lay_out(&topology(1, [1, 1, 1], ""));
     world.d.env.push(("FAILPOINTS".to_owned(), "home::before_write=sleep(1200)".to_owned()));

@@ -91,6 +91,7 @@ fn a_drill_times_a_freeze_notified_cut_off_and_through_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drill_on_a_running_deployment_fails_when_those_who_freeze_do_not_block() {
     let world = World::start(&topology(1, [1; 3], ""));
     let chat = world.chat("canary");

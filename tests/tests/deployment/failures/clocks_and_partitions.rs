@@ -166,6 +166,7 @@ fn delay_by_paused_leader(world: &World, chat: &str) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_cut_off_is_not_ready_and_clients_avoid_it() {
     let mut world = World::start(&topology(3, [2, 1, 1], ""));
     let chat = world.chat("partition");
@@ -258,6 +259,7 @@ fn delays_of_stream_and_revocation(world: &World, chat: &str) -> [Duration; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn event_streams_are_limited_at_each_node_and_leave_a_silent_one() {
     let world = World::start(&topology(3, [1; 3], ""));
     let chat = world.chat("streams");

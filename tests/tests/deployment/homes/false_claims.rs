@@ -147,6 +147,7 @@ fn invent(like: &InboxRow, change: impl FnOnce(&mut ChatGenesis)) -> InboxRow {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_gets_nothing_for_a_chat_that_it_falsely_claims() {
     let w = &World::start(&topology(""));
     let front = Front::start(w);

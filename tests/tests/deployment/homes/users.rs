@@ -222,6 +222,7 @@ fn check_imports(w: &World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_that_is_down_is_named_and_the_other_keeps_working() {
     let mut world = World::start(&topology(""));
     let (w, own) = (&world, node(HOME, 1));

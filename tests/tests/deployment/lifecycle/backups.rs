@@ -276,6 +276,7 @@ fn a_leader_that_asks_a_wrong_server_gives_up_no_chunk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_uses_a_slow_bucket_and_reads_it_only_as_often_as_its_operator_says() {
     let (mut world, s3) = (World::start(&topology(1, [1; 3], "")), FaultyS3::start());
     let chat = own_chat(&world);

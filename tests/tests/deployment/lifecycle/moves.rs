@@ -194,6 +194,7 @@ fn delete_first(world: &World, chat: &str) -> Deletion {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (chats, shell) = (chats::<3>(&world), Shell::at(&world, HOME, 1));

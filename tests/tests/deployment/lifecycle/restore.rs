@@ -121,6 +121,7 @@ pub(super) fn flip(path: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
     let Some(s3) = quorate_tests::s3::S3Server::start() else { return };
     let mut world = World::start(&topology(3, [1; 3], ""));

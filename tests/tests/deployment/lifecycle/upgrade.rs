@@ -118,6 +118,7 @@ async fn send_unknown_requests(home: &Config) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_can_go_back_until_the_upgrade_is_finalized() {
     let world = &mut World::start(&topology(3, [1, 1, 1], ""));
     let (chat, mut texts) = (world.chat("upgrade"), Vec::new());

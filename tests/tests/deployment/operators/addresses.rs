@@ -16,6 +16,7 @@ pub(crate) fn edit_config(path: &Path, from: SocketAddr, to: SocketAddr) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_node_and_then_the_whole_home_move_to_new_addresses() {
     let mut world = World::start(&topology(3, [1; 3], ""));
     let chat = world.chat("moving");

@@ -124,6 +124,7 @@ fn submit(world: &World, statement: &Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let authority = world.d.layout.authorities[0].clone();

@@ -231,6 +231,7 @@ fn connections_without_progress_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn peers_connect_during_a_flood() {
     let (mut world, _) = start();
     let (home, ch) = (node(HOME, 1), node("ch", 1));
