@@ -126,25 +126,20 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
                 return Err(Failure::usage(what, "give --with the id of the new node"));
             }
             let operator = context.deployment()?.operator(&cluster)?;
-            let mut view = operator.call(&GetCluster {}).await?;
+            let view = operator.call(&GetCluster {}).await?;
             let address = address_of(&cluster, with, address, context).await?;
             let add = AddClusterNode { body: AddNode { node: with, address } };
-            if view.members.iter().all(|m| m.node != node) {
-                // An earlier attempt may have left the removal uncommitted. Adding succeeds only
-                // after the leader has committed or dropped that entry.
-                operator.call(&add).await?;
-                view = operator.call(&GetCluster {}).await?;
-            }
-            if view.members.iter().all(|m| m.node != node) {
-                remark(format!("Node {node} is not a member, so no node is removed."));
-                return operate(&cluster, &add, context).await;
-            }
             confirm_removal(&view, node, Some(with), yes)?;
             // Adding fails for a node that is unreachable or not approved. It can be repeated.
             let added = operator.call(&add).await.map_err(|e| {
                 let e = Failure::from(e);
                 Failure { what: format!("node {node} stays a member: {}", e.what), ..e }
             })?;
+            // The leader has now committed or dropped the removal that an earlier attempt began.
+            if operator.call(&GetCluster {}).await?.members.iter().all(|m| m.node != node) {
+                remark(format!("Node {node} is not a member, so no node is removed."));
+                return operate(&cluster, &add, context).await;
+            }
             remark(added.detail);
             wait_for_keys(&operator, node, with).await?;
             operate(&cluster, &RemoveClusterNode { body: RemoveNode { node } }, context).await
