@@ -38,6 +38,8 @@ pub enum EmbeddedError {
     NotReady { seconds: u64, reasons: String },
     #[error("there is no cluster {0} in this deployment")]
     NoCluster(String),
+    #[error("a stopped node has not closed its files in {}", .0.display())]
+    StillOpen(std::path::PathBuf),
 }
 
 /// A local deployment and its running nodes.
@@ -83,7 +85,7 @@ impl Embedded {
     pub async fn stop_cluster(&mut self, cluster: &str) -> Result<(), EmbeddedError> {
         stop_all(self.take_nodes(cluster)).await;
         for node in self.cluster_nodes(cluster)? {
-            wait_for_stores(&Config::load(&node.config)?).await;
+            wait_for_stores(&Config::load(&node.config)?).await?;
         }
         Ok(())
     }
@@ -193,12 +195,16 @@ fn start_failed(cluster: &str, node: u64, source: StartError) -> EmbeddedError {
 /// Waits until the last task of a stopped node has closed its redb files.
 ///
 /// A task that waits for another node's reply outlives its node, because the process goes on.
-async fn wait_for_stores(config: &Config) {
+async fn wait_for_stores(config: &Config) -> Result<(), EmbeddedError> {
     let (kind, until) = (config.store.kind, Instant::now() + STORE_WAIT_MAX);
     let opens = |group| store::open(kind, &group_dir(&config.data_dir, group), 0, false).is_ok();
-    while kind == StoreKind::Redb && !(0..config.groups()).all(opens) && Instant::now() < until {
+    while kind == StoreKind::Redb && !(0..config.groups()).all(opens) {
+        if Instant::now() > until {
+            return Err(EmbeddedError::StillOpen(config.data_dir.clone()));
+        }
         tokio::time::sleep(READY_POLL).await;
     }
+    Ok(())
 }
 
 async fn stop_all(nodes: Vec<Node>) {
