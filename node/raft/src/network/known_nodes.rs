@@ -49,6 +49,7 @@ struct FileForm {
     seen: BTreeMap<NodeId, u64>,
     removed: BTreeSet<NodeId>,
     /// Stored, so that a removal just before a restart is still noticed.
+    #[serde(default)]
     peers: BTreeMap<GroupId, GroupPeers>,
 }
 
