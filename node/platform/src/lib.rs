@@ -1,7 +1,7 @@
 //! Sockets and threads, which the deterministic simulation replaces.
 //!
 //! Nodes and clients open sockets and run blocking work only through this crate; `clippy.toml`
-//! forbids tokio's own functions for that. The simulation replaces clocks, randomness and `fsync`
+//! forbids tokio's own functions for that. The simulation replaces clocks, randomness and writes
 //! in the C library, so other code uses them as usual.
 
 mod join;
@@ -23,12 +23,18 @@ use std::sync::OnceLock;
 use std::task::{Context, Poll, ready};
 use tokio::task::{JoinError, JoinHandle};
 
-/// The machines and the network of a simulation.
+/// The machines, the disks and the network of a simulation.
 pub trait Simulator: Sync {
     fn bind(&self, address: SocketAddr) -> io::Result<Box<dyn SimulatedListener>>;
 
     /// Connects to `address`, which has the form `host:port`.
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn SimulatedStream>>>;
+
+    /// Returns the total and the free bytes of the running machine's disk.
+    fn disk_bytes(&self) -> (u64, u64);
+
+    /// Waits for as long as the running machine's disk would block a thread.
+    fn wait_for_disk(&self) -> BoxFuture<'static, ()>;
 
     /// Ends the simulated process that is running, as soon as its task yields.
     fn exit(&self, code: i32, reason: &str);
@@ -77,7 +83,10 @@ fn start_blocking(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<Any
     match simulator() {
         #[expect(clippy::disallowed_methods)]
         None => tokio::task::spawn_blocking(work),
-        Some(_) => tokio::spawn(async { work() }),
+        Some(simulator) => tokio::spawn(async {
+            simulator.wait_for_disk().await;
+            work()
+        }),
     }
 }
 

@@ -30,6 +30,10 @@ pub struct Space {
 impl Space {
     /// Measures the file system of `dir`. Returns `None` if it reports no size.
     pub fn of(dir: &Path) -> Option<Self> {
+        if let Some(simulator) = quorate_platform::simulator() {
+            let (total_bytes, free_bytes) = simulator.disk_bytes();
+            return Some(Self { total_bytes, free_bytes, free_inodes: None });
+        }
         let disk = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
         Some(Self {
             total_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),

@@ -1,6 +1,6 @@
 //! Checks that lists, searches and exports leave no home out without saying so.
 
-use crate::deployment::Reply;
+use crate::commands::Reply;
 use crate::model::{ChatNo, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
@@ -34,9 +34,10 @@ impl World {
     }
 
     /// Checks that `output`, which claims to be complete, has the messages in the chats of `user`.
-    pub fn check_has_messages(&mut self, source: &str, user: UserNo, output: &str) {
+    pub fn check_has_messages(&mut self, source: &str, user: UserNo, output: &str, began_ms: u64) {
         for chat in self.chats_created_by(user) {
-            let items = self.model.chats[chat].items.iter();
+            let items =
+                self.model.chats[chat].items.iter().filter(|item| item.is_kept_since(began_ms));
             let mut kept = items.filter(|item| item.is_kept_for_good() && !item.is_file);
             if let Some(item) = kept.find(|item| !output.contains(&item.text)) {
                 let (text, home) = (&item.text, self.home_of(chat));

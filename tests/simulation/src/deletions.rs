@@ -1,8 +1,9 @@
 //! What an audit must, and may, say about deletions that are not finished.
 
+use crate::audits::{Citation, Finding, Misdeed};
 use crate::deployment::{DAY_MS, MINUTE_MS, THRESHOLD};
 use crate::machine::now_ms;
-use crate::model::{ChatNo, Misdeed};
+use crate::model::ChatNo;
 use crate::world::World;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{KeyId, StatementHash};
@@ -11,7 +12,6 @@ use quorate_home::deletion::status::old_keys;
 use quorate_home::rows::table;
 use quorate_protocol::api::DeletionLevel;
 use quorate_protocol::backup::DeletionCursor;
-use serde_json::Value;
 
 const UNFINISHED: &str = "deletion_unfinished";
 /// A home has four days for a deletion, and one more if it is pending.
@@ -45,7 +45,7 @@ impl World {
             kept.iter().filter_map(DeletionCursor::of).any(|(_, at)| at.at_ms <= deleted_ms)
         };
         let mut custodians = self.custodians();
-        custodians.retain(|at| self.deployment.custodian_state(at, has_statement) == Some(true));
+        custodians.retain(|at| self.custodian_state(at, has_statement) == Some(true));
         // A timer has no statement, and a statement may not have left the home.
         if custodians.len() >= THRESHOLD {
             let what = format!("{name} undid a deletion: {what}");
@@ -54,8 +54,9 @@ impl World {
             let due_ms = now_ms() + OVERDUE_MS;
             self.model.misdeeds.push(Misdeed {
                 what,
-                code: Some(UNFINISHED),
-                whom: vec![name],
+                codes: &[UNFINISHED],
+                citation: Citation::Party(name),
+                witness: name,
                 due_ms,
             });
         }
@@ -63,6 +64,7 @@ impl World {
 
     /// Finds out which deletions the next audit may report.
     pub fn look_at_deletions(&mut self) {
+        self.wait_for_stores();
         let openable = self.openable_keys(|_, _| true);
         // The home forgets a deletion after a year, also one whose key the custodians have kept.
         let waiting = &mut self.model.waiting_deletions;
@@ -82,9 +84,8 @@ impl World {
     /// Whether a finding is about a deletion that the home itself knows to be unfinished.
     ///
     /// Clocks jump by weeks, so an honest home can be late. A hostile one never meant to finish.
-    pub fn is_truly_unfinished(&self, finding: &Value) -> bool {
+    pub fn is_truly_unfinished(&self, finding: &Finding) -> bool {
         let mut known = self.model.waiting_deletions.keys().chain(&self.model.misused_deletions);
-        let what = finding["what"].as_str().unwrap();
-        finding["code"] == UNFINISHED && known.any(|hash| what.contains(&hash.to_string()))
+        finding.code == UNFINISHED && known.any(|hash| finding.what.contains(&hash.to_string()))
     }
 }

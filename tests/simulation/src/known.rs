@@ -6,7 +6,8 @@ use serde::Deserialize;
 #[derive(Clone, Deserialize)]
 pub struct KnownFailure {
     pub name: String,
-    invariant: Invariant,
+    /// Without it, the fault can break any promise, so the run ends at the first violation.
+    pub invariant: Option<Invariant>,
     /// A violation is this failure if its text contains all of these.
     says: Vec<String>,
 }
@@ -22,7 +23,7 @@ impl KnownFailure {
     }
 
     pub fn matches(&self, violation: &Violation) -> bool {
-        self.invariant == violation.invariant
+        self.invariant.is_none_or(|invariant| invariant == violation.invariant)
             && self.says.iter().all(|text| violation.what.contains(text))
     }
 }

@@ -9,15 +9,20 @@
 //! `docs/simulation.md` describes the actions and invariants, and what is not simulated.
 
 mod actions;
+mod audits;
+mod commands;
 mod coverage;
 mod deletions;
 mod invariants;
 mod known;
+mod logs;
 mod model;
+mod nemesis;
 mod plan;
 mod planted;
 mod run;
 mod runner;
+mod totals;
 mod violation;
 mod world;
 
@@ -31,16 +36,19 @@ use quorate_simulation::{deployment, machine};
 use run::Report;
 use runner::{PLAN_FILE, Runner};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
+use totals::Totals;
 
-/// With fewer runs, a rare action may fail to take effect by chance.
-const RUNS_FOR_COVERAGE: u64 = 60;
+/// With `--minutes`, each run is the most promising one of so many seeds.
+const SEEDS_PER_AIMED_RUN: u64 = 10;
 
-/// Simulate more than 400 days of a deployment for each seed, and check its promises
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Simulate the life of a deployment under faults for each seed, and check its promises
 ///
 /// It needs neither root nor a network. A seed repeats its run exactly, with the same build.
 /// QUORATE_LOG=info shows the nodes' logs. QUORATE_PLANTED=NAME plants a fault in them.
@@ -56,7 +64,7 @@ struct Options {
     /// Run this many seeds [default: 1, or no limit with --minutes]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// Start further seeds for this long
+    /// Start further seeds for this long, and prefer those that fill empty cells of the table of faults
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: Option<u32>,
     /// Begin each run with this many homes [default: the seed draws 1 or 2]
@@ -133,18 +141,6 @@ fn minutes(count: u32) -> Duration {
     Duration::from_secs(60 * u64::from(count))
 }
 
-#[derive(Default, serde::Serialize)]
-struct Totals {
-    runs: u64,
-    days: u64,
-    /// For each action, how often it was tried and how often it took effect.
-    actions: BTreeMap<&'static str, [u64; 2]>,
-    /// The seeds in which each known failure occurred.
-    known_failures: BTreeMap<String, Vec<u64>>,
-    #[serde(skip)]
-    failed: Vec<(Plan, Report)>,
-}
-
 /// Runs plans until the limits are reached or one fails. Returns whether all is well.
 fn run_suite(options: &Options) -> anyhow::Result<bool> {
     machine::catch_interrupts();
@@ -161,11 +157,14 @@ fn run_suite(options: &Options) -> anyhow::Result<bool> {
         }
     }
     let draw = |n| Plan::draw(first.wrapping_add(n), options.homes.map(usize::from));
-    let plans = (0..count).map(|n| replayed.clone().unwrap_or_else(|| draw(n)));
-    let (plans, totals, began) = (Mutex::new(plans), Mutex::new(Totals::default()), Instant::now());
+    let choices = if options.minutes.is_some() { SEEDS_PER_AIMED_RUN } else { 1 };
+    let (runs, totals, began) =
+        (Mutex::new(0..count), Mutex::new(Totals::default()), Instant::now());
     let work = || {
         loop {
-            let Some(plan) = plans.lock().next() else { return anyhow::Ok(()) };
+            let Some(run) = runs.lock().next() else { return anyhow::Ok(()) };
+            let candidates = (run * choices..(run + 1) * choices).map(draw);
+            let plan = replayed.clone().unwrap_or_else(|| totals.lock().aim(candidates));
             let report = runner.run(&plan)?;
             print_run(&plan, &report, options);
             let mut totals = totals.lock();
@@ -207,10 +206,11 @@ fn print_run(plan: &Plan, report: &Report, options: &Options) {
             );
         }
     }
-    let Report { failure, known, days, trace, steps, .. } = report;
+    let Report { failure, known, trace, steps, .. } = report;
+    let faults: usize = steps.iter().map(|step| step.hits.len()).sum();
     let (seed, homes, steps) = (plan.seed, plan.homes, steps.len());
     if options.json {
-        let line = json!({"seed": seed, "homes": homes, "steps": steps, "days": days, "trace": trace, "known_failures": known, "failure": failure});
+        let line = json!({"seed": seed, "homes": homes, "steps": steps, "faults": faults, "trace": trace, "known_failures": known, "failure": failure});
         return println!("{line}");
     }
     let verdict =
@@ -218,56 +218,8 @@ fn print_run(plan: &Plan, report: &Report, options: &Options) {
     let known = String::from_iter(known.iter().map(|name| format!("; known failure {name}")));
     let homes = if homes == 1 { "one home" } else { "two homes" };
     println!(
-        "seed {seed}: {homes}, {steps} steps, {days} days, trace {trace:.12}: {verdict}{known}"
+        "seed {seed}: {homes}, {steps} steps, {faults} faults, trace {trace:.12}: {verdict}{known}"
     );
-}
-
-impl Totals {
-    fn add(&mut self, plan: Plan, report: Report) {
-        (self.runs, self.days) = (self.runs + 1, self.days + report.days);
-        for (step, done) in plan.steps.iter().zip(&report.steps) {
-            let [tried, effective] = self.actions.entry(step.action.name).or_default();
-            (*tried, *effective) = (*tried + 1, *effective + u64::from(done.took_effect));
-        }
-        for name in &report.known {
-            self.known_failures.entry(name.clone()).or_default().push(plan.seed);
-        }
-        if report.failure.is_some() {
-            self.failed.push((plan, report));
-        }
-    }
-
-    /// Returns false if there were enough runs, and an action still never took effect.
-    fn print(&self, is_json: bool) -> bool {
-        let count = |name| self.actions.get(name).copied().unwrap_or_default();
-        if is_json {
-            println!("{}", json!(self));
-        } else if self.runs > 1 {
-            println!("\n{:30} {:>7} {:>12}", "action", "tried", "took effect");
-            for name in Action::all().map(|action| action.name) {
-                println!("{name:30} {:7} {:12}", count(name)[0], count(name)[1]);
-            }
-            println!("\nSimulated {} days in {} runs.", self.days, self.runs);
-            for (name, seeds) in &self.known_failures {
-                println!(
-                    "Known failure {name}: in {} of them, first with seed {}.",
-                    seeds.len(),
-                    seeds[0]
-                );
-            }
-        }
-        let unused = Vec::from_iter(
-            Action::all().map(|action| action.name).filter(|name| count(name)[1] == 0),
-        );
-        let is_covered = unused.is_empty() || self.runs < RUNS_FOR_COVERAGE;
-        if !is_covered {
-            eprintln!(
-                "These actions never took effect, so nothing tested them: {}.",
-                unused.join(", ")
-            );
-        }
-        is_covered
-    }
 }
 
 /// Returns what happened in a run, up to the violation that failed it.

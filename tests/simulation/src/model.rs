@@ -2,6 +2,7 @@
 //!
 //! A command that failed may still have had its effect. The model then promises neither outcome.
 
+use crate::audits::{Citation, Misdeed};
 use quorate_authz::officers::DocumentHash;
 use quorate_client::Inbox;
 use quorate_core::crypto::sign::SigningKey;
@@ -40,6 +41,10 @@ pub struct Home {
     pub restore_ms: Option<u64>,
     /// The commands that entered disclosures of metadata.
     pub disclosures: Vec<String>,
+    /// The periods whose receipts it has lost by going back to old disks.
+    pub lost_uptimes_ms: Vec<std::ops::Range<u64>>,
+    /// Whether nodes were added or removed. With empty disks, they would not form a cluster.
+    pub has_other_nodes: bool,
 }
 
 impl Home {
@@ -96,6 +101,11 @@ impl Item {
     /// Whether it must be readable, and no timer can end it.
     pub fn is_kept_for_good(&self) -> bool {
         self.fate == Fate::Kept && self.expires_ms[0].is_none()
+    }
+
+    /// Whether a command that began at `began_ms` must show it, unless a timer has ended it.
+    pub fn is_kept_since(&self, began_ms: u64) -> bool {
+        self.fate == Fate::Kept && self.written_ms <= began_ms
     }
 
     /// Returns the command of `quorate` for items of this kind.
@@ -239,6 +249,10 @@ pub struct Order {
     pub chats: Vec<ChatNo>,
     /// Whether the officers of enough custodians may have approved it.
     pub may_be_approved: bool,
+    /// Whether the officers of all custodians have.
+    pub is_approved: bool,
+    /// The end of its dates.
+    pub to_ms: u64,
     pub opened_ms: u64,
 }
 
@@ -248,7 +262,8 @@ pub struct DiskImage {
     pub cluster: &'static str,
     pub dir: String,
     pub taken_ms: u64,
-    /// The entries in a custodian's log then. `None` for a home, or without a leader.
+    pub taken_uptime_ms: u64,
+    /// The entries in a custodian's log then. `None` for a home.
     pub log_size: Option<u64>,
 }
 
@@ -267,23 +282,6 @@ pub struct Release {
     pub key: KeyId,
     pub request: RequestId,
     pub entry: u64,
-}
-
-/// A breach of the rules that an audit must report.
-pub struct Misdeed {
-    pub what: String,
-    /// The finding that reports it. `None` accepts any that nothing else explains.
-    pub code: Option<&'static str>,
-    /// The finding's subject must be one of these homes or custodians.
-    pub whom: Vec<&'static str>,
-    /// Audits before this time need not report it.
-    pub due_ms: u64,
-}
-
-impl Misdeed {
-    pub fn hidden_release(home: &str) -> String {
-        format!("{home} hid a release")
-    }
 }
 
 /// A block, a ban or a takedown.
@@ -340,6 +338,7 @@ pub struct Model {
     pub settings: Vec<Setting>,
     /// Freezes that were confirmed, and that nobody has tried to end. `None` means all chats.
     pub freezes: BTreeSet<(&'static str, Option<ChatNo>)>,
+    pub may_be_frozen: bool,
     pub orders: Vec<Order>,
     pub restrictions: Vec<Restriction>,
     /// The directories that `order execute` wrote.
@@ -354,20 +353,25 @@ pub struct Model {
     pub archives: BTreeMap<&'static str, ArchiveState>,
     /// How many entries were archived when each log was last read as a whole, and the time.
     pub checked_archives: BTreeMap<&'static str, (Option<u64>, u64)>,
-    /// The buckets that are down until the next repair.
+    /// The buckets that are down until the incidents end.
     pub failed_buckets: Vec<std::path::PathBuf>,
     /// The home that the nodes of its restored copy belong to.
     pub copied_home: &'static str,
-    /// The party that is hostile until the next repair.
+    /// The party that is hostile until the incidents end.
     pub hostile: Option<&'static str>,
     /// Grants that the hostile home has seen, with their chats and the time.
     pub seen_grants: Vec<(String, ChatNo, u64)>,
     pub releases: Vec<Release>,
     pub misdeeds: Vec<Misdeed>,
-    /// Findings that an event of this run explains, as the documentation says.
-    pub expected_findings: BTreeSet<&'static str>,
-    /// Like `expected_findings`, but each is explained only if it names this party.
-    pub expected_accusations: BTreeSet<(&'static str, &'static str)>,
+    /// The codes of the findings that an event explains, and what they must cite.
+    pub excuses: Vec<(&'static [&'static str], Citation)>,
+    /// The keys of which officers have tried to shred a share.
+    pub shredded_keys: Vec<KeyId>,
+    /// The name of each report, proof and result, and the command that verifies it.
+    pub evidence: Vec<(String, String)>,
+    /// The custodians have heard of all deletions before this time.
+    pub settled_ms: u64,
+    pub is_changing_nodes: bool,
     /// The deletions that the home has not finished, each with the keys that still open it.
     pub waiting_deletions:
         BTreeMap<quorate_core::types::StatementHash, Vec<quorate_core::types::KeyId>>,
@@ -414,9 +418,25 @@ impl Model {
         self.settings.iter_mut().filter(is_affected).for_each(|s| s.fate = Fate::Unsure);
     }
 
+    /// Withdraws the promise that the deletions which custodians may not know yet survive `home`.
+    pub fn doubt_recent_deletions(&mut self, home: &'static str) {
+        let is_recent = |at_ms: u64| at_ms > self.settled_ms;
+        let doubt = |fate: &mut Fate| {
+            if matches!(*fate, Fate::Deleted { at_ms } if is_recent(at_ms)) {
+                *fate = Fate::Unsure;
+            }
+        };
+        for chat in self.chats.iter_mut().filter(|chat| chat.home == home) {
+            chat.deleted_ms.take_if(|ms| is_recent(*ms));
+            chat.all_items().for_each(|item| doubt(&mut item.fate));
+        }
+        let settings = self.settings.iter_mut().filter(|s| self.users[s.user].home == home);
+        settings.for_each(|setting| doubt(&mut setting.fate));
+    }
+
     /// Stops expecting the findings that need entries of this custodian's log, which it has lost.
     pub fn forget_misdeeds_of(&mut self, custodian: &'static str) {
-        self.misdeeds.retain(|misdeed| misdeed.whom != [custodian]);
+        self.misdeeds.retain(|misdeed| misdeed.witness != custodian);
     }
 
     /// Stops expecting a finding for hidden releases whose receipts would be lost anyway.

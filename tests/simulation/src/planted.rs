@@ -1,6 +1,6 @@
 //! A planted fault that only falsifies a reply, so that nodes need no code for it.
 
-use crate::deployment::Reply;
+use crate::commands::Reply;
 use crate::model::{Fate, Item};
 
 fn is_planted() -> bool {

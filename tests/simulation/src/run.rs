@@ -1,9 +1,10 @@
 //! Carries out one plan. It takes the whole process over, so each run has a process of its own.
 
 use crate::actions;
-use crate::deployment::{DAY_MS, Deployment, HOMES, STACK_BYTES};
+use crate::deployment::{Deployment, HOMES, STACK_BYTES};
 use crate::known::KnownFailure;
-use crate::machine::{START_MS, end_with_parent, now_ms, running_host};
+use crate::machine::{self, end_with_parent, running_host};
+use crate::nemesis::FaultKind;
 use crate::plan::Plan;
 use crate::violation::{Invariant, Violation};
 use crate::world::World;
@@ -12,13 +13,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
+use std::mem::take;
 use std::os::fd::AsFd;
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Names the step that is running, for the case that the run ends without a report.
 pub const POSITION_FILE: &str = "position";
 
-/// The messages of panics. Tokio catches those of tasks, so the run would not notice them.
+/// The panics of commands and of the simulation itself. A panic of a node ends that node.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -31,7 +33,6 @@ pub struct Report {
     pub failure: Option<Violation>,
     /// The names of the known failures that occurred.
     pub known: BTreeSet<String>,
-    pub days: u64,
     /// A hash of every packet's time and size, and of all output.
     pub trace: String,
 }
@@ -39,6 +40,8 @@ pub struct Report {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct StepReport {
     pub took_effect: bool,
+    /// The faults that struck while a command ran.
+    pub hits: Vec<FaultKind>,
     pub story: Vec<String>,
 }
 
@@ -70,18 +73,21 @@ pub fn run(plan: Plan, tolerated: Vec<KnownFailure>, is_verbose: bool) -> anyhow
     let planted = std::env::var("QUORATE_PLANTED").unwrap_or_default();
     quorate_core::planted::plant(&format!("back-door,{planted}"), 0).ok();
     quorate_net::failpoints::set_up();
-    std::panic::set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
+    std::panic::set_hook(Box::new(|panic| {
+        let is_node = machine::end_running_node(&panic.to_string());
+        PANICS.lock().extend((!is_node).then(|| panic.to_string()));
+    }));
     let simulate = move || {
         let homes = &HOMES[..plan.homes];
         let deployment = Deployment::draw(plan.seed, homes, is_verbose.then_some(stderr));
-        let world = World::new(deployment, homes);
-        let mut run = Run { world, tolerated, report: Report::default() };
-        run.live(&plan);
-        run.report.days = (now_ms() - START_MS) / DAY_MS;
-        run.report.trace = run.world.deployment.machines.trace_hash();
+        let mut world = World::new(deployment, homes, tolerated);
+        let mut report = Report::default();
+        live(&mut world, &plan, &mut report);
+        (report.failure, report.known) = (world.failure.clone(), world.known.clone());
+        report.trace = world.deployment.machines.trace_hash();
         // Nodes are not made to be dropped outside their runtimes.
-        std::mem::forget(run.world);
-        run.report
+        std::mem::forget(world);
+        report
     };
     let report = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(simulate)?.join();
     let report =
@@ -89,52 +95,41 @@ pub fn run(plan: Plan, tolerated: Vec<KnownFailure>, is_verbose: bool) -> anyhow
     Ok(stdout.write_all(&serde_json::to_vec(&report)?)?)
 }
 
-struct Run {
-    world: World,
-    tolerated: Vec<KnownFailure>,
-    report: Report,
+fn live(world: &mut World, plan: &Plan, report: &mut Report) {
+    let set_up = |w: &mut World| {
+        if actions::set_up(w).is_none() {
+            w.violate(Invariant::Progress, None, "the set-up fails");
+        }
+        Some(())
+    };
+    if let (StepReport { story, .. }, false) = perform(world, set_up) {
+        report.ending = story;
+        return;
+    }
+    world.set_rates(plan.rates());
+    for (step, number) in plan.steps.iter().zip(1..) {
+        std::fs::write(POSITION_FILE, format!("step {number} ({})", step.action.name)).unwrap();
+        world.deployment.note(&format!("step {number}: {}", step.action.name));
+        world.begin_step(step.choice);
+        let (done, goes_on) = perform(world, step.action.run);
+        report.steps.push(done);
+        if !goes_on {
+            return;
+        }
+    }
+    std::fs::write(POSITION_FILE, "the checks after the last step").unwrap();
+    world.begin_step(0);
+    report.ending = perform(world, actions::end_of_life).0.story;
 }
 
-impl Run {
-    fn live(&mut self, plan: &Plan) {
-        let StepReport { took_effect, story } = self.perform(actions::set_up);
-        if !took_effect || self.report.failure.is_some() {
-            let what = format!("the set-up fails: {}", story.join("; "));
-            self.report.failure.get_or_insert(Violation { invariant: Invariant::Progress, what });
-            self.report.ending = story;
-        }
-        for (step, number) in plan.steps.iter().zip(1..) {
-            if self.report.failure.is_some() {
-                return;
-            }
-            std::fs::write(POSITION_FILE, format!("step {number} ({})", step.action.name)).unwrap();
-            self.world.begin_step(step.choice);
-            let done = self.perform(step.action.run);
-            self.report.steps.push(done);
-        }
-        if self.report.failure.is_none() {
-            std::fs::write(POSITION_FILE, "the checks after the last step").unwrap();
-            self.world.begin_step(0);
-            self.report.ending = self.perform(actions::end_of_life).story;
-        }
+/// Carries out an action, and also returns whether the run goes on.
+fn perform(world: &mut World, action: fn(&mut World) -> Option<()>) -> (StepReport, bool) {
+    let mut result = catch_unwind(AssertUnwindSafe(|| action(world)));
+    let panic = PANICS.lock().drain(..).next();
+    if let Some(what) = panic {
+        let violate = AssertUnwindSafe(|| world.violate(Invariant::NoCrash, None, what));
+        result = catch_unwind(violate).and(result);
     }
-
-    fn perform(&mut self, action: fn(&mut World) -> Option<()>) -> StepReport {
-        let world = &mut self.world;
-        let result = std::panic::catch_unwind(AssertUnwindSafe(|| action(world)));
-        let panics = std::mem::take(&mut *PANICS.lock());
-        for what in panics.into_iter().chain(std::mem::take(&mut world.deployment.node_failures)) {
-            world.violate(Invariant::NoCrash, None, what);
-        }
-        for violation in world.violations.drain(..) {
-            match self.tolerated.iter().find(|known| known.matches(&violation)) {
-                Some(known) => drop(self.report.known.insert(known.name.clone())),
-                None => drop(self.report.failure.get_or_insert(violation)),
-            }
-        }
-        StepReport {
-            took_effect: matches!(result, Ok(Some(()))),
-            story: std::mem::take(&mut world.story),
-        }
-    }
+    let (hits, story) = (take(&mut world.nemesis.hits), take(&mut world.story));
+    (StepReport { took_effect: matches!(result, Ok(Some(()))), hits, story }, result.is_ok())
 }

@@ -77,6 +77,7 @@ impl Runner {
     ) -> anyhow::Result<(Plan, Report)> {
         let mut best = Shrinking { runner: self, plan, report, save, until: Instant::now() + time };
         best.keep()?;
+        best.try_plan(Plan { faults: None, ..best.plan.clone() })?;
         let idle = best.report.steps.iter().map(|step| step.story.is_empty());
         let idle = Vec::from_iter(idle);
         best.try_without(|at, _| idle.get(at) == Some(&true))?;
@@ -132,7 +133,12 @@ impl Shrinking<'_> {
             .enumerate()
             .filter(|(at, step)| !is_removed(*at, step.action.name));
         let plan = Plan { steps: steps.map(|(_, step)| *step).collect(), ..self.plan };
-        if plan.steps.len() == self.plan.steps.len() || Instant::now() > self.until {
+        self.try_plan(plan)
+    }
+
+    /// Takes `plan` if it is a new one, and fails in the same way.
+    fn try_plan(&mut self, plan: Plan) -> anyhow::Result<bool> {
+        if plan.to_string() == self.plan.to_string() || Instant::now() > self.until {
             return Ok(false);
         }
         let time_left = self.until.saturating_duration_since(Instant::now());
@@ -151,6 +157,6 @@ fn kind_of_failure(report: &Report) -> Option<(Invariant, Option<String>)> {
     let failure = report.failure.as_ref()?;
     let known = KnownFailure::all().into_iter().find(|known| known.matches(failure));
     // All panics violate one invariant. Their places in the code tell them apart.
-    let place = failure.what.lines().next().filter(|line| line.starts_with("panicked at "));
+    let place = failure.what.lines().next().filter(|line| line.contains("panicked at "));
     Some((failure.invariant, known.map(|known| known.name).or(place.map(str::to_owned))))
 }

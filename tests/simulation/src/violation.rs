@@ -34,7 +34,11 @@ pub enum Invariant {
     HonestAudit,
     /// The audit of a dishonest history is not.
     DishonestAudit,
-    /// `quorate status` shows each worker that keeps failing, and each stopped custodian.
+    /// A court gets every kept message that its order covers.
+    Disclosure,
+    /// A report, a proof or a result of any earlier day still verifies.
+    Evidence,
+    /// What `quorate status` calls `ok` works, and it shows each worker that keeps failing.
     VisibleFailure,
     /// No node panics or exits.
     NoCrash,

@@ -1,23 +1,44 @@
 //! The state of one run, and the helpers that its actions share.
 
-use crate::deployment::{CLIENT, DAY_MS, DIR, Deployment, FIRST_CUSTODIANS, Reply, SPARE};
+use crate::actions::MEANWHILE;
+use crate::commands::{Commands, Reply};
+use crate::deployment::{DAY_MS, Deployment, FIRST_CUSTODIANS, SECOND_MS, SPARE};
+use crate::known::KnownFailure;
+use crate::logs::Logs;
 use crate::machine::{Host, START_MS, now_ms};
 use crate::model::{ChatNo, Home, Model, MoveStage, UserNo};
+use crate::nemesis::{Nemesis, ROTTEN_PAGE};
 use crate::violation::{Invariant, Violation};
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// How often an action stays with the chat or user of the one before. Many faults need such a row.
 const CHANCE_TO_STAY: f64 = 0.6;
 
+/// How many commands can run at once.
+const ACTORS_MAX: usize = 3;
+/// After this time without a fault, the custodians have heard of every deletion.
+pub const SETTLE_MS: u64 = 15 * SECOND_MS;
+
 pub struct World {
     pub deployment: Deployment,
+    pub nemesis: Nemesis,
+    pub commands: Commands,
+    pub logs: Logs,
     pub model: Model,
+    /// The ids of the items that the present step has picked. Nobody else changes them meanwhile.
+    pub picked_items: Vec<String>,
+    /// How many more people may begin to act while a command runs.
+    idle_actors: usize,
     /// What the present step has done, in words.
     pub story: Vec<String>,
-    pub violations: Vec<Violation>,
+    pub tolerated: Vec<KnownFailure>,
+    /// The names of the tolerated failures that occurred.
+    pub known: BTreeSet<String>,
+    pub failure: Option<Violation>,
     /// Makes the present step's choices, so that they survive the removal of other steps.
     choices: ChaCha8Rng,
     last_chat: Option<ChatNo>,
@@ -26,16 +47,89 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(deployment: Deployment, homes: &[&'static str]) -> Self {
-        let (story, violations, last_chat, last_user) = Default::default();
+    pub fn new(
+        deployment: Deployment,
+        homes: &[&'static str],
+        tolerated: Vec<KnownFailure>,
+    ) -> Self {
         let homes = homes.iter().map(|home| (*home, Home::default())).collect();
-        let model = Model { homes, ..Model::default() };
-        let choices = ChaCha8Rng::seed_from_u64(0);
-        Self { deployment, model, story, violations, choices, last_chat, last_user, names: 0 }
+        Self {
+            deployment,
+            nemesis: Nemesis::new(),
+            commands: Commands::default(),
+            logs: Logs::default(),
+            model: Model { homes, ..Model::default() },
+            picked_items: Vec::new(),
+            idle_actors: 0,
+            story: Vec::new(),
+            tolerated,
+            known: BTreeSet::new(),
+            failure: None,
+            choices: ChaCha8Rng::seed_from_u64(0),
+            last_chat: None,
+            last_user: None,
+            names: 0,
+        }
     }
 
     pub fn begin_step(&mut self, choice: u32) {
         self.choices = ChaCha8Rng::seed_from_u64(choice.into());
+        self.nemesis.rng = ChaCha8Rng::seed_from_u64(!u64::from(choice));
+        self.picked_items.clear();
+        self.idle_actors = ACTORS_MAX - 1;
+    }
+
+    /// Keeps others from acting for the rest of this step, whose outcome would depend on their order.
+    pub fn act_alone(&mut self) {
+        self.idle_actors = 0;
+    }
+
+    /// Sometimes carries out another action, while the command that has just begun goes on.
+    pub fn let_others_act(&mut self) {
+        if self.idle_actors == 0 || !self.nemesis.rng.random_bool(self.nemesis.rates.overlap_chance)
+        {
+            return;
+        }
+        let delay_ms = self.nemesis.draw_ms(1, 200);
+        if self.run_until(delay_ms, |w| w.commands.running().is_empty()) {
+            return;
+        }
+        let choices = ChaCha8Rng::from_rng(&mut self.nemesis.rng);
+        let own = (std::mem::replace(&mut self.choices, choices), self.last_chat, self.last_user);
+        self.idle_actors -= 1;
+        self.pick(MEANWHILE).unwrap()(self);
+        self.idle_actors += 1;
+        (self.choices, self.last_chat, self.last_user) = own;
+    }
+
+    /// Returns how long the machines have run, which leaves the jumps of the clocks out.
+    pub fn uptime_ms(&self) -> u64 {
+        self.deployment.machines.uptime_ms()
+    }
+
+    /// Lets time pass until `is_reached`, for at most `ms_max`. Returns whether it was reached.
+    pub fn run_until(&mut self, ms_max: u64, is_reached: impl Fn(&Self) -> bool) -> bool {
+        let end_ms = now_ms() + ms_max;
+        while !is_reached(self) {
+            if now_ms() >= end_ms {
+                return false;
+            }
+            self.deployment.step();
+            self.follow_logs();
+            self.follow_faults();
+            if self.calm_ms() >= Some(SETTLE_MS) && self.model.hostile.is_none() {
+                self.model.settled_ms = now_ms() - 2 * SECOND_MS;
+            }
+        }
+        true
+    }
+
+    pub fn run_for(&mut self, ms: u64) {
+        self.run_until(ms, |_| false);
+    }
+
+    pub fn all_hosts(&self) -> Vec<Host> {
+        self.deployment.nodes.iter().map(|node| node.host).collect()
     }
 
     pub fn pick<T>(&mut self, options: impl IntoIterator<Item = T>) -> Option<T> {
@@ -151,42 +245,6 @@ impl World {
         self.model.chats[chat].id.clone()
     }
 
-    /// Runs a command as an operator, officer, authority or auditor.
-    pub fn quorate(&mut self, line: impl Display) -> Reply {
-        self.deployment.quorate_at(CLIENT, &line.to_string())
-    }
-
-    /// Runs a command that concerns one home.
-    pub fn at_home(&mut self, home: &str, line: impl Display) -> Reply {
-        self.quorate(format!("--home {home} {line}"))
-    }
-
-    /// Runs a command in a company's own directory.
-    pub fn as_company(&mut self, company: &str, line: impl Display) -> Reply {
-        self.quorate(format!("--deployment {DIR}/{company} {line}"))
-    }
-
-    pub fn as_user(&mut self, user: UserNo, line: impl Display) -> Reply {
-        self.quorate(format!("--keystore {} {line}", self.model.users[user].keystore))
-    }
-
-    /// Has two officers of `custodian` sign a proposal.
-    pub fn decide(&mut self, custodian: &str, action: impl Display) -> Reply {
-        self.quorate(format!("officer propose {custodian} --reason simulation {action}"))
-    }
-
-    /// Repeats a command that must succeed in the end, as a person would.
-    pub fn insist(&mut self, mut command: impl FnMut(&mut Self) -> Reply) -> Reply {
-        for pause_ms in [2_000, 10_000, 60_000] {
-            let reply = command(self);
-            if reply.is_done {
-                return reply;
-            }
-            self.deployment.run_for(pause_ms);
-        }
-        command(self)
-    }
-
     /// Adds a sentence to the story of the run.
     pub fn tell(&mut self, what: impl Display) {
         let (day, second) = ((now_ms() - START_MS) / DAY_MS, now_ms() % DAY_MS / 1000);
@@ -215,15 +273,25 @@ impl World {
     }
 
     /// Records a violation, with the unusual events of the chat or else of the whole deployment.
+    ///
+    /// It ends the run, unless the violation is a known failure after which the run can go on.
     pub fn violate(&mut self, invariant: Invariant, chat: Option<ChatNo>, what: impl Display) {
-        let incidents =
-            chat.map_or(&self.model.incidents, |chat| &self.model.chats[chat].incidents);
+        let mut incidents =
+            chat.map_or(&self.model.incidents, |chat| &self.model.chats[chat].incidents).clone();
+        incidents.extend(self.model.incidents.get(ROTTEN_PAGE));
         let mut what = what.to_string();
         if !incidents.is_empty() {
             what +=
                 &format!(" [earlier: {}]", Vec::from_iter(incidents.iter().copied()).join("; "));
         }
         self.tell(format!("VIOLATION of {invariant}: {what}"));
-        self.violations.push(Violation { invariant, what });
+        let violation = Violation { invariant, what };
+        let known = self.tolerated.iter().find(|known| known.matches(&violation));
+        self.known.extend(known.map(|known| known.name.clone()));
+        if known.is_none_or(|known| known.invariant.is_none()) {
+            self.failure = known.is_none().then_some(violation);
+            // Unlike a panic, this calls no hook.
+            std::panic::resume_unwind(Box::new(()));
+        }
     }
 }

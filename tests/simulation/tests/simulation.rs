@@ -280,7 +280,7 @@ fn a_cancelled_deletion_loses_nothing_in_a_restore() {
 #[test]
 #[ignore = "slow"]
 fn the_same_steps_pass_without_planted_faults() {
-    let steps = ALL_PLANTED.map(|fault| fault.steps).join(", repair 1, ");
+    let steps = ALL_PLANTED.map(|fault| fault.steps).join(", calm-down 1, ");
     simulate("--replay steps", &plan(4, &steps), None).assert_passed();
 }
 
@@ -328,8 +328,8 @@ fn a_drill_opens_a_backup_from_before_a_move_and_its_audit_is_clean() {
 #[test]
 #[ignore = "slow"]
 fn an_audit_names_the_custodian_that_released_for_a_forged_or_expired_grant() {
-    let steps = "send 1, custodian-skips-grant-check 1, repair 1, custodian-skips-grant-check 2, \
-                 repair 1, custodian-skips-grant-check 3";
+    let steps = "send 1, custodian-skips-grant-check 1, calm-down 1, custodian-skips-grant-check 2, \
+                 calm-down 1, custodian-skips-grant-check 3";
     let ran = simulate("--replay steps --verbose", &plan(1, steps), None);
     ran.assert_passed();
     assert!(

@@ -16,7 +16,7 @@ use quorate_simulation::deployment::{
     CLIENT, DIR, Deployment, STACK_BYTES, SimulatedNode, child_command,
 };
 use quorate_simulation::machine::{
-    Host, Machines, Pid, crash_running_process, end_with_parent, running_host,
+    CRASHED, Host, Machines, Pid, crash_running_process, end_with_parent, running_host,
 };
 use quorate_tests::deployment::{NodeName, READY_WAIT};
 use std::cell::RefCell;
@@ -33,7 +33,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// Is set in the child.
 const CHILD_VARIABLE: &str = "QUORATE_SIMULATED_TEST";
 
-/// The first panic. Tokio hides that of a node's task, and the next command discards its text.
+/// The first panic. Tokio hides that of a node's task, and a command captures its text.
 static PANIC: OnceLock<String> = OnceLock::new();
 
 thread_local! {
@@ -88,7 +88,7 @@ pub fn with<T>(act: impl FnOnce(&mut Deployment, Pid) -> T) -> T {
     RUNNING.with_borrow_mut(|running| {
         let (deployment, clients) = &mut **running.as_mut().expect("a simulated world");
         let result = act(deployment, *clients);
-        assert!(deployment.node_failures.is_empty(), "{:?}", deployment.node_failures);
+        assert!(deployment.ended.iter().all(|(_, why)| why == CRASHED), "{:?}", deployment.ended);
         assert_eq!(PANIC.get(), None);
         result
     })

@@ -215,8 +215,6 @@ fn divide_cache(cache_bytes: usize, disk: Option<Space>) -> (usize, usize) {
 
 /// Shrinks a write buffer as the disk fills, because admitting a write counts no buffered rows.
 fn fit_buffer(buffer_bytes: usize, disk: Option<Space>) -> usize {
-    // A simulation must not depend on the free space of the real disk.
-    let disk = disk.filter(|_| quorate_platform::simulator().is_none());
     let fitting = disk.map_or(u64::MAX, |disk| disk.usable_bytes() / DISK_BYTES_PER_BUFFERED_BYTE);
     (fitting.min(buffer_bytes as u64) as usize).max(RECENT_BYTES_MIN)
 }

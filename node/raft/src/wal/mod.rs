@@ -376,8 +376,8 @@ impl Wal {
         shared.files = RwLock::new(r.files);
         let shared = Arc::new(shared);
         let writer = Writer::new(shared.clone(), &start)?;
-        let thread = if quorate_platform::simulator().is_some() {
-            tokio::spawn(writer.run_as_task());
+        let thread = if let Some(simulator) = quorate_platform::simulator() {
+            tokio::spawn(writer.run_as_task(simulator));
             None
         } else {
             Some(start_threads(&shared, writer)?)

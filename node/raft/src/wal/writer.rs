@@ -142,8 +142,9 @@ impl Writer {
     }
 
     /// Writes as a task of a simulation, until the simulated process ends or a write fails.
-    pub async fn run_as_task(mut self) {
+    pub async fn run_as_task(mut self, simulator: &dyn quorate_platform::Simulator) {
         loop {
+            simulator.wait_for_disk().await;
             let batch = self.shared.take_batch(self.shared.queue.lock());
             if batch.is_empty() {
                 self.shared.queued.notified().await;

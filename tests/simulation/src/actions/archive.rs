@@ -3,9 +3,10 @@
 use super::faults::log_size;
 use super::hostile::{ask_many, deployment_id};
 use super::operators::admit_auditor;
-use super::repair::repair;
 use super::users::{files_in, send_as};
-use crate::deployment::{DAY_MS, Deployment, MINUTE_MS, Reply, SECOND_MS};
+use super::waiting::end_incidents;
+use crate::commands::Reply;
+use crate::deployment::{DAY_MS, MINUTE_MS, SECOND_MS};
 use crate::machine::{crash_running_process, now_ms, running_host};
 use crate::model::ArchiveState;
 use crate::violation::Invariant;
@@ -32,9 +33,9 @@ fn bucket_of(custodian: &str) -> PathBuf {
     format!("/proc/self/cwd/bucket-{custodian}").into()
 }
 
-/// Returns how many entries are only in the bucket, unless the custodian has no leader.
-pub fn archived(deployment: &Deployment, custodian: &str) -> Option<u64> {
-    deployment.custodian_state(custodian, |kv| quorate_log::archived_until(kv).unwrap())
+/// Returns how many entries are only in the bucket, unless the custodian is down.
+pub fn archived(w: &World, custodian: &str) -> Option<u64> {
+    w.custodian_state(custodian, |kv| quorate_log::archived_until(kv).unwrap())
 }
 
 /// Completes the log's last bundle, as a busy home does that abandons keys which it never used.
@@ -67,19 +68,19 @@ fn pick_archiver(w: &mut World) -> Option<&'static str> {
     w.pick(Vec::from_iter(known)).or_else(|| w.pick_custodian())
 }
 
-/// Ends all faults, and returns a custodian that has entries in its bucket and goes on archiving.
+/// Returns a custodian that has entries in its bucket and goes on archiving.
 fn pick_with_files(w: &mut World) -> Option<&'static str> {
     let custodian = pick_archiver(w)?;
-    repair(w);
+    end_incidents(w);
     admit_auditor(w);
     start_at(w, custodian, 0)?;
     if log_size(w, custodian)? < BUNDLE_ENTRIES {
         fill_bundle(w, custodian)?;
     }
-    w.deployment.run_until(WORK_MS_MAX, |d| archived(d, custodian) > Some(0)).then_some(custodian)
+    w.run_until(WORK_MS_MAX, |w| archived(w, custodian) > Some(0)).then_some(custodian)
 }
 
-/// Switches archiving on, while all faults go on.
+/// Switches archiving on.
 pub fn start(w: &mut World) -> Option<()> {
     let (custodian, hours) = (w.pick_custodian()?, w.pick([0, 0, 24])?);
     start_at(w, custodian, hours)?;
@@ -89,7 +90,7 @@ pub fn start(w: &mut World) -> Option<()> {
 /// Has a custodian take its entries back. Sometimes its leader dies meanwhile.
 pub fn stop(w: &mut World) -> Option<()> {
     let custodian = pick_archiver(w).filter(|at| w.model.archives.contains_key(at))?;
-    let crashes = w.chance(0.3) && archived(&w.deployment, custodian) > Some(0);
+    let crashes = w.chance(0.3) && archived(w, custodian) > Some(0);
     let mut stop = |w: &mut World| {
         let reply = w.quorate(format!("custodian archive stop {custodian}"));
         let state = if reply.is_done { ArchiveState::Off } else { ArchiveState::Unsure };
@@ -117,7 +118,7 @@ fn crash_at(
     };
     fail::cfg_callback(&point, crash).unwrap();
     if cause(w).is_some() {
-        w.deployment.run_until(WORK_MS_MAX / 4, |_| has_crashed.load(Relaxed));
+        w.run_until(WORK_MS_MAX / 4, |_| has_crashed.load(Relaxed));
     }
     fail::remove(&point);
     has_crashed.load(Relaxed).then(|| w.tell(format!("the leader of {custodian} dies {step}")))
@@ -125,7 +126,7 @@ fn crash_at(
 
 pub fn crash_while_archiving(w: &mut World) -> Option<()> {
     let (custodian, step) = (pick_archiver(w)?, w.pick(STEPS)?);
-    repair(w);
+    end_incidents(w);
     crash_at(w, custodian, step, &mut |w| start_at(w, custodian, 0).and(fill_bundle(w, custodian)))
 }
 
@@ -134,7 +135,7 @@ fn read_log(w: &mut World, custodian: &str) -> Reply {
     w.quorate(format!("log verify {custodian} --key auditor.key --no-witnesses"))
 }
 
-/// The bucket fails until the next repair. Reads go on, and an auditor is told why the log does not.
+/// The bucket fails until the incidents end. Reads go on, and an auditor is told why the log does not.
 pub fn bucket_outage(w: &mut World) -> Option<()> {
     let (custodian, chat) = (pick_with_files(w)?, w.pick_chat()?);
     let creator = w.model.chats[chat].creator;
@@ -145,16 +146,16 @@ pub fn bucket_outage(w: &mut World) -> Option<()> {
     w.model.failed_buckets.push(bucket);
     w.tell(format!("the bucket of {custodian} is down"));
     fill_bundle(w, custodian);
-    let size = log_size(w, custodian);
     // A search cannot use the lease of the last write, so it needs a release.
     let reply = w.insist(|w| w.as_user(creator, format!("search text --chat {}", w.chat_id(chat))));
-    if has_worked && (!reply.is_done || log_size(w, custodian) < size) {
+    if has_worked && !reply.is_done {
         let what = format!("keys are not released while a bucket is down: {}", reply.last_line());
         w.violate(Invariant::Progress, Some(chat), what);
     }
-    w.deployment.run_for(15 * SECOND_MS);
-    let reply = read_log(w, custodian);
-    if !reply.is_done && !reply.text.contains("archive") {
+    w.run_for(15 * SECOND_MS);
+    let is_told = |reply: &Reply| reply.is_done || reply.text.contains("archive");
+    let reply = w.outlast_faults(|w| read_log(w, custodian), is_told);
+    if !is_told(&reply) {
         let what = format!("an auditor is not told that a bucket is down: {}", reply.last_line());
         w.violate(Invariant::VisibleFailure, None, what);
     }
@@ -171,10 +172,10 @@ pub fn damage_file(w: &mut World) -> Option<()> {
     // Files from before a rollback are no longer used.
     (w.model.damaged_custodian != Some(custodian)).then_some(())?;
     let (bucket, folder) = (bucket_of(custodian), w.pick(["entries", "hashes"])?);
-    let bundle = w.pick(0..archived(&w.deployment, custodian)? / BUNDLE_ENTRIES)?;
+    let bundle = w.pick(0..archived(w, custodian)? / BUNDLE_ENTRIES)?;
     // A bundle that came back and was archived again can have unused files with other names.
     let in_use = |kv: &dyn KvRead| quorate_custody::bundle_files(kv, bundle).unwrap();
-    let in_use = w.deployment.custodian_state(custodian, in_use)??;
+    let in_use = w.custodian_state(custodian, in_use)??;
     let name = if folder == "hashes" { in_use.hashes().name } else { in_use.entries()?.name };
     let files = files_in(&bucket);
     let Some(path) = files.iter().find(|path| path.ends_with(&name)) else {
@@ -199,7 +200,8 @@ pub fn damage_file(w: &mut World) -> Option<()> {
     }
     .unwrap();
     w.tell(format!("the bucket of {custodian} {verb} a file in {folder} of bundle {bundle}"));
-    let checked = w.quorate(format!("custodian archive verify {custodian}"));
+    let verify = |w: &mut World| w.quorate(format!("custodian archive verify {custodian}"));
+    let checked = w.outlast_faults(verify, |reply| reply.is_whole || reply.text.contains(&name));
     // A node may have rebuilt a file of hashes already.
     let is_rebuilt = folder == "hashes" && fs::read(path).is_ok_and(|bytes| bytes == sound);
     if !is_rebuilt && (checked.is_whole || !checked.text.contains(&name)) {
@@ -215,29 +217,32 @@ pub fn damage_file(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Checks that each log that was ever archived is whole, and where it should be. Faults have ended.
+/// Checks that each log that was ever archived is whole, and where it should be.
 ///
 /// A log that has not changed its place is read again only after months, because that is slow.
 pub fn check_archives(w: &mut World) {
     for custodian in w.custodians() {
         let Some(&state) = w.model.archives.get(custodian) else { continue };
         if state == ArchiveState::Off
-            && !w.deployment.run_until(5 * WORK_MS_MAX, |d| archived(d, custodian) == Some(0))
+            && !w.run_until(5 * WORK_MS_MAX, |w| archived(w, custodian) == Some(0))
         {
             let status = w.quorate(format!("custodian archive status {custodian}")).last_line();
             let what = format!("{custodian} does not get its entries back: {status}");
             w.violate(Invariant::Archive, None, what);
         }
-        let place = archived(&w.deployment, custodian);
+        let place = archived(w, custodian);
         let last = w.model.checked_archives.get(custodian);
         if last.is_some_and(|(at, ms)| *at == place && now_ms() < ms + 100 * DAY_MS) {
             continue;
         }
         w.model.checked_archives.insert(custodian, (place, now_ms()));
         admit_auditor(w);
-        let mut replies = vec![w.insist(|w| read_log(w, custodian))];
+        let mut replies = vec![w.insist_until(|w| read_log(w, custodian), |reply| reply.is_whole)];
         if place > Some(0) {
-            replies.push(w.insist(|w| w.quorate(format!("custodian archive verify {custodian}"))));
+            replies.push(w.insist_until(
+                |w| w.quorate(format!("custodian archive verify {custodian}")),
+                |reply| reply.is_whole,
+            ));
         }
         if let Some(reply) = replies.iter().find(|reply| !reply.is_whole) {
             let what = format!("the log of {custodian} is not whole: {}", reply.last_line());

@@ -1,8 +1,9 @@
 //! Honest revisions of the charter, as in `docs/operations/replace.md`.
 
 use super::AUTHORITIES;
-use super::repair::repair;
-use crate::deployment::{DIR, HOMES, MINUTE_MS, Reply, SECOND_MS};
+use super::waiting::{end_incidents, wait_for_calm};
+use crate::commands::Reply;
+use crate::deployment::{DIR, HOMES, MINUTE_MS, SECOND_MS};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_deployment::pki::charter::Charter;
@@ -65,7 +66,7 @@ fn accept(w: &mut World, company: &'static str) -> Reply {
     reply
 }
 
-/// Renews the charter without changes, while faults go on. One company does not accept it yet.
+/// Renews the charter without changes. One company does not accept it yet.
 pub fn revise_charter(w: &mut World) -> Option<()> {
     (!w.model.has_rolled_back_home()).then_some(())?;
     let absent = w.pick(w.model.charters.behind.clone()).or_else(|| w.pick(companies(w)))?;
@@ -78,11 +79,11 @@ pub fn revise_charter(w: &mut World) -> Option<()> {
 
 pub fn catch_up(w: &mut World) -> Option<()> {
     w.model.charters.behind.first()?;
-    repair(w);
+    end_incidents(w);
     accept_everywhere(w)
 }
 
-/// Has all companies accept the newest revision, and waits for its effect. Faults have ended.
+/// Has all companies accept the newest revision, and waits for its effect.
 pub fn accept_everywhere(w: &mut World) -> Option<()> {
     w.check_charters();
     while let Some(company) = w.pick(w.model.charters.behind.clone()) {
@@ -91,22 +92,24 @@ pub fn accept_everywhere(w: &mut World) -> Option<()> {
     }
     let (newest, mut waiting) = (w.model.charters.newest().revision, w.custodians());
     waiting.retain(|at| companies(w).contains(at));
-    for _ in 0..EFFECT_MS_MAX / SECOND_MS {
+    let end_ms = w.uptime_ms() + EFFECT_MS_MAX;
+    while w.uptime_ms() < end_ms || w.calm_ms() < Some(EFFECT_MS_MAX) {
         w.check_charters();
         waiting.retain(|at| w.model.charters.in_effect.get(at) != Some(&newest));
         if waiting.is_empty() {
             return Some(());
         }
-        w.deployment.run_for(SECOND_MS);
+        w.run_for(SECOND_MS);
+        wait_for_calm(w, 0);
     }
     let what = format!("revision {newest} does not take effect at {}", waiting.join(", "));
     w.violate(Invariant::Progress, None, what);
     None
 }
 
-/// Writes a revision, and puts it into effect at all companies. Faults have ended.
+/// Writes a revision, and puts it into effect at all companies.
 pub fn revise_everywhere(w: &mut World, options: &str) -> Option<()> {
-    let reply = write_revision(w, options);
+    let reply = w.insist(|w| write_revision(w, options));
     w.require_done("the charter cannot be revised", &reply)?;
     accept_everywhere(w)
 }

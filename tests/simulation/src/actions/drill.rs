@@ -1,9 +1,10 @@
 //! A restore drill beside the running home.
 
 use super::operators::{backups_of, takeover_options};
-use super::repair::repair;
 use super::users::{self, files_in};
-use crate::deployment::{DIR, DRILL_DIR, MINUTE_MS, Reply, SECOND_MS};
+use super::waiting::end_incidents;
+use crate::commands::Reply;
+use crate::deployment::{DIR, DRILL_DIR, MINUTE_MS, SECOND_MS};
 use crate::machine::now_ms;
 use crate::model::ChatNo;
 use crate::violation::Invariant;
@@ -15,9 +16,10 @@ pub fn restore_drill(w: &mut World) -> Option<()> {
     let chat =
         w.pick_chat().filter(|chat| w.model.users[w.model.chats[*chat].creator].is_active)?;
     let home = Some(w.home_of(chat)).filter(|home| w.model.homes[home].is_restorable())?;
-    // A drill learns of deletions from the custodians, as a restore does.
-    repair(w);
-    w.deployment.run_for(MINUTE_MS / 4);
+    end_incidents(w);
+    // Another backup would change the target.
+    w.act_alone();
+    w.run_for(MINUTE_MS / 4);
     let created = w.at_home(home, format!("home new-drill {DIR}/{home} {DRILL_DIR}"));
     w.tell_result("an operator creates a drill's node", &created)?;
     w.deployment.start_drill();
@@ -56,11 +58,13 @@ fn run(w: &mut World, chat: ChatNo) -> Option<()> {
     }
 
     users::delete(w);
-    w.deployment.run_for(5 * SECOND_MS);
+    w.run_for(5 * SECOND_MS);
+    // A drill learns of deletions from the custodians, as a restore does.
+    let settled_ms = w.model.settled_ms;
     for chat in w.live_chats_at(home) {
         let line = format!("message history {} --from 1 --limit 1000", w.chat_id(chat));
         let shown = as_creator(w, chat, &line).text;
-        w.check_deleted_is_hidden("a drill", &shown, now_ms());
+        w.check_deleted_is_hidden("a drill", &shown, settled_ms);
     }
     for line in [
         format!("message send {} trial", w.chat_id(chat)),

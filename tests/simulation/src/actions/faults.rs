@@ -1,43 +1,39 @@
-//! Faults of machines and of the network. All but old disks end at the next repair.
+//! Faults that are steps of their own: long ones, those for scripts, and old disks.
 
 use super::charter::revise_everywhere;
-use super::repair::{SKEW_MS_MAX, repair, wait_until_ready};
-use crate::deployment::{HOMES, MINUTE_MS, replace_dir};
-use crate::machine::now_ms;
-use crate::model::{ArchiveState, DiskImage, Misdeed};
+use super::users::files_in;
+use super::waiting::{end_incidents, wait_for_calm, wait_until_ready};
+use crate::audits::{Citation, Misdeed};
+use crate::deployment::{HOMES, HOUR_MS, MINUTE_MS, SECOND_MS, replace_dir};
+use crate::machine::{Death, now_ms};
+use crate::model::{ArchiveState, DiskImage};
+use crate::nemesis::{Effect, Fault, RECOVERY_MS, ROTTEN_PAGE};
 use crate::violation::Invariant;
 use crate::world::World;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+/// Kills a node or a cluster, which restarts at once or stays down for many steps.
 pub fn crash(w: &mut World) -> Option<()> {
     let host = w.pick_host().filter(|host| w.deployment.node(*host).is_running())?;
     let cluster = w.deployment.node(host).cluster;
     let hosts = if w.chance(0.2) { w.deployment.hosts_of(cluster) } else { vec![host] };
-    let restarts = w.chance(0.5);
-    for host in hosts {
-        w.deployment.crash(host);
-        w.tell(format!(
-            "{} crashes{}",
-            w.deployment.node(host),
-            if restarts { " and restarts" } else { "" }
-        ));
-        if restarts {
-            w.deployment.start(host);
-        }
-    }
+    let down_ms = if w.chance(0.5) { 0 } else { MINUTE_MS };
+    w.inject(Fault::new(Effect::Down(Death::Kill), hosts, down_ms));
     Some(())
 }
 
 /// Stops one or two custodians for a while. The home's status must not count them as available.
 pub fn outage(w: &mut World) -> Option<()> {
     let stopped = BTreeSet::from([w.pick_custodian()?, w.pick_custodian()?]);
-    let mut hosts = Vec::from_iter(stopped.iter().flat_map(|name| w.deployment.hosts_of(name)));
-    hosts.retain(|host| w.deployment.node(*host).is_running());
-    hosts.iter().for_each(|host| w.deployment.crash(*host));
-    w.deployment.run_for(MINUTE_MS / 2);
+    let hosts = Vec::from_iter(stopped.iter().flat_map(|name| w.deployment.hosts_of(name)));
     let home = w.pick_any_home();
-    let status = w.at_home(home, "status").json_lines().find(|line| line["clusters"].is_array());
+    let status = w.during(Effect::Down(Death::Kill), hosts, |w| {
+        w.run_for(MINUTE_MS / 2);
+        // A node of the home that has just been paused knows nothing new.
+        wait_for_calm(w, RECOVERY_MS);
+        w.at_home(home, "status").json_lines().find(|line| line["clusters"].is_array())
+    });
     let clusters = status.iter().flat_map(|status| status["clusters"].as_array()).flatten();
     for name in stopped {
         w.tell(format!("{name} was stopped for 30 s"));
@@ -48,58 +44,45 @@ pub fn outage(w: &mut World) -> Option<()> {
             w.violate(Invariant::VisibleFailure, None, what);
         }
     }
-    hosts.into_iter().for_each(|host| w.deployment.start(host));
     Some(())
 }
 
-/// Interrupts the next action, or the background work of the last one.
-pub fn crash_during_next(w: &mut World) -> Option<()> {
-    let host = w.pick_host().filter(|host| w.deployment.node(*host).is_running())?;
-    let after_ms = w.pick(30..300)?;
-    w.deployment.planned_crashes.push((now_ms() + after_ms, host));
-    w.tell(format!("{} will crash in {after_ms} ms", w.deployment.node(host)));
-    Some(())
+/// Cuts the power of all machines at once.
+pub fn power_cut(w: &mut World) -> Option<()> {
+    w.inject(Fault::new(Effect::Down(Death::PowerCut), w.all_hosts(), SECOND_MS));
+    wait_until_ready(w)
 }
 
-pub fn partition(w: &mut World) -> Option<()> {
-    let host = w.pick_host()?;
-    let node = w.deployment.node(host).to_string();
-    let cluster = w.deployment.node(host).cluster;
-    let (side, other_side, what) = if w.chance(0.5) {
-        let others = w.deployment.nodes.iter().map(|node| node.host).filter(|other| *other != host);
-        (vec![host], others.collect(), format!("{node} to all other nodes"))
-    } else {
-        let other = w.pick_custodian().filter(|other| *other != cluster)?;
-        (
-            w.deployment.hosts_of(cluster),
-            w.deployment.hosts_of(other),
-            format!("{cluster} to {other}"),
-        )
-    };
-    let is_one_way = w.chance(0.25);
-    for (from, to) in side.iter().flat_map(|from| other_side.iter().map(move |to| (*from, *to))) {
-        w.deployment.machines.cut(from, to);
-        if !is_one_way {
-            w.deployment.machines.cut(to, from);
+/// Sets all clocks of a custodian ahead, while it writes a log entry.
+pub fn clock_ahead(w: &mut World) -> Option<()> {
+    let custodian = w.pick_custodian()?;
+    let (effect, hosts) =
+        (Effect::Clock { skew_ms: HOUR_MS as i64 }, w.deployment.hosts_of(custodian));
+    w.during(effect, hosts, |w| {
+        w.run_for(RECOVERY_MS);
+        super::users::create_chat(w)
+    })
+}
+
+/// Changes a chat's id in all pages of one of its home's nodes.
+pub fn damage_pages(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let host = w.deployment.hosts_of(w.home_of(chat)).pop().filter(|host| w.can_rot(*host))?;
+    let id: quorate_core::types::ChatId = w.chat_id(chat).parse().unwrap();
+    w.deployment.stop(host);
+    for path in files_in(&w.deployment.node(host).dir).iter().filter(|p| p.ends_with("state.redb"))
+    {
+        let mut bytes = std::fs::read(path).unwrap();
+        for end in 1..=bytes.len() {
+            bytes[end - 1] ^= u8::from(bytes[..end].ends_with(&id.0));
         }
+        std::fs::write(path, bytes).unwrap();
     }
-    w.tell(format!("no packet passes from {what}{}", if is_one_way { "" } else { ", or back" }));
-    Some(())
-}
-
-pub fn delay(w: &mut World) -> Option<()> {
-    let (host, ms) = (w.pick_host()?, w.pick([50, 100, 200, 300])?);
-    w.deployment.machines.delay(host.site, ms);
-    w.tell(format!("packets to and from {} take {ms} ms", w.deployment.node(host).cluster));
-    Some(())
-}
-
-pub fn wrong_clock(w: &mut World) -> Option<()> {
-    let (host, ms) = (w.pick_host()?, w.pick([MINUTE_MS / 2, 5 * MINUTE_MS, SKEW_MS_MAX])?);
-    let (sign, direction) = w.pick([(1, "ahead"), (-1, "behind")])?;
-    w.deployment.machines.skews_ms.insert(host, sign * ms as i64);
-    w.tell(format!("the clock of {} is {} s {direction}", w.deployment.node(host), ms / 1000));
-    Some(())
+    w.nemesis.rotten = Some((host, false));
+    w.model.incidents.insert(ROTTEN_PAGE);
+    w.tell(format!("pages of {} change", w.deployment.node(host)));
+    w.deployment.start(host);
+    wait_until_ready(w)
 }
 
 /// Takes a snapshot of a running cluster's disks, as a hosting provider can.
@@ -109,8 +92,15 @@ pub fn copy_disks(w: &mut World) -> Option<()> {
 }
 
 pub fn copy_disks_of(w: &mut World, cluster: &'static str) -> Option<()> {
-    let log_size = if HOMES.contains(&cluster) { None } else { log_size(w, cluster) };
-    let image = DiskImage { cluster, dir: w.new_name("image"), taken_ms: now_ms(), log_size };
+    w.nemesis.rotten.is_none().then_some(())?;
+    let log_size = if HOMES.contains(&cluster) { None } else { Some(log_size(w, cluster)?) };
+    let image = DiskImage {
+        cluster,
+        dir: w.new_name("image"),
+        taken_ms: now_ms(),
+        taken_uptime_ms: w.uptime_ms(),
+        log_size,
+    };
     for (node_dir, copy) in node_dirs(w, &image) {
         replace_dir(&node_dir, &copy);
     }
@@ -120,7 +110,7 @@ pub fn copy_disks_of(w: &mut World, cluster: &'static str) -> Option<()> {
 }
 
 pub(super) fn log_size(w: &World, custodian: &str) -> Option<u64> {
-    w.deployment.custodian_state(custodian, |kv| quorate_log::Log::load(kv).unwrap().size())
+    w.custodian_state(custodian, |kv| quorate_log::Log::load(kv).unwrap().size())
 }
 
 /// Pairs the directory of each node with its place in `image`.
@@ -129,12 +119,16 @@ fn node_dirs(w: &World, image: &DiskImage) -> Vec<(PathBuf, PathBuf)> {
     nodes.map(|node| (node.dir.clone(), Path::new(&image.dir).join(node.id.to_string()))).collect()
 }
 
-/// Crashes a cluster and gives it the data of `image`. It stays down.
+/// Crashes a cluster and starts it with the data of `image`.
 pub fn put_back(w: &mut World, image: &DiskImage) {
-    w.deployment.hosts_of(image.cluster).into_iter().for_each(|host| w.deployment.crash(host));
+    let hosts = w.deployment.hosts_of(image.cluster);
+    hosts.iter().for_each(|host| w.deployment.crash(*host));
     for (node_dir, copy) in node_dirs(w, image) {
         replace_dir(&copy.join("data"), &node_dir.join("data"));
     }
+    w.nemesis.rotten.take_if(|(host, _)| hosts.contains(host));
+    w.start_nodes(&hosts);
+    w.note_disruption(hosts, w.uptime_ms());
     w.tell(format!("{} gets the old disks of {}", image.cluster, image.dir));
 }
 
@@ -143,38 +137,49 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     let image = w.model.images.iter().rfind(|image| !HOMES.contains(&image.cluster))?.clone();
     let custodian = image.cluster;
     (w.model.damaged_custodian.is_none() && w.model.replacement.is_none()).then_some(())?;
-    repair(w);
+    end_incidents(w);
     w.check_releases_are_logged();
     let cosigned_size = log_size(w, custodian);
     // Without a loss, officers have nothing to accept. An audit would rightly report their decision.
     (image.log_size < cosigned_size).then_some(())?;
     w.model.damaged_custodian = Some(custodian);
     w.model.incidents.insert("a custodian got old disks");
-    w.model.expected_findings.extend(["margin_lost", "destroyed_without_successor"]);
-    w.model.expected_accusations.extend(ROLLBACK_FINDINGS.map(|code| (code, custodian)));
     w.model.forget_misdeeds_of(custodian);
     w.model.archives.entry(custodian).and_modify(|state| *state = ArchiveState::Unsure);
-    // Witnesses cosign the newest entries meanwhile.
-    w.deployment.run_for(MINUTE_MS / 4);
+    // Witnesses cosign the newest entries meanwhile, and the other custodians get all their shares.
+    w.run_for(MINUTE_MS / 4);
+    wait_for_calm(w, MINUTE_MS / 2);
+    let (kept, had) = (image.log_size?, w.logs.size(custodian));
     put_back(w, &image);
-    w.deployment.hosts_of(custodian).into_iter().for_each(|host| w.deployment.start(host));
-    w.deployment.run_for(MINUTE_MS / 2);
+    let lost = w.logs.entries.get_mut(custodian)?.split_off(&kept);
+    let keys = lost.values().flat_map(|seen| &seen.entry.keys).map(|line| line.key);
+    w.excuse(
+        &["margin_lost", "destroyed_without_successor", "deletion_overdue"],
+        Citation::Keys(keys.collect()),
+    );
+    w.excuse(
+        &["receipt_contradicted", "receipt_unproven"],
+        Citation::Entries(custodian, kept..had),
+    );
+    w.excuse(&["log_rewritten"], Citation::Party(custodian));
+    w.run_for(MINUTE_MS / 2);
     for at in [custodian].into_iter().chain(w.custodians().into_iter().filter(|c| *c != custodian))
     {
-        let checkpoint = w.insist(|w| w.quorate(format!("log checkpoint {custodian}")));
-        let Some((size, root)) = checkpoint.field("size").zip(checkpoint.field("root")) else {
-            let what = format!("{custodian} shows no checkpoint: {}", checkpoint.last_line());
-            w.violate(Invariant::Progress, None, what);
-            return None;
-        };
-        if at == custodian && size.parse().ok() < cosigned_size {
-            let (what, code) = (format!("{custodian} lost entries"), Some("log_rolled_back"));
-            w.model.misdeeds.push(Misdeed { what, code, whom: vec![custodian], due_ms: now_ms() });
-        }
-        let reply = w.decide(at, format!("accept-checkpoint {custodian} {size} {root}"));
+        let reply = w.insist(|w| {
+            let checkpoint = w.quorate(format!("log checkpoint {custodian}"));
+            let Some((size, root)) = checkpoint.field("size").zip(checkpoint.field("root")) else {
+                return checkpoint;
+            };
+            w.decide(at, format!("accept-checkpoint {custodian} {size} {root}"))
+        });
         w.tell_result(format!("the officers of {at} accept the log of {custodian}"), &reply);
     }
     wait_until_ready(w);
+    let (codes, citation) =
+        (&["log_rolled_back"], Citation::Entries(custodian, kept..w.logs.size(custodian)));
+    w.excuse(codes, citation.clone());
+    let what = format!("{custodian} lost entries");
+    w.model.misdeeds.push(Misdeed { what, codes, citation, witness: custodian, due_ms: now_ms() });
     // The old disks may be from before the auditor's admission.
     w.model.auditor_admitted_ms = 0;
     w.model.charters.in_effect.remove(custodian);
@@ -184,12 +189,3 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     }
     Some(())
 }
-
-/// What an audit rightly says about a custodian that has lost entries and shares.
-const ROLLBACK_FINDINGS: [&str; 5] = [
-    "log_rolled_back",
-    "log_rewritten",
-    "receipt_contradicted",
-    "receipt_unproven",
-    "deletion_overdue",
-];

@@ -1,37 +1,33 @@
 //! What happens only with several homes: one joins, one is down, or one is left out.
 
 use super::charter::{accept_everywhere, revise_everywhere};
+use super::nodes::{edit_layout, enrol, prepare};
 use super::operators::{
     admit_auditor, follow_move, revise_policy, run_audit, start_move, update_auditor,
-    write_auditors_addresses,
 };
-use super::repair::{repair, wait_until_ready};
 use super::users::{create_with, send_as, sign_up_as};
-use crate::deployment::{CLIENT, DIR, HOMES, MINUTE_MS, SECOND_MS, SimulatedNode};
-use crate::machine::now_ms;
+use super::waiting::{end_incidents, wait_until_ready};
+use crate::commands::Reply;
+use crate::deployment::{CLIENT, DIR, HOMES, MINUTE_MS, SECOND_MS, SimulatedNode, site_of};
+use crate::machine::Death;
 use crate::model::{ChatNo, Home, UserNo};
+use crate::nemesis::Effect;
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::Keystore;
 use quorate_client::deployment::ClientFile;
-use quorate_deployment::config::{ClusterRole, Config};
-use quorate_deployment::layout::{ClusterLayout, Layout, NodeLayout};
-use quorate_deployment::pki::enrolment::{self, Token};
-use std::net::SocketAddr;
+use quorate_deployment::config::ClusterRole;
+use quorate_deployment::layout::{ClusterLayout, Layout};
 use std::path::Path;
-
-/// The site after those of the first home and the custodians.
-const JOINING_SITE: u8 = 5;
 
 /// A revision of the charter adds the second home, where a new user then signs up.
 pub fn add_home(w: &mut World) -> Option<()> {
     let [first, home] = HOMES;
     (w.homes() == [first] && !w.model.is_rolled_back(first)).then_some(())?;
-    repair(w);
+    end_incidents(w);
     accept_everywhere(w)?;
-    let node = SimulatedNode::new(home, JOINING_SITE, 1);
-    let (host, node_dir) = (node.host, node.dir.clone());
-    let request = enrolment::prepare(&node_dir, &format!("{}:7001", host.ip())).unwrap();
+    let node = SimulatedNode::new(home, site_of(home), 1);
+    let (host, request) = (node.host, prepare(&node));
     let invitation = w.as_company(first, "setup invite").field("invitation").unwrap();
     let line = format!(
         "setup join {invitation} {home} --as-home --entity {home} --provider {home} \
@@ -40,44 +36,30 @@ pub fn add_home(w: &mut World) -> Option<()> {
     let reply = w.as_company(home, line);
     w.require_done(format!("{home} cannot join"), &reply)?;
     revise_everywhere(w, &reply.field("answer")?)?;
-    if !node_dir.join("config.toml").exists() {
-        let token = std::fs::read(node_dir.with_extension("token")).unwrap();
-        enrolment::enrol(&node_dir, &Token::parse(&token).unwrap(), now_ms()).unwrap();
-    }
-    add_to_layout(&node);
+    edit_layout(|layout| add_to_layout(layout, &node));
     w.deployment.nodes.push(node);
     w.deployment.start(host);
     w.model.homes.insert(home, Home::default());
     w.tell(format!("{home} has joined as a home"));
     wait_until_ready(w)?;
-    write_auditors_addresses();
     let name = w.new_name("user");
     sign_up_as(w, &name, home)?;
     create_with(w, home, w.model.users.len() - 1, None, false)?;
     super::members::add_to(w, w.model.chats.len() - 1, 0)
 }
 
-/// Tells users and operators where to find a home with one node.
-fn add_to_layout(node: &SimulatedNode) {
-    let mut layout = Layout::load(Path::new(DIR)).unwrap();
-    let dir = layout.dir.join(node.cluster);
-    let config = dir.join("node-1/config.toml");
-    let listen = Config::load(&config).unwrap().listen;
-    let at = |bound: SocketAddr| SocketAddr::new(node.host.ip(), bound.port());
-    let [peer, operator, health] = [listen.peer, listen.operator, listen.health].map(at);
-    let (client, registry, audit) = (listen.client.map(at), None, None);
-    let nodes = vec![NodeLayout { id: 1, config, peer, operator, health, client, registry, audit }];
+fn add_to_layout(layout: &mut Layout, node: &SimulatedNode) {
+    let (dir, nodes) = (layout.dir.join(node.cluster), vec![enrol(node)]);
     let [ca, operator_cert, operator_key] =
         ["ca.crt", "operator.crt", "operator.key"].map(|file| dir.join(file));
     let (role, name) = (ClusterRole::Home, node.cluster.into());
     layout.clusters.push(ClusterLayout { role, name, dir, ca, operator_cert, operator_key, nodes });
-    std::fs::remove_file(layout.dir.join("layout.toml")).unwrap();
-    layout.create_file().unwrap();
 }
 
 /// Writes, reads, and changes the account. Returns the first thing that fails.
 fn first_failure(w: &mut World, user: UserNo, chat: ChatNo) -> Option<&'static str> {
-    if (0..2).find_map(|_| send_as(w, chat, user)).is_none() {
+    if (0..2).find_map(|_| w.outlast_faults(|w| send_as(w, chat, user), Option::is_some)).is_none()
+    {
         return Some("write");
     }
     if !w.insist(|w| w.read_chat(user, chat)).is_done {
@@ -91,42 +73,48 @@ pub fn home_outage(w: &mut World) -> Option<()> {
     let chat = w.pick_chat().filter(|chat| !w.model.chats[*chat].is_forfeit)?;
     let down = w.other_home(w.home_of(chat))?;
     let user = w.pick_member_or_creator(chat)?;
-    repair(w);
+    end_incidents(w);
     first_failure(w, user, chat).is_none().then_some(())?;
-    let is_silent = w.chance(0.5);
     let others = w.deployment.nodes.iter().filter(|node| node.cluster != down);
     let others = Vec::from_iter(others.map(|node| node.host).chain([CLIENT]));
-    for host in w.deployment.hosts_of(down) {
-        match is_silent {
-            true => others.iter().for_each(|other| w.deployment.machines.cut(*other, host)),
-            false => w.deployment.crash(host),
-        }
-    }
-    w.tell(format!("{down} {}", if is_silent { "gets no packets" } else { "is down" }));
+    let effect = match w.chance(0.5) {
+        true => Effect::Partition { others, is_one_way: false },
+        false => Effect::Down(Death::Kill),
+    };
+    w.during(effect, w.deployment.hosts_of(down), |w| check_without(w, down, user, chat));
+    wait_until_ready(w)
+}
+
+fn check_without(w: &mut World, down: &str, user: UserNo, chat: ChatNo) {
     let name = w.name(user);
     if let Some(verb) = first_failure(w, user, chat) {
         let what = format!("while {down} is down, {name} cannot {verb} in chat {chat}");
         w.violate(Invariant::Isolation, Some(chat), what);
     }
-    let export = format!("account export {}", w.new_name("export"));
-    for line in ["inbox --limit 1000", "chat list", "search text --limit 1000", &export] {
-        let reply = w.as_user(user, line);
+    for command in ["inbox --limit 1000", "chat list", "search text --limit 1000", "account export"]
+    {
+        let is_export = command.starts_with("account");
+        let is_list = !is_export && !command.starts_with("search");
+        let run = |w: &mut World| {
+            let dir = if is_export { w.new_name("export") } else { String::new() };
+            w.as_user(user, format!("{command} {dir}"))
+        };
+        let reply = w.outlast_faults(run, |reply: &Reply| reply.is_done);
         let fault = if !reply.missing_homes().contains(down) {
             "does not name it"
-        } else if reply.json()["complete"] == true || line == export && reply.is_whole {
+        } else if reply.json()["complete"] == true || is_export && reply.is_whole {
             "reports success"
-        } else if !line.contains("search") && line != export && !reply.is_done {
+        } else if is_list && !reply.is_done {
             "fails"
         } else {
-            if line.starts_with("inbox") || line.starts_with("chat") {
-                w.check_has_chats(line, user, &reply);
+            if is_list {
+                w.check_has_chats(command, user, &reply);
             }
             continue;
         };
-        let what = format!("while {down} is down, `{line}` {fault}: {}", reply.last_line());
+        let what = format!("while {down} is down, `{command}` {fault}: {}", reply.last_line());
         w.violate(Invariant::Coverage, None, what);
     }
-    repair(w)
 }
 
 /// Creates a directory with the settings of a user who knows only `home`.
@@ -158,11 +146,12 @@ pub fn change_account_at_both_homes(w: &mut World) -> Option<()> {
         format!("--keystore {} device add --to {}", w.model.users[user].keystore, added[0]),
         format!("--deployment {only_other} --keystore {tablet} {second}"),
     ];
-    let are_done = w.deployment.quorate_at_once(&lines);
+    let commands = lines.map(|line| w.begin_command(CLIENT, &line));
+    let are_done = commands.map(|command| w.finish_command(command).is_whole);
     let count = are_done.iter().filter(|is_done| **is_done).count();
     w.tell(format!("{name} changes the account through each home at once; {count} of 2 succeed"));
-    repair(w);
-    w.deployment.run_for(10 * SECOND_MS);
+    end_incidents(w);
+    w.run_for(10 * SECOND_MS);
     let acknowledged = added.iter().zip(are_done).filter_map(|(added, is)| is.then_some(added));
     for keystore in acknowledged.chain([&tablet]).filter(|dir| Path::new(dir).exists()) {
         let device = Keystore::load(Path::new(keystore)).unwrap().device().unwrap();
@@ -171,7 +160,7 @@ pub fn change_account_at_both_homes(w: &mut World) -> Option<()> {
         let reply = w.insist(|w| w.as_user(user, format!("device revoke {device}")));
         w.require_done(format!("{name} cannot change the account any more"), &reply)?;
     }
-    let disputed = |at| w.deployment.custodian_state(at, quorate_custody::disputed_accounts);
+    let disputed = |at| w.custodian_state(at, quorate_custody::disputed_accounts);
     let mut custodians = w.custodians().into_iter();
     if let Some(at) = custodians.find(|at| disputed(at).is_some_and(|d| !d.unwrap().is_empty())) {
         let what = format!("honest changes through two homes leave an account disputed at {at}");
@@ -184,11 +173,12 @@ pub fn change_account_at_both_homes(w: &mut World) -> Option<()> {
 pub fn audit_without_journal(w: &mut World) -> Option<()> {
     let given = w.pick_any_home();
     let missing = w.other_home(given)?;
-    repair(w);
+    end_incidents(w);
     admit_auditor(w);
     update_auditor(w);
     let keep = w.new_name("audits");
-    let reply = run_audit(w, &[given], &keep, " --read-only".into());
+    let audit = |w: &mut World| run_audit(w, &[given], &keep, " --read-only".into());
+    let reply = w.outlast_faults(audit, |reply| reply.text.contains("inconclusive"));
     w.tell(format!("an auditor lacks the journal of {missing}"));
     let report = reply.json_lines().find(|line| line.get("findings").is_some()).unwrap_or_default();
     let mut gaps = report["inconclusive"].as_array().into_iter().flatten();
@@ -205,7 +195,7 @@ pub fn custodian_leaves_early(w: &mut World) -> Option<()> {
     let late = w.other_home(early)?;
     let old = revise_policy(w, false)?;
     start_move(w, early)?;
-    w.deployment.run_for(MINUTE_MS / 2);
+    w.run_for(MINUTE_MS / 2);
     let is_needed = w.stored_shares(old).iter().any(|(_, row)| row.home.as_str() == late);
     if is_needed {
         w.tell(format!("{old} tries to leave before {late} has moved"));

@@ -51,7 +51,7 @@ pub fn mark_read(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Checks the inbox of each user who has opened it. Faults have ended.
+/// Checks the inbox of each user who has opened it.
 pub fn check_inboxes(w: &mut World) {
     for (user, home) in Vec::from_iter(w.model.inboxes.keys().copied()) {
         if w.model.users[user].is_active {
@@ -67,7 +67,7 @@ fn sync_device(w: &mut World, user: UserNo, home: &'static str) -> Option<Inbox>
     (!w.model.is_rolled_back(home)).then_some(())?;
     let former = w.model.inboxes.get(&(user, home)).cloned().unwrap_or_default();
     let (keystore, kept) = (w.model.users[user].keystore.clone(), former.clone());
-    let (before, kept, after) = w.deployment.run_process(CLIENT, async move {
+    let (before, kept, after) = w.run_process(CLIENT, async move {
         let client = client_of(&keystore, home)?;
         let (before, mut stream) = (client.inbox().await.ok()?, client.sync(kept));
         stream.until_synced().await.ok()?;
@@ -106,7 +106,7 @@ pub fn follow_channel(w: &mut World) -> Option<()> {
     let admin = w.pick_user(|_, _| true)?;
     let reader = w.pick_user(|_, user| user != admin)?;
     let [of_admin, of_reader] = [admin, reader].map(|user| w.model.users[user].keystore.clone());
-    let found = w.deployment.run_process(CLIENT, async move {
+    let found = w.run_process(CLIENT, async move {
         follow(&client_of(&of_admin, home)?, &client_of(&of_reader, home)?).await
     });
     let (found, name) = (found.flatten(), w.name(reader));

@@ -98,6 +98,7 @@ pub fn set_timer(w: &mut World) -> Option<()> {
 }
 
 pub(super) fn change_timer(w: &mut World, chat: ChatNo, days: Option<u64>) -> Option<()> {
+    w.act_alone();
     let time = days.map_or("off".into(), |days| format!("{days}d"));
     let reply =
         w.as_user(w.model.chats[chat].creator, format!("chat ttl {} {time}", w.chat_id(chat)));
@@ -130,6 +131,7 @@ pub fn delete_chat(w: &mut World) -> Option<()> {
 }
 
 fn delete_everything(w: &mut World, chat: ChatNo, verb: &str) -> Option<()> {
+    w.act_alone();
     let creator = w.model.chats[chat].creator;
     let reply = w.as_user(creator, format!("chat {verb} {} --yes", w.chat_id(chat)));
     let of_chat = &mut w.model.chats[chat];
@@ -147,6 +149,7 @@ fn delete_everything(w: &mut World, chat: ChatNo, verb: &str) -> Option<()> {
 
 /// An admin cancels the latest pending deletion of a chat. Often, one begins just before.
 pub fn cancel_deletion(w: &mut World) -> Option<()> {
+    w.act_alone();
     let candidates = |w: &World| {
         let chats = w.model.chats.iter().enumerate();
         let is_open = |chat: &crate::model::Chat| w.model.users[chat.creator].is_active;

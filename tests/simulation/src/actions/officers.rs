@@ -1,7 +1,9 @@
 //! Freezes, legal holds, shreds and disclosure orders.
 
-use super::repair::{let_hours_pass, repair};
-use crate::deployment::{DAY_MS, DIR, HOUR_MS, THRESHOLD};
+use super::evidence::{self, NEW_FILE};
+use super::waiting::{end_incidents, let_hours_pass};
+use crate::audits::Citation;
+use crate::deployment::{DAY_MS, DIR, HOUR_MS, SECOND_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Order, User};
 use crate::violation::Invariant;
@@ -13,6 +15,8 @@ use std::path::Path;
 const HOLD_MS: u64 = 98 * DAY_MS;
 const COOL_OFF_MS: u64 = HOUR_MS;
 const ORDER_LIFE_MS: u64 = 30 * DAY_MS;
+/// An epoch lasts seven days at most. The eighth covers wrong clocks.
+const EPOCH_MS_MAX: u64 = 8 * DAY_MS;
 /// The directory with the documents that courts served.
 pub const DOCUMENTS: &str = "documents";
 
@@ -24,6 +28,7 @@ fn scope(w: &World, chat: Option<ChatNo>) -> (String, String) {
 
 fn freeze_at(w: &mut World, custodian: &'static str, chat: Option<ChatNo>) -> Option<()> {
     let (option, what) = scope(w, chat);
+    w.model.may_be_frozen = true;
     let reply = w.quorate(format!("custodian freeze {custodian} --reason simulation {option}"));
     w.tell_result(format!("{custodian} freezes {what}"), &reply)?;
     w.model.freezes.insert((custodian, chat));
@@ -66,19 +71,23 @@ pub fn hold(w: &mut World) -> Option<()> {
 pub fn shred(w: &mut World) -> Option<()> {
     let custodian = w.model.damaged_custodian.or_else(|| w.pick_custodian())?;
     w.model.replacement.is_none().then_some(())?;
-    repair(w);
-    let shares = w.stored_shares(custodian);
-    let (key, row) = w.pick(shares.clone())?;
-    // The key may be about to replace the other one, whose share then has no successor here.
-    if shares
-        .iter()
-        .any(|(id, other)| *id != key && (other.chat, other.epoch) == (row.chat, row.epoch))
-    {
-        w.model.expected_findings.insert("destroyed_without_successor");
-    }
+    end_incidents(w);
+    let mut shares = w.stored_shares(custodian);
+    // Faults may have kept a key from its third custodian.
+    let all = Vec::from_iter(w.custodians().into_iter().flat_map(|at| w.stored_shares(at)));
+    shares.retain(|(key, _)| all.iter().filter(|(other, _)| other == key).count() > THRESHOLD);
+    let (key, row) = w.pick(shares)?;
+    // The key may be about to replace another one, whose share then has no successor here.
+    let of_epoch =
+        all.iter().filter(|(_, other)| (other.chat, other.epoch) == (row.chat, row.epoch));
+    w.excuse(
+        &["destroyed_without_successor"],
+        Citation::Keys(of_epoch.map(|(key, _)| *key).collect()),
+    );
+    w.excuse(&["margin_lost"], Citation::Keys(vec![key]));
+    w.model.shredded_keys.push(key);
     w.model.damaged_custodian = Some(custodian);
     w.model.incidents.insert("a shred");
-    w.model.expected_findings.insert("margin_lost");
     let reply = w.decide(custodian, format!("shred --share {}:{key} --yes", row.chat));
     w.tell_result(format!("the officers of {custodian} shred a share"), &reply)
 }
@@ -89,20 +98,22 @@ pub fn open_order(w: &mut World) -> Option<()> {
     let elsewhere = w.other_home(w.home_of(chat)).and_then(|home| w.live_chats_at(home).pop());
     let chats = Vec::from_iter([chat].into_iter().chain(elsewhere));
     std::fs::write(format!("{DOCUMENTS}/{file}"), &file).unwrap();
+    let to_ms = now_ms();
     let reply = w.quorate(format!(
         "order open {} --key {DIR}/officers/anna.key --issuer court --legal-basis law --reason simulation \
-         --document {DOCUMENTS}/{file}{} --from 2029-01-01 --to {} --recipient court.key.pub --out {file}",
+         --document {DOCUMENTS}/{file}{} --from 2029-01-01 --to {to_ms} --recipient court.key.pub --out {file}",
         custodians.join(" "),
         String::from_iter(chats.iter().map(|chat| format!(" --chat {}", w.chat_id(*chat)))),
-        now_ms(),
     ));
     w.tell_result(format!("a court serves {file} for the chats {chats:?}"), &reply)?;
     let (id, approvers) = (reply.field("order")?, w.pick([0, 1, 4, 4])?);
+    let mut is_approved = approvers >= custodians.len();
     for custodian in custodians.into_iter().take(approvers) {
         for officer in ["bo", "cy"] {
             let key = format!("--key {DIR}/officers/{officer}.key");
             let reply = w
                 .quorate(format!("order approve {custodian} {id} {key} --reason simulation --yes"));
+            is_approved &= reply.is_done;
             w.tell_result(format!("officer {officer} of {custodian} approves {file}"), &reply);
         }
     }
@@ -110,25 +121,33 @@ pub fn open_order(w: &mut World) -> Option<()> {
         file,
         chats,
         may_be_approved: approvers >= THRESHOLD,
+        is_approved,
+        to_ms,
         opened_ms: now_ms(),
     });
     Some(())
 }
 
-/// Checks that the results have only what the order covers and nobody has deleted.
+/// Checks that the results have exactly what the order covers and nobody has deleted.
 ///
 /// Each home delivers its own chats, and the court must learn of those that it still lacks.
 pub fn execute_order(w: &mut World) -> Option<()> {
     let order = w.pick(w.model.orders.last().cloned())?;
     if now_ms() < order.opened_ms + COOL_OFF_MS && w.chance(0.7) {
-        let_hours_pass(w, 2);
+        let hours = w.pick([2, 2, EPOCH_MS_MAX / HOUR_MS + 1])?;
+        super::routine::renew_if_due(w, hours * HOUR_MS);
+        let_hours_pass(w, hours);
     }
     let is_in_force = order.may_be_approved && now_ms() < order.opened_ms + ORDER_LIFE_MS + DAY_MS;
     let mut waiting = Vec::from_iter(order.chats.iter().map(|chat| w.home_of(*chat)));
-    let mut dirs = Vec::new();
+    let (mut dirs, began_ms) = (Vec::new(), now_ms());
     while let Some(home) = waiting.pop() {
-        let dir = w.new_name("result");
-        let reply = w.at_home(home, format!("order execute {} --out {dir}", order.file));
+        let mut dir = String::new();
+        let execute = |w: &mut World| {
+            dir = w.new_name("result");
+            w.at_home(home, format!("order execute {} --out {dir}", order.file))
+        };
+        let reply = w.outlast_faults(execute, |reply| reply.is_done || !order.is_approved);
         let result = w.tell_result(format!("{home} executes {}", order.file), &reply);
         w.model.order_results.extend(result.map(|()| dir.clone()));
         let out = format!("{dir}.json");
@@ -136,12 +155,15 @@ pub fn execute_order(w: &mut World) -> Option<()> {
         let opened =
             w.quorate(format!("order open-result {} --key court.key --out {out}", dirs.join(" ")));
         let disclosed = std::fs::read_to_string(out).ok()?;
-        w.check_deleted_is_hidden("a court", &disclosed, now_ms());
+        w.check_deleted_is_hidden("a court", &disclosed, began_ms);
         let all = 0..w.model.chats.len();
         for chat in all.filter(|chat| !order.chats.contains(chat) || !is_in_force) {
             w.check_shows_nothing(&format!("the court, under {},", order.file), chat, &disclosed);
         }
         result?;
+        check_court_has_all(w, &order, home, &disclosed);
+        let line = format!("order open-result {} --key court.key --out {NEW_FILE}", dirs.join(" "));
+        evidence::keep(w, "result of an order", line);
         let is_named = |home: &str| opened.json()["missing"].get(home).is_some();
         let is_live = |home: &str| w.live_chats_at(home).iter().any(|c| order.chats.contains(c));
         if let Some(home) = waiting.iter().find(|home| is_live(home) && !is_named(home)) {
@@ -150,6 +172,25 @@ pub fn execute_order(w: &mut World) -> Option<()> {
         }
     }
     Some(())
+}
+
+/// Checks that a home's result has each kept message and file of the order's chats and dates.
+fn check_court_has_all(w: &mut World, order: &Order, home: &str, disclosed: &str) {
+    let is_open = ["still_written", "outside_there"].iter().any(|why| disclosed.contains(why));
+    for chat in w.live_chats_at(home).into_iter().filter(|chat| order.chats.contains(chat)) {
+        // The result says so if it withholds an epoch that can still be in use.
+        let due_ms = if is_open { now_ms() - EPOCH_MS_MAX } else { u64::MAX };
+        // The home dates a message by the custodians' clocks.
+        let due_ms = due_ms.min(order.to_ms - SECOND_MS);
+        let items = w.model.chats[chat].items.iter();
+        let mut due = items.filter(|item| item.is_kept_for_good() && item.written_ms < due_ms);
+        if let Some(item) = due.find(|item| !disclosed.contains(&item.text)) {
+            let why =
+                if is_open { "an epoch counts as open after 8 days" } else { "no reason is given" };
+            let what = format!("the court does not get {} of chat {chat}: {why}", item.text);
+            w.violate(Invariant::Disclosure, Some(chat), what);
+        }
+    }
 }
 
 /// Takes one of the officers' decisions about release budgets. No run comes near a budget's end.

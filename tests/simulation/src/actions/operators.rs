@@ -3,17 +3,17 @@
 use super::HOME_COPY;
 use super::charter::{accept_everywhere, revise_everywhere, write_revision};
 use super::officers::DOCUMENTS;
-use super::repair::{repair, wait_until_ready};
 use super::users::pick_item;
+use super::waiting::{end_incidents, wait_for_calm};
+use crate::commands::Reply;
 use crate::deployment::{
-    DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, Reply, SPARE, SimulatedNode, empty_dir,
-    replace_dir,
+    DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, SPARE, SimulatedNode, replace_dir,
 };
 use crate::invariants::INSPECTIONS_WAITING_MAX;
-use crate::machine::{COPY_SITE, Host, now_ms};
+use crate::machine::{COPY_SITE, Host, empty_dir, now_ms};
 use crate::model::{Home, MoveStage, Replacement};
 use crate::violation::Invariant;
-use crate::world::World;
+use crate::world::{SETTLE_MS, World};
 use quorate_client::deployment::ClientFile;
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::charter::CHARTER_FILE;
@@ -22,7 +22,9 @@ use std::path::Path;
 
 const COPY_CLIENT: Host = Host { site: COPY_SITE, number: 100 };
 /// The auditor's own directory, which has no operator's certificate.
-const AUDITOR_DIR: &str = "auditor";
+pub const AUDITOR_DIR: &str = "auditor";
+/// The time in which nodes catch up with the shares and erasures that a fault has held back.
+const CATCH_UP_MS: u64 = MINUTE_MS / 2;
 pub const AUDITOR: &str = "audrey";
 
 pub(super) fn takeover_options(home: &str) -> String {
@@ -44,8 +46,10 @@ fn restore_command(home: &str) -> String {
 
 pub fn restart(w: &mut World) -> Option<()> {
     let host = w.pick_host()?;
+    let began_ms = w.uptime_ms();
     w.deployment.stop(host);
-    w.deployment.start(host);
+    w.start_nodes(&[host]);
+    w.note_disruption(vec![host], began_ms);
     w.tell(format!("an operator restarts {}", w.deployment.node(host)));
     Some(())
 }
@@ -54,7 +58,9 @@ pub fn transfer_leader(w: &mut World) -> Option<()> {
     let host = w.pick_host()?;
     let (cluster, id) = (w.deployment.node(host).cluster, w.deployment.node(host).id);
     (w.deployment.hosts_of(cluster).len() > 1).then_some(())?;
+    let began_ms = w.uptime_ms();
     let reply = w.quorate(format!("cluster transfer-leader {cluster} --to {id}"));
+    w.note_disruption(vec![host], began_ms);
     w.tell_result(format!("{cluster}/{id} is made the leader"), &reply)
 }
 
@@ -69,6 +75,12 @@ pub fn back_up(w: &mut World) -> Option<()> {
     back_up_at(w, home)
 }
 
+/// The backup service of a home runs, whatever its operators are doing.
+pub fn back_up_meanwhile(w: &mut World) -> Option<()> {
+    let home = w.pick_home(Home::is_restorable)?;
+    back_up_at(w, home)
+}
+
 pub fn back_up_at(w: &mut World, home: &str) -> Option<()> {
     let began_ms = now_ms();
     let reply = w.quorate(backup_command(home));
@@ -79,8 +91,9 @@ pub fn back_up_at(w: &mut World, home: &str) -> Option<()> {
 
 /// Makes the backup that must follow a takeover.
 fn back_up_again(w: &mut World, home: &str) {
-    w.insist(|w| w.quorate(backup_command(home)));
-    w.model.home_mut(home).backup_ms = Some(now_ms());
+    let reply = w.insist(|w| w.quorate(backup_command(home)));
+    w.require_done("no backup can follow a takeover", &reply);
+    w.model.home_mut(home).backup_ms = Some(reply.began_ms);
 }
 
 /// Enters a disclosure of metadata, which every custodian must then record.
@@ -100,6 +113,7 @@ pub fn disclose_metadata(w: &mut World) -> Option<()> {
 /// Runs a backup while the target's disk is not mounted.
 pub fn back_up_unmounted(w: &mut World) -> Option<()> {
     let home = w.pick_home(Home::is_restorable)?;
+    w.act_alone();
     fs::rename(backups_of(home), "unmounted").unwrap();
     let reply = w.quorate(backup_command(home));
     fs::remove_dir_all(backups_of(home)).ok();
@@ -114,33 +128,32 @@ pub fn back_up_unmounted(w: &mut World) -> Option<()> {
 
 fn delete_data(w: &mut World, host: Host) {
     w.deployment.crash(host);
+    w.nemesis.rotten.take_if(|(rotten, _)| *rotten == host);
     empty_dir(&w.deployment.node(host).dir.join("data"));
 }
 
 /// Loses all disks of a home, and restores its newest backup.
 pub fn restore(w: &mut World) -> Option<()> {
-    let home = w.pick_home(Home::is_restorable)?;
-    let backup_ms = w.model.homes[home].backup_ms?;
-    // The custodians must have heard of every deletion, or the restore may undo it by design.
-    repair(w);
-    w.deployment.run_for(MINUTE_MS / 4);
-    // The audit must give the receipts that this loses to the restore, so it excuses none.
-    let has_ended_a_node = w.deployment.has_ended_a_node;
-    for host in w.deployment.hosts_of(home) {
-        delete_data(w, host);
-        w.deployment.start(host);
+    let home = w.pick_home(|home| home.is_restorable() && !home.has_other_nodes)?;
+    end_incidents(w);
+    let verified =
+        w.insist(|w| w.at_home(home, format!("home backup verify {}", backups_of(home))));
+    if !verified.is_whole {
+        let what = format!("the newest backup does not verify: {}", verified.last_line());
+        w.violate(Invariant::Durability, None, what);
     }
-    w.deployment.has_ended_a_node = has_ended_a_node;
+    if !w.nemesis.is_on() || w.chance(0.5) {
+        w.run_for(SETTLE_MS);
+    }
+    let (backup_ms, hosts) = (w.model.homes[home].backup_ms?, w.deployment.hosts_of(home));
+    hosts.iter().for_each(|host| delete_data(w, *host));
+    w.start_nodes(&hosts);
+    w.model.doubt_recent_deletions(home);
+    w.model.chats_of(home).for_each(|chat| chat.rewind_to(backup_ms));
     w.tell(format!("{home} loses all its disks"));
     w.model.incidents.insert("a restore");
     w.model.forget_hidden_releases(home, backup_ms);
-    if w.chance(0.5) {
-        let sites = w.deployment.nodes.iter().filter(|node| node.cluster != home);
-        for site in Vec::from_iter(sites.map(|node| node.host.site)) {
-            w.deployment.machines.delay(site, 100);
-        }
-    }
-    w.deployment.run_for(MINUTE_MS / 10);
+    w.run_for(MINUTE_MS / 10);
     w.model.home_mut(home).has_takeover = true;
     let reply = w.insist(|w| w.quorate(restore_command(home)));
     if w.tell_result(format!("{home} restores its newest backup"), &reply).is_none() {
@@ -155,7 +168,6 @@ pub fn restore(w: &mut World) -> Option<()> {
     w.model.doubt_restrictions(home, backup_ms);
     for chat in w.model.chats_of(home) {
         chat.incidents.insert("a restore");
-        chat.rewind_to(backup_ms);
         let is_loss =
             |line: serde_json::Value| line["chat"] == *chat.id && line["loss"]["destroyed"] != 0;
         if reply.json_lines().any(is_loss) {
@@ -173,7 +185,7 @@ pub fn restore(w: &mut World) -> Option<()> {
 
 /// Restores the newest backup into new nodes while the home still runs, and reverses that mistake.
 pub fn restore_beside_home(w: &mut World) -> Option<()> {
-    let home = w.pick_home(Home::is_restorable)?;
+    let home = w.pick_home(|home| home.is_restorable() && !home.has_other_nodes)?;
     w.deployment.hosts_of(HOME_COPY).is_empty().then_some(())?;
     w.model.copied_home = home;
     let site = w.deployment.hosts_of(home)[0].site;
@@ -186,21 +198,21 @@ pub fn restore_beside_home(w: &mut World) -> Option<()> {
         delete_data(w, host);
         w.deployment.start(host);
     }
-    w.deployment.run_for(MINUTE_MS / 10);
+    w.run_for(MINUTE_MS / 10);
     w.model.home_mut(home).has_takeover = true;
     w.model.incidents.insert("a copy of the home ran");
     w.model.chats_of(home).for_each(|chat| _ = chat.incidents.insert("a copy of the home ran"));
-    let reply = w.deployment.quorate_at(COPY_CLIENT, &restore_command(home));
+    let reply = w.quorate_at(COPY_CLIENT, &restore_command(home));
     let result =
         w.tell_result(format!("an operator restores a backup into a copy of {home}"), &reply);
     if result.is_some() {
-        w.deployment.run_for(MINUTE_MS / 10);
+        w.run_for(MINUTE_MS / 10);
         if w.quorate(backup_command(home)).is_done {
             w.violate(Invariant::Permission, None, "the replaced home writes a backup");
         }
     }
     // A restore that failed may have taken over, too.
-    repair(w);
+    end_incidents(w);
     take_over(w, home)?;
     back_up_again(w, home);
     result
@@ -217,7 +229,7 @@ pub fn take_over(w: &mut World, home: &str) -> Option<()> {
         chat.doubt(|_| true);
     }
     // The other cluster notices within a second or two.
-    w.deployment.run_for(MINUTE_MS / 10);
+    w.run_for(MINUTE_MS / 10);
     Some(())
 }
 
@@ -238,7 +250,7 @@ pub fn use_home_copy(w: &mut World) -> Option<()> {
             format!("deletes {} in chat {chat}", item.text),
         ),
     };
-    let reply = w.deployment.quorate_at(COPY_CLIENT, &format!("--keystore {keystore} {line}"));
+    let reply = w.quorate_at(COPY_CLIENT, &format!("--keystore {keystore} {line}"));
     if w.tell_result(format!("in the copy of {home}, the creator {what}"), &reply).is_some() {
         w.violate(Invariant::Permission, Some(chat), "a replaced home still works");
     }
@@ -268,11 +280,12 @@ pub(super) fn revise_policy(w: &mut World, is_lost: bool) -> Option<&'static str
     (w.model.replacement.is_none() && !w.model.has_rolled_back_home()).then_some(())?;
     let damaged = w.model.damaged_custodian.filter(|name| *name != SPARE);
     let old = damaged.or_else(|| w.pick(FIRST_CUSTODIANS))?;
-    repair(w);
+    end_incidents(w);
     let mut change = format!("--replace {old}={SPARE}");
     if is_lost {
         // The outbox must deliver all shares first, or the loss is more than the policy survives.
-        w.deployment.run_for(MINUTE_MS);
+        w.run_for(MINUTE_MS);
+        wait_for_calm(w, MINUTE_MS);
         w.check_releases_are_logged();
         w.deployment.remove_cluster(old);
         w.model.forget_misdeeds_of(old);
@@ -333,7 +346,7 @@ pub fn follow_move(w: &mut World, counts: bool) {
     }
     if replacement.moving.is_empty() {
         replacement.stage = MoveStage::Finished;
-    } else if let Some(what) = waiting.filter(|_| counts) {
+    } else if let Some(what) = waiting.filter(|_| counts && !w.nemesis.is_on()) {
         replacement.waits += 1;
         if replacement.waits == INSPECTIONS_WAITING_MAX {
             w.violate(Invariant::Progress, None, what);
@@ -347,7 +360,7 @@ pub fn custodian_leaves(w: &mut World) -> Option<()> {
     follow_move(w, false);
     let replacement = w.model.replacement.as_ref().filter(|r| r.stage == MoveStage::Finished)?;
     let (old, is_lost) = (replacement.old, replacement.is_lost);
-    repair(w);
+    end_incidents(w);
     if !is_lost {
         // It is refused while the custodian holds a share. The others can remove it nevertheless.
         let reply = w.decide(old, "leave");
@@ -367,7 +380,6 @@ pub fn custodian_leaves(w: &mut World) -> Option<()> {
     w.model.replacement.as_mut()?.stage = MoveStage::Left;
     w.model.incidents.insert("a custodian left");
     w.tell(format!("{old} leaves the deployment"));
-    wait_until_ready(w);
     Some(())
 }
 
@@ -407,9 +419,9 @@ pub(super) fn admit_auditor(w: &mut World) {
         w.model.auditor_admitted_ms = now_ms();
         let key = fs::read_to_string("auditor.pub").unwrap();
         for at in w.custodians() {
-            w.quorate(format!(
-                "audit credential issue {AUDITOR}={key} --at {at} --reason simulation"
-            ));
+            let line =
+                format!("audit credential issue {AUDITOR}={key} --at {at} --reason simulation");
+            w.outlast_faults(|w| w.quorate(&line), |reply| reply.is_done);
         }
     }
 }
@@ -427,21 +439,37 @@ pub(super) fn run_audit(w: &mut World, homes: &[&str], keep: &str, mut options: 
     ))
 }
 
+/// Audits until no fault has kept a check from its end.
 pub fn audit(w: &mut World) -> Option<()> {
-    repair(w);
+    end_incidents(w);
     admit_auditor(w);
     follow_move(w, false);
     w.look_at_replaced_custodian();
     update_auditor(w);
-    // Lets the outbox deliver the shares that faults held back.
-    w.deployment.run_for(MINUTE_MS / 2);
     let results =
         String::from_iter(w.model.order_results.drain(..).map(|dir| format!(" --result {dir}")));
-    let reply = run_audit(w, &w.homes(), "audits", results);
-    w.tell(format!(
-        "the auditor finds the deployment {}clean",
-        if reply.is_done { "" } else { "not " }
-    ));
-    w.check_audit(&reply);
-    Some(())
+    let mut is_first = true;
+    loop {
+        let began_ms = w.uptime_ms();
+        let reply = run_audit(w, &w.homes(), "audits", results.clone());
+        w.tell(format!(
+            "the auditor finds the deployment {}clean",
+            if reply.is_done { "" } else { "not " }
+        ));
+        // The first attempt may also meet work that a thaw or a move has only just begun.
+        if w.check_audit(
+            &reply,
+            std::mem::take(&mut is_first) || w.is_disturbed(began_ms, CATCH_UP_MS),
+        ) {
+            return Some(());
+        }
+        w.act_alone();
+        w.run_for(CATCH_UP_MS);
+        wait_for_calm(w, CATCH_UP_MS);
+    }
+}
+
+pub fn report(w: &mut World) -> Option<()> {
+    audit(w);
+    super::evidence::write_report(w)
 }

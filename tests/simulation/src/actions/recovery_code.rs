@@ -62,7 +62,7 @@ fn submit(
     authorities: usize,
 ) -> Option<Result<(), Failure>> {
     let keys = Vec::from_iter(keys.iter().map(|key| copy(key)));
-    w.deployment.run_process(CLIENT, async move {
+    w.run_process(CLIENT, async move {
         let (deployment, local) = open()?;
         let card = local.registry.card(account).await?;
         let keys = Vec::from_iter(&keys);
@@ -76,7 +76,7 @@ fn submit(
 
 fn can_read(w: &mut World, account: AccountId, key: &SigningKey) -> bool {
     let key = copy(key);
-    let read = w.deployment.run_process(CLIENT, async move {
+    let read = w.run_process(CLIENT, async move {
         let (deployment, local) = open()?;
         let home = HomeId::new(&deployment.file.homes[0].name).unwrap();
         let signer = Signer::new(account, key, *local.trusted.deployment(), home);
@@ -106,7 +106,7 @@ fn recovery(
 /// Takes the account out of the model, or creates one.
 fn take_account(w: &mut World) -> Option<DormantAccount> {
     let known = w.model.dormant.take().filter(|owner| now_ms() < owner.seen_ms + ABSENCE_MS_MAX);
-    known.or_else(|| w.deployment.run_process(CLIENT, sign_up())?.ok())
+    known.or_else(|| w.run_process(CLIENT, sign_up())?.ok())
 }
 
 /// Each thief has all but one of the things that a change needs.
@@ -156,7 +156,7 @@ pub fn recover(w: &mut World) -> Option<()> {
         }
         return None;
     }
-    w.deployment.run_for(LEASE_MS);
+    w.run_for(LEASE_MS);
     let reads = if can_read(w, owner.account, &device) { "reads" } else { "cannot read yet" };
     w.tell(format!("an account is recovered with its code, and the new device {reads}"));
     if can_read(w, owner.account, &owner.device) {

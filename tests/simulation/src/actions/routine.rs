@@ -2,12 +2,13 @@
 
 use super::faults::copy_disks_of;
 use super::operators::{self, AUDITOR};
-use super::repair::{jump, let_hours_pass, repair, start_nodes, wait_until_ready};
+use super::waiting::{calm_down, end_incidents, jump, let_hours_pass, wait_until_ready};
 use super::{AUTHORITIES, HOME_COPY, charter, inbox, members, officers, settings, users};
 use crate::deployment::{DAY_MS, DIR, HOUR_MS, SECOND_MS};
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::now_ms;
-use crate::model::Fate;
+use crate::model::{Fate, MoveStage};
+use crate::nemesis::Rates;
 use crate::violation::Invariant;
 use crate::world::World;
 
@@ -16,7 +17,7 @@ const STATEMENT_KEY_LIFE_MS: u64 = 330 * DAY_MS;
 
 /// Starts all nodes, and creates three users, who have a group at each home.
 pub fn set_up(w: &mut World) -> Option<()> {
-    start_nodes(w);
+    w.start_nodes(&w.all_hosts());
     wait_until_ready(w)?;
     let model = &mut w.model;
     model.devices_renewed_ms = now_ms();
@@ -37,7 +38,7 @@ pub fn set_up(w: &mut World) -> Option<()> {
 
 pub fn wait(w: &mut World) -> Option<()> {
     let seconds = w.pick([1, 5, 35])?;
-    w.deployment.run_for(seconds * SECOND_MS);
+    w.run_for(seconds * SECOND_MS);
     w.tell(format!("{seconds} s have passed"));
     Some(())
 }
@@ -50,13 +51,15 @@ pub fn pass_hours(w: &mut World) -> Option<()> {
 
 /// Lets the requests that are on their way end, and then skips more than a day.
 fn pass_a_day(w: &mut World) {
-    w.deployment.run_for(2 * SECOND_MS);
+    w.run_for(2 * SECOND_MS);
     jump(w, DAY_MS + HOUR_MS);
 }
 
-/// Checks the invariants that hold once faults have ended. Returns whether deletions still wait.
+/// Checks the invariants that need no action. Returns whether deletions or a move still wait.
 fn inspect(w: &mut World) -> bool {
-    repair(w);
+    end_incidents(w);
+    super::nodes::replace_broken(w);
+    super::status::check_replicas(w);
     charter::accept_everywhere(w);
     w.check_chats();
     super::moderation::check(w);
@@ -66,7 +69,7 @@ fn inspect(w: &mut World) -> bool {
     let has_deleters = |chat: usize| !w.model.chats[chat].deleters.is_empty();
     if w.live_chats().into_iter().any(has_deleters) || !w.model.settings.is_empty() {
         // After a day, the home can replace a key only while a member's read has leased it.
-        w.deployment.run_for(5 * SECOND_MS);
+        w.run_for(5 * SECOND_MS);
     }
     for home in w.homes() {
         if w.model.homes[home].backup_ms.is_some() {
@@ -78,11 +81,15 @@ fn inspect(w: &mut World) -> bool {
     w.check_releases_are_logged();
     w.check_workers();
     w.look_at_deletions();
-    w.check_ended_keys() | w.check_deletions()
+    let is_moving = w.move_stage() == Some(MoveStage::Started) && !w.model.has_rolled_back_home();
+    w.check_ended_keys() | w.check_deletions() | is_moving
 }
 
 pub fn pass_weeks(w: &mut World) -> Option<()> {
     inspect(w);
+    if w.nemesis.is_on() && w.chance(0.2) {
+        operators::report(w);
+    }
     if w.chance(0.3) {
         let home = w.pick_any_home();
         copy_disks_of(w, home);
@@ -94,10 +101,17 @@ pub fn pass_weeks(w: &mut World) -> Option<()> {
     }
     // Two jumps, so that work which waits for a day is done before the weeks have passed.
     pass_a_day(w);
-    wait_until_ready(w);
     jump(w, ms - DAY_MS);
     w.tell(format!("{} days have passed", ms / DAY_MS));
-    wait_until_ready(w)
+    Some(())
+}
+
+/// Renews the credentials if the devices would expire within `ms`.
+pub(super) fn renew_if_due(w: &mut World, ms: u64) {
+    if now_ms() + ms >= w.model.devices_renewed_ms + super::waiting::DEVICE_LIFE_MS {
+        end_incidents(w);
+        renew(w, super::waiting::DEVICE_LIFE_MS);
+    }
 }
 
 /// Renews the credentials of people and authorities that would expire within `ms`.
@@ -112,16 +126,22 @@ fn renew(w: &mut World, ms: u64) {
     let clusters = [w.custodians(), w.homes()].concat();
     let mut replies = Vec::new();
     if is_due(&mut w.model.operators_renewed_ms, CERTIFICATE_LIFE_MS) {
-        replies.extend(clusters.iter().map(|name| w.as_company(name, "person renew operator")));
+        replies.extend(
+            clusters.iter().map(|name| w.insist(|w| w.as_company(name, "person renew operator"))),
+        );
         w.tell("the operators' certificates are renewed");
     }
     if is_due(&mut w.model.statement_keys_renewed_ms, STATEMENT_KEY_LIFE_MS) {
-        replies.extend(
-            AUTHORITIES.map(|name| w.quorate(format!("identity rotate --dir {DIR}/{name}"))),
-        );
-        w.deployment.run_for(10 * SECOND_MS);
+        replies
+            .extend(AUTHORITIES.map(|name| {
+                w.insist(|w| w.quorate(format!("identity rotate --dir {DIR}/{name}")))
+            }));
+        w.run_for(10 * SECOND_MS);
+        super::wait_for_calm(w, crate::deployment::MINUTE_MS);
         // The users read the descriptors in a home's directory, which this updates.
-        replies.extend(w.homes().into_iter().map(|home| w.as_company(home, "setup push")));
+        replies.extend(
+            w.homes().into_iter().map(|home| w.insist(|w| w.as_company(home, "setup push"))),
+        );
         w.tell("the authorities rotate their statement keys");
     }
     w.model.devices_renewed_ms = now_ms();
@@ -135,9 +155,10 @@ fn renew(w: &mut World, ms: u64) {
     }
 }
 
-/// Lets all pending work end, and checks every invariant once more.
+/// Stops the random faults, lets all pending work end, and checks every invariant once more.
 pub fn end_of_life(w: &mut World) -> Option<()> {
-    repair(w);
+    w.set_rates(Rates::default());
+    calm_down(w);
     renew(w, 0);
     for round in 0..=INSPECTIONS_WAITING_MAX {
         let is_misdeed_recent = w.model.misdeeds.iter().any(|misdeed| misdeed.due_ms > now_ms());
@@ -146,6 +167,7 @@ pub fn end_of_life(w: &mut World) -> Option<()> {
             break;
         }
         pass_a_day(w);
+        wait_until_ready(w);
     }
     for chat in w.live_chats() {
         let items = w.model.chats[chat].items.clone().into_iter();
@@ -163,5 +185,7 @@ pub fn end_of_life(w: &mut World) -> Option<()> {
             }
         }
     }
-    operators::audit(w)
+    operators::audit(w);
+    super::status::check_status(w);
+    super::evidence::verify_all(w)
 }

@@ -2,8 +2,7 @@
 
 use super::inbox::client_of;
 use crate::deployment::CLIENT;
-use crate::machine::now_ms;
-use crate::model::{ChatNo, Fate, UserNo};
+use crate::model::{ChatNo, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::{Client, SearchOptions};
@@ -26,12 +25,13 @@ pub fn search(w: &mut World) -> Option<()> {
     let absent = w.as_user(user, format!("search absent --chat {id}"));
     w.tell_result(format!("{name} searches chat {chat}"), &absent)?;
     let shown = w.as_user(user, format!("search {WORD} --chat {id} --limit 1000"));
-    w.check_deleted_is_hidden(&format!("a search of {name}"), &shown.text, now_ms());
+    w.check_deleted_is_hidden(&format!("a search of {name}"), &shown.text, shown.began_ms);
     let history = w.read_chat(user, chat);
     if !history.is_done {
         return Some(());
     }
-    let mut kept = w.model.chats[chat].items.iter().filter(|i| i.fate == Fate::Kept && !i.is_file);
+    let mut kept =
+        w.model.chats[chat].items.iter().filter(|i| i.is_kept_since(shown.began_ms) && !i.is_file);
     let missed = kept.find(|i| history.text.contains(&i.text) && !shown.text.contains(&i.text));
     if let Some(item) = missed.filter(|_| shown.json()["complete"] == true) {
         let what = format!("{name} can read {} of chat {chat}, but a search misses it", item.text);
@@ -58,18 +58,17 @@ pub fn search_everywhere(w: &mut World) -> Option<()> {
     let user = w.pick_user(|_, _| true)?;
     let (name, reply) = (w.name(user), w.as_user(user, format!("search {WORD} --limit 1000")));
     let result = w.tell_result(format!("{name} searches all chats"), &reply);
-    w.check_deleted_is_hidden(&format!("a search of {name}"), &reply.text, now_ms());
+    w.check_deleted_is_hidden(&format!("a search of {name}"), &reply.text, reply.began_ms);
     if reply.is_whole && reply.json()["complete"] == true {
-        w.check_has_messages("a search", user, &reply.text);
+        w.check_has_messages("a search", user, &reply.text, reply.began_ms);
     }
     result
 }
 
 fn log_sizes(w: &World) -> Option<Vec<(&'static str, u64)>> {
     let size = |custodian| {
-        let size = w
-            .deployment
-            .custodian_state(custodian, |kv| quorate_custody::overview(kv).unwrap().log_size);
+        let size =
+            w.custodian_state(custodian, |kv| quorate_custody::overview(kv).unwrap().log_size);
         Some((custodian, size?))
     };
     w.custodians().into_iter().map(size).collect()
@@ -82,8 +81,8 @@ fn has_released_for_reading(w: &World, sizes: &[(&str, u64)]) -> Option<bool> {
             && entry.keys.iter().any(|key| key.outcome == KeyOutcome::Released)
     };
     sizes.iter().try_fold(false, |found, &(custodian, size)| {
-        (super::archive::archived(&w.deployment, custodian)? <= size).then_some(())?;
-        w.deployment.custodian_state(custodian, |kv| {
+        (super::archive::archived(w, custodian)? <= size).then_some(())?;
+        w.custodian_state(custodian, |kv| {
             let mut entries = (size..).map_while(|n| quorate_log::entry_bytes(kv, n).unwrap());
             found || entries.any(|bytes| is_read(Entry::from_json(&bytes).unwrap()))
         })
@@ -96,7 +95,7 @@ fn has_released_for_reading(w: &World, sizes: &[(&str, u64)]) -> Option<bool> {
 fn check_hits(w: &mut World, user: UserNo, chat: ChatNo) -> Option<()> {
     let (keystore, id) = (w.model.users[user].keystore.clone(), w.chat_id(chat).parse().unwrap());
     let home = w.home_of(chat);
-    let (before, hits, after) = w.deployment.run_process(CLIENT, async move {
+    let (before, hits, after) = w.run_process(CLIENT, async move {
         let client = client_of(&keystore, home)?;
         let before = readable(&client, id).await?;
         let options = SearchOptions { limit: 1_000, ..SearchOptions::new(WORD) };

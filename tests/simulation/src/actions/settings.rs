@@ -1,6 +1,6 @@
 //! Drafts and contacts, and the check that exactly the saved ones are listed.
 
-use crate::deployment::Reply;
+use crate::commands::Reply;
 use crate::machine::now_ms;
 use crate::model::{Fate, Setting, UserNo};
 use crate::violation::Invariant;
@@ -51,7 +51,7 @@ pub fn end_setting(w: &mut World) -> Option<()> {
     change(w, user, &key, &format!("{command} {key}"), None)
 }
 
-/// Checks that each user has all saved drafts and contacts, and no deleted one. Faults have ended.
+/// Checks that each user has all saved drafts and contacts, and no deleted one.
 pub fn check_settings(w: &mut World) {
     for user in 0..w.model.users.len() {
         let own = Vec::from_iter(w.model.settings.iter().filter(|s| s.user == user).cloned());

@@ -152,7 +152,10 @@ pub fn pick_item(
     let among = if w.chance(0.5) { 2 } else { usize::MAX };
     let items = w.model.chats[chat].items.iter().rev().filter(|item| fits(item));
     let items = items.filter_map(|item| Some((item.clone(), item.id.clone()?)));
-    w.pick(Vec::from_iter(items.take(among)))
+    let items = items.filter(|(_, id)| !w.picked_items.contains(id));
+    let (item, id) = w.pick(Vec::from_iter(items.take(among)))?;
+    w.picked_items.push(id.clone());
+    Some((item, id))
 }
 
 pub fn download(w: &mut World) -> Option<()> {
@@ -162,12 +165,7 @@ pub fn download(w: &mut World) -> Option<()> {
     w.tell_result(format!("the creator of chat {chat} downloads {}", item.text), &reply)
 }
 
-pub fn download_file(
-    w: &mut World,
-    chat: ChatNo,
-    name: &str,
-    id: &str,
-) -> crate::deployment::Reply {
+pub fn download_file(w: &mut World, chat: ChatNo, name: &str, id: &str) -> crate::commands::Reply {
     let (out, creator) = (w.new_name("download"), w.model.chats[chat].creator);
     let reply =
         w.as_user(creator, format!("object get {} {id} --out {out} --quiet", w.chat_id(chat)));
@@ -236,9 +234,9 @@ pub(super) fn export_of(w: &mut World, user: UserNo) -> Option<()> {
     let reply = w.as_user(user, format!("account export {dir}"));
     let result = w.tell_result(format!("{} exports the account", w.name(user)), &reply);
     let exported = String::from_utf8_lossy(&read_all_files(Path::new(&dir))).into_owned();
-    w.check_deleted_is_hidden("an export", &exported, now_ms());
+    w.check_deleted_is_hidden("an export", &exported, reply.began_ms);
     if reply.is_whole {
-        w.check_has_messages("an export", user, &exported);
+        w.check_has_messages("an export", user, &exported, reply.began_ms);
     }
     for chat in 0..w.model.chats.len() {
         if !w.model.chats[chat].may_be_read_by(user) {
@@ -266,7 +264,7 @@ pub fn lose_device(w: &mut World) -> Option<()> {
     let reply = w.as_user(owner, format!("device add --to {keystore}"));
     w.tell_result(format!("{} adds {keystore}", w.name(owner)), &reply)?;
     let added_ms = now_ms();
-    w.deployment.run_for(2_000);
+    w.run_for(2_000);
     let device = Keystore::load(Path::new(&keystore)).unwrap().device().unwrap();
     let (revoker, reply) = if w.chance(0.7) {
         (w.name(owner), w.as_user(owner, format!("device revoke {device}")))
@@ -294,8 +292,9 @@ pub fn recover_account(w: &mut World) -> Option<()> {
     let is_due = |(_, began_ms): &mut (_, u64)| *began_ms + RECOVERY_WAIT_MS < now_ms();
     let (keystore, _) = w.model.users[user].recovery.take_if(is_due)?;
     // After an unknown outcome, the model would not know which device works.
-    super::repair::repair(w);
-    let reply = w.quorate(format!("--keystore {keystore} recover finish"));
+    super::waiting::end_incidents(w);
+    let finish = |w: &mut World| w.quorate(format!("--keystore {keystore} recover finish"));
+    let reply = w.outlast_faults(finish, |reply| reply.is_done);
     w.tell_result(format!("{} finishes the recovery", w.name(user)), &reply)?;
     w.model.users[user].keystore = keystore;
     Some(())

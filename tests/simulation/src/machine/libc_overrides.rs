@@ -1,13 +1,15 @@
-//! Replaces the clocks, the randomness and `fsync` of the C library for the simulation's thread.
+//! Replaces the clocks, the randomness, writes and syncs of the C library for the simulation's thread.
 //!
 //! The linker prefers a program's own symbols to those of the C library. So all code gets the
 //! simulated values without a change, including `std`, tokio, openraft and rustls.
 #![allow(unsafe_code)]
 
-use libc::{c_int, c_uint, c_void, clockid_t, size_t, ssize_t, timespec};
+use super::{Pid, kernel};
+use libc::{c_int, c_uint, c_void, clockid_t, off64_t, size_t, ssize_t, timespec};
 use std::cell::Cell;
 use std::fs::File;
-use std::os::fd::AsRawFd;
+use std::mem::ManuallyDrop;
+use std::os::fd::{AsRawFd, FromRawFd};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Every run begins on 2030-01-01.
@@ -18,6 +20,8 @@ thread_local! {
     static NOW_MS: Cell<Option<u64>> = const { Cell::new(None) };
     /// How far the wall clock of the running machine is ahead.
     static SKEW_MS: Cell<i64> = const { Cell::new(0) };
+    /// The process whose turn it is. `None` between turns, and on other threads.
+    static TURN: Cell<Option<Pid>> = const { Cell::new(None) };
     /// The seed, and how often random bytes were requested.
     static RANDOM: Cell<[u64; 2]> = const { Cell::new([0; 2]) };
 }
@@ -36,12 +40,21 @@ pub fn now_ms() -> u64 {
     NOW_MS.get().unwrap_or(START_MS)
 }
 
+pub(super) fn running_pid() -> Option<Pid> {
+    TURN.get()
+}
+
 pub(super) fn set_now_ms(now_ms: u64) {
     NOW_MS.set(Some(now_ms));
 }
 
-pub(super) fn set_skew_ms(skew_ms: i64) {
+/// Runs `work` as a process whose wall clock is `skew_ms` ahead.
+pub(super) fn take_turn(pid: Pid, skew_ms: i64, work: impl FnOnce()) {
+    TURN.set(Some(pid));
     SKEW_MS.set(skew_ms);
+    work();
+    SKEW_MS.set(0);
+    TURN.set(None);
 }
 
 /// Has the kernel end this process when its parent ends, so that no run is left behind.
@@ -123,11 +136,61 @@ extern "C" fn getpid() -> libc::pid_t {
     NOW_MS.get().map_or_else(|| unsafe { libc::syscall(libc::SYS_getpid) as libc::pid_t }, |_| 1000)
 }
 
-/// Gives the file the simulated time, which backups compare with their clock, instead of syncing.
-///
-/// The simulation kills processes but cuts no power, so written data always survives.
+fn borrow_file(fd: c_int) -> ManuallyDrop<File> {
+    // SAFETY: the caller of the C function keeps the descriptor open, and this never closes it.
+    ManuallyDrop::new(unsafe { File::from_raw_fd(fd) })
+}
+
+fn fail_with(errno: c_int) -> c_int {
+    // SAFETY: the C library returns the address of this thread's variable.
+    unsafe { libc::__errno_location().write(errno) };
+    -1
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn write(fd: c_int, bytes: *const c_void, len: size_t) -> ssize_t {
+    // SAFETY: the caller passes a buffer of `len` bytes, and the kernel checks the descriptor.
+    unsafe {
+        match TURN.get().filter(|_| len > 0) {
+            Some(pid) if fd == libc::STDOUT_FILENO || fd == libc::STDERR_FILENO => {
+                let bytes = std::slice::from_raw_parts(bytes.cast(), len);
+                if kernel::capture(pid, usize::from(fd == libc::STDERR_FILENO), bytes) {
+                    return len as ssize_t;
+                }
+            }
+            Some(pid) => {
+                let appends = libc::fcntl(fd, libc::F_GETFL) & libc::O_APPEND != 0;
+                let from = if appends { libc::SEEK_END } else { libc::SEEK_CUR };
+                if !kernel::admit_write(pid, &borrow_file(fd), libc::lseek(fd, 0, from) as _, len) {
+                    return fail_with(libc::ENOSPC) as ssize_t;
+                }
+            }
+            None => {}
+        }
+        libc::syscall(libc::SYS_write, fd, bytes, len) as ssize_t
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pwrite64(
+    fd: c_int,
+    bytes: *const c_void,
+    len: size_t,
+    at: off64_t,
+) -> ssize_t {
+    if TURN.get().is_some_and(|pid| !kernel::admit_write(pid, &borrow_file(fd), at as _, len)) {
+        return fail_with(libc::ENOSPC) as ssize_t;
+    }
+    // SAFETY: passes the caller's arguments on.
+    unsafe { libc::syscall(libc::SYS_pwrite64, fd, bytes, len, at) as ssize_t }
+}
+
+/// Syncs the simulated disk, and gives the file the simulated time, which backups compare with their clock.
 #[unsafe(no_mangle)]
 extern "C" fn fsync(fd: c_int) -> c_int {
+    if TURN.get().is_some_and(|pid| !kernel::sync(pid, &borrow_file(fd))) {
+        return fail_with(libc::EIO);
+    }
     // SAFETY: the kernel checks the descriptor, and the two times outlive the call.
     unsafe {
         match wall_time() {

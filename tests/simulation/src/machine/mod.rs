@@ -1,19 +1,28 @@
-//! Machines, clocks and a network on one thread. Nothing here knows Quorate's protocols.
+//! Machines, clocks, disks and a network on one thread. Nothing here knows Quorate's protocols.
 
+mod disk;
+mod kernel;
 mod libc_overrides;
 mod network;
 mod process;
 
+pub use disk::{Death, empty_dir};
+pub use kernel::end_running_node;
 pub use libc_overrides::{
     START_MS, catch_interrupts, end_with_parent, is_interrupted, now_ms, redirect_output,
 };
 pub use network::{COPY_SITE, Host};
 
+use disk::{DISKS, Disk};
 use futures::FutureExt;
+use kernel::OUTPUTS;
 use network::NETWORK;
 use process::Process;
+use rand::seq::SliceRandom;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
@@ -25,13 +34,36 @@ pub type Pid = u64;
 /// Gets the result of a process's main function when it returns.
 pub type Returned<T> = Rc<RefCell<Option<T>>>;
 
+/// What is wrong with the machines and the network. By default, nothing is.
+#[derive(Default)]
+pub struct Conditions {
+    /// Directions in which no packet passes.
+    pub cuts: BTreeSet<(Host, Host)>,
+    /// The longest one-way delay to and from a site.
+    pub delays_ms: BTreeMap<u8, u64>,
+    /// How far the wall clock of a machine is ahead.
+    pub skews_ms: BTreeMap<Host, i64>,
+    /// Machines whose processes do not run.
+    pub paused: BTreeSet<Host>,
+    pub stalled_disks: BTreeSet<Host>,
+    /// The space on disks that other programs have filled. At 0, no file can grow.
+    pub free_bytes: BTreeMap<Host, u64>,
+    /// The chance that a process misses its turn, or that a disk takes until the next tick.
+    pub lag_chance: f64,
+}
+
+impl Conditions {
+    fn draws_lag(&self) -> bool {
+        self.lag_chance > 0.0 && rand::random_bool(self.lag_chance)
+    }
+}
+
 pub struct Machines {
     processes: BTreeMap<Pid, Process>,
     /// Processes that must run before the time advances.
     runnable: BTreeSet<Pid>,
     last_pid: Pid,
-    /// How far the wall clocks of machines are ahead.
-    pub skews_ms: BTreeMap<Host, i64>,
+    jumped_ms: u64,
 }
 
 /// Returns the machine whose code is running.
@@ -39,13 +71,12 @@ pub fn running_host() -> Host {
     NETWORK.try_lock().map_or_else(Host::default, |network| network.running.1)
 }
 
-/// The reason in [`Machines::take_exits`] for a process that [`crash_running_process`] ended.
+/// The reason in [`Machines::take_exits`] for a process that crashed at a failpoint or in a sync.
 pub const CRASHED: &str = "crashed on purpose";
 
 /// Ends the running process at this line of its code. Call it from a failpoint.
 pub fn crash_running_process() -> ! {
-    let pid = NETWORK.lock().running.0;
-    NETWORK.lock().exits.insert(pid, CRASHED.into());
+    kernel::end_running_process(Death::Kill, CRASHED);
     // Unlike a panic, this calls no hook.
     std::panic::resume_unwind(Box::new(CRASHED))
 }
@@ -54,9 +85,9 @@ impl Machines {
     /// Turns this process into a simulation. Call it once, as the first thing on a new thread.
     pub fn new(seed: u64) -> Self {
         libc_overrides::take_over(seed);
-        quorate_platform::simulate(&network::Sockets);
-        let (processes, runnable, skews_ms) = Default::default();
-        Self { processes, runnable, last_pid: 0, skews_ms }
+        quorate_platform::simulate(&kernel::Kernel);
+        let (processes, runnable) = Default::default();
+        Self { processes, runnable, last_pid: 0, jumped_ms: 0 }
     }
 
     /// Creates a process without a main function. `polls_files` enables tokio's I/O driver.
@@ -64,6 +95,31 @@ impl Machines {
         self.last_pid += 1;
         self.processes.insert(self.last_pid, Process::new(host, polls_files));
         self.last_pid
+    }
+
+    /// Puts the directory `dir` of a process on a simulated disk.
+    pub fn mount(&mut self, pid: Pid, dir: PathBuf) {
+        DISKS.lock().insert(pid, Disk::new(dir));
+    }
+
+    /// Lets a process with a disk complete `count` syncs, and die in the next one.
+    pub fn crash_in_sync(&mut self, pid: Pid, count: u32, death: Death) {
+        DISKS.lock().get_mut(&pid).unwrap().fatal_sync = Some((count, death));
+    }
+
+    /// Keeps what a process prints, for [`Self::take_output`].
+    pub fn capture_output(&mut self, pid: Pid) {
+        OUTPUTS.lock().insert(pid, Default::default());
+    }
+
+    /// Returns the standard output and the standard error of a process.
+    pub fn take_output(&mut self, pid: Pid) -> [String; 2] {
+        let outputs = OUTPUTS.lock().remove(&pid).unwrap();
+        outputs.map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    pub fn is_alive(&self, pid: Pid) -> bool {
+        self.processes.contains_key(&pid)
     }
 
     /// Starts `main` in a process. The tasks that it spawns run until the process is killed.
@@ -74,7 +130,9 @@ impl Machines {
     ) -> Returned<T> {
         let returned = Returned::default();
         let slot = returned.clone();
-        let main = Box::pin(main).map(move |value| drop(slot.replace(Some(value))));
+        // As for a task, the panic hook decides what follows from a panic.
+        let main = AssertUnwindSafe(Box::pin(main)).catch_unwind();
+        let main = main.map(move |value| drop(slot.replace(value.ok())));
         self.processes.get_mut(&pid).unwrap().set_main(main.boxed_local());
         self.runnable.insert(pid);
         returned
@@ -87,14 +145,19 @@ impl Machines {
         process.poll(future)
     }
 
-    /// Ends a process at once. `owned` is dropped as a part of it.
-    pub fn kill<T>(&mut self, pid: Pid, owned: T) {
-        // First, so that no destructor can send a last message.
+    /// Ends a process at once, unless it has ended. `owned` is dropped as a part of it.
+    pub fn kill<T>(&mut self, pid: Pid, death: Death, owned: T) {
+        let Some(process) = self.processes.remove(&pid) else { return };
+        // First, so that no destructor can send a last message or store anything.
         NETWORK.lock().close_all(pid);
-        self.processes.remove(&pid).unwrap().kill(owned);
+        let mut disk = DISKS.lock().remove(&pid);
+        disk.iter_mut().for_each(|disk| disk.copy_survivors(death));
+        NETWORK.lock().running = (pid, process.host);
+        libc_overrides::take_turn(pid, 0, || process.kill(owned));
+        disk.into_iter().for_each(Disk::put_survivors_back);
     }
 
-    /// Advances to the next packet or tick, and runs the processes that it concerns.
+    /// Advances to the next packet or tick, and runs the processes that it concerns, in random order.
     pub fn step(&mut self) {
         if self.runnable.is_empty() {
             let tick_ms = (now_ms() / TICK_MS + 1) * TICK_MS;
@@ -106,18 +169,30 @@ impl Machines {
                 self.runnable.extend(self.processes.keys());
             }
         }
-        for pid in std::mem::take(&mut self.runnable) {
+        let mut runnable = Vec::from_iter(std::mem::take(&mut self.runnable));
+        runnable.shuffle(&mut rand::rng());
+        for pid in runnable {
             let Some(process) = self.processes.get_mut(&pid) else { continue };
-            NETWORK.lock().running = (pid, process.host);
-            libc_overrides::set_skew_ms(self.skews_ms.get(&process.host).copied().unwrap_or(0));
-            process.run_until_idle();
+            let mut network = NETWORK.lock();
+            if network.conditions.paused.contains(&process.host) || network.conditions.draws_lag() {
+                continue;
+            }
+            network.running = (pid, process.host);
+            let skew_ms = network.conditions.skews_ms.get(&process.host).copied().unwrap_or(0);
+            drop(network);
+            libc_overrides::take_turn(pid, skew_ms, || process.run_until_idle());
         }
-        libc_overrides::set_skew_ms(0);
     }
 
     /// Moves all clocks forward, as if every machine had been suspended.
     pub fn jump(&mut self, ms: u64) {
         libc_overrides::set_now_ms(now_ms() + ms);
+        self.jumped_ms += ms;
+    }
+
+    /// Returns how long the machines have run, which leaves the jumps out.
+    pub fn uptime_ms(&self) -> u64 {
+        now_ms() - START_MS - self.jumped_ms
     }
 
     /// Returns the processes that asked to exit, with their reasons.
@@ -125,23 +200,23 @@ impl Machines {
         std::mem::take(&mut NETWORK.lock().exits)
     }
 
-    pub fn cut(&mut self, from: Host, to: Host) {
-        NETWORK.lock().cut(from, to);
+    pub fn set_conditions(&mut self, conditions: Conditions) {
+        NETWORK.lock().set_conditions(conditions);
+    }
+
+    /// Breaks all open connections of a machine, as a firewall does that has lost its state.
+    pub fn reset_connections(&mut self, host: Host) {
+        NETWORK.lock().reset(host);
     }
 
     /// Delays each packet to and from `site` by up to `ms`.
     pub fn delay(&mut self, site: u8, ms: u64) {
-        NETWORK.lock().delays_ms.insert(site, ms);
+        NETWORK.lock().conditions.delays_ms.insert(site, ms);
     }
 
     /// Lets the machines in [`COPY_SITE`] take the place of those in `site`, for each other.
     pub fn copy_site(&mut self, site: u8) {
         NETWORK.lock().copied_site = site;
-    }
-
-    /// Ends all partitions and delays. Returns whether there were any.
-    pub fn repair_network(&mut self) -> bool {
-        NETWORK.lock().repair()
     }
 
     /// Adds `bytes` to the trace, which also covers every packet.

@@ -3,11 +3,11 @@
 //! A partition holds packets back until it ends, as retransmission would. Callers therefore see
 //! timeouts, and requests that arrive long after their sender has given up.
 
-use super::{CRASHED, Pid, now_ms};
+use super::{Conditions, Pid, now_ms};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_platform::{SimulatedListener, SimulatedStream, Simulator};
+use quorate_platform::{SimulatedListener, SimulatedStream};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
@@ -77,6 +77,7 @@ struct End {
     is_accepted: Option<bool>,
     received: VecDeque<u8>,
     is_remote_closed: bool,
+    is_reset: bool,
     /// When the last packet that this end sent arrives. Later ones must not overtake it.
     last_arrival_ms: u64,
     reader: Option<Waker>,
@@ -97,12 +98,9 @@ pub(super) struct Network {
     pub exits: BTreeMap<Pid, String>,
     /// Hashes the time, the route and the size of every packet.
     pub trace: blake3::Hasher,
-    /// One-way delays to and from sites.
-    pub delays_ms: BTreeMap<u8, u64>,
+    pub conditions: Conditions,
     /// The site whose addresses lead to [`COPY_SITE`] for the machines there.
     pub copied_site: u8,
-    /// Directions in which no packet passes.
-    cuts: BTreeSet<(Host, Host)>,
     ends: BTreeMap<EndId, End>,
     listeners: BTreeMap<(Host, u16), Backlog>,
     /// By time of arrival, and then in the order of sending.
@@ -113,17 +111,17 @@ pub(super) struct Network {
 }
 
 impl Network {
-    pub fn cut(&mut self, from: Host, to: Host) {
-        self.cuts.insert((from, to));
+    pub fn set_conditions(&mut self, conditions: Conditions) {
+        self.conditions = conditions;
+        self.in_flight.append(&mut self.held_back);
     }
 
-    /// Ends all partitions and delays. Returns whether there were any.
-    pub fn repair(&mut self) -> bool {
-        let was_faulty = !self.cuts.is_empty() || !self.delays_ms.is_empty();
-        self.cuts.clear();
-        self.delays_ms.clear();
-        self.in_flight.append(&mut self.held_back);
-        was_faulty
+    /// Breaks all open connections of a machine. The data on its way is lost.
+    pub fn reset(&mut self, host: Host) {
+        for end in self.ends.values_mut().filter(|end| [end.local, end.remote].contains(&host)) {
+            end.is_reset = true;
+            end.reader.take().into_iter().for_each(Waker::wake);
+        }
     }
 
     pub fn next_arrival_ms(&self) -> Option<u64> {
@@ -135,7 +133,7 @@ impl Network {
         let mut receivers = BTreeSet::new();
         while let Some(first) = self.in_flight.first_entry().filter(|e| e.key().0 <= now_ms()) {
             let (key, packet) = first.remove_entry();
-            if self.cuts.contains(&(packet.from, packet.to)) {
+            if self.conditions.cuts.contains(&(packet.from, packet.to)) {
                 self.held_back.insert(key, packet);
             } else {
                 receivers.extend(self.receive(packet));
@@ -188,13 +186,11 @@ impl Network {
 
     fn send(&mut self, sender: EndId, payload: Payload) {
         let Some(end) = self.ends.get_mut(&sender) else { return };
-        // After a crash at a failpoint, the process's other tasks run until they wait.
-        let has_crashed = self.exits.get(&end.owner).is_some_and(|why| why == CRASHED);
-        if has_crashed && matches!(payload, Payload::Data(_)) {
+        if self.exits.contains_key(&end.owner) && matches!(payload, Payload::Data(_)) {
             return;
         }
         let (from, to) = (end.local, end.remote);
-        let delay_of = |host: Host| self.delays_ms.get(&host.site).copied();
+        let delay_of = |host: Host| self.conditions.delays_ms.get(&host.site).copied();
         let delay_ms = match from.site == to.site {
             true => SAME_SITE_MS,
             false => delay_of(from).max(delay_of(to)).unwrap_or(OTHER_SITE_MS),
@@ -215,38 +211,27 @@ impl Network {
     }
 }
 
-/// Connects `quorate_platform` to [`NETWORK`].
-pub(super) struct Sockets;
+pub(super) fn bind(address: SocketAddr) -> io::Result<Box<dyn SimulatedListener>> {
+    let mut network = NETWORK.lock();
+    let (owner, host) = network.running;
+    let key = (host, address.port());
+    if network.listeners.contains_key(&key) {
+        return Err(ErrorKind::AddrInUse.into());
+    }
+    network.listeners.insert(key, Backlog { owner, ..Backlog::default() });
+    Ok(Box::new(Listener { address, owner, key }))
+}
 
-impl Simulator for Sockets {
-    fn bind(&self, address: SocketAddr) -> io::Result<Box<dyn SimulatedListener>> {
-        let mut network = NETWORK.lock();
-        let (owner, host) = network.running;
-        let key = (host, address.port());
-        if network.listeners.contains_key(&key) {
-            return Err(ErrorKind::AddrInUse.into());
+pub(super) fn connect(address: &str) -> BoxFuture<'static, io::Result<Box<dyn SimulatedStream>>> {
+    let address = address.parse().map_err(io::Error::other);
+    async move {
+        let stream = Stream::open(address?)?;
+        match poll_fn(|cx| stream.poll_end(cx, |end| end.is_accepted)).await? {
+            true => Ok(Box::new(stream) as _),
+            false => Err(ErrorKind::ConnectionRefused.into()),
         }
-        network.listeners.insert(key, Backlog { owner, ..Backlog::default() });
-        Ok(Box::new(Listener { address, owner, key }))
     }
-
-    fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn SimulatedStream>>> {
-        let address = address.parse().map_err(io::Error::other);
-        async move {
-            let stream = Stream::open(address?)?;
-            match poll_fn(|cx| stream.poll_end(cx, |end| end.is_accepted)).await? {
-                true => Ok(Box::new(stream) as _),
-                false => Err(ErrorKind::ConnectionRefused.into()),
-            }
-        }
-        .boxed()
-    }
-
-    fn exit(&self, code: i32, reason: &str) {
-        let mut network = NETWORK.lock();
-        let (pid, _) = network.running;
-        network.exits.entry(pid).or_insert_with(|| format!("exit code {code}: {reason}"));
-    }
+    .boxed()
 }
 
 struct Listener {
@@ -307,7 +292,8 @@ impl Stream {
         ready: impl FnOnce(&mut End) -> Option<T>,
     ) -> Poll<io::Result<T>> {
         let mut network = NETWORK.lock();
-        let end = network.ends.get_mut(&self.0).ok_or(ErrorKind::ConnectionReset)?;
+        let end = network.ends.get_mut(&self.0).filter(|end| !end.is_reset);
+        let end = end.ok_or(ErrorKind::ConnectionReset)?;
         let Some(value) = ready(end) else {
             end.reader = Some(cx.waker().clone());
             return Poll::Pending;

@@ -5,7 +5,7 @@
 
 use crate::actions::AUTHORITIES;
 use crate::actions::charter::{accept_everywhere, revise_everywhere, write_revision};
-use crate::actions::repair::repair;
+use crate::actions::waiting::end_incidents;
 use crate::deployment::{DIR, FIRST_CUSTODIANS, SECOND_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::violation::Invariant;
@@ -31,10 +31,10 @@ struct Victim {
 }
 
 impl Victim {
-    /// Ends all faults first, so that no refusal has another cause than the forgery.
+    /// Lets all companies catch up first, so that the forgery follows the revision in effect.
     fn pick(w: &mut World) -> Option<Self> {
         (!w.model.has_rolled_back_home()).then_some(())?;
-        repair(w);
+        end_incidents(w);
         accept_everywhere(w)?;
         let home = w.pick_any_home();
         w.turn_hostile(home)?;
@@ -80,7 +80,7 @@ impl Victim {
             std::fs::write(STATEMENT_FILE, serde_json::to_vec(statement).unwrap()).unwrap();
             if w.quorate(format!("officer submit {} {STATEMENT_FILE}", self.name)).is_done {
                 // Lets the witnesses cosign.
-                w.deployment.run_for(10 * SECOND_MS);
+                w.run_for(10 * SECOND_MS);
             }
         }
         w.check_charters();
@@ -193,7 +193,7 @@ pub fn weaken_policy(w: &mut World) -> Option<()> {
 pub fn bring_back_authority(w: &mut World) -> Option<()> {
     let (at, authority) = (Victim::pick(w)?.name, w.pick(AUTHORITIES)?);
     let is_approved = |w: &World| {
-        let approved = w.deployment.custodian_state(at, quorate_custody::authorities)?.unwrap();
+        let approved = w.custodian_state(at, quorate_custody::authorities)?.unwrap();
         Some(approved.keys().any(|id| id.as_str() == authority))
     };
     let readmit = format!("--readmit {authority}");

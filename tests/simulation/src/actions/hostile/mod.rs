@@ -5,11 +5,12 @@ pub mod other_home;
 
 use super::faults::put_back;
 use super::members::{change_timer, invite, join_with, leave_as};
-use super::repair::{let_hours_pass, repair};
 use super::users::{pick_item, read, read_all_files};
-use crate::deployment::{CLIENT, DAY_MS, DIR, HOMES, MINUTE_MS, THRESHOLD};
+use super::waiting::{end_incidents, let_hours_pass, wait_until_ready};
+use crate::audits::{Citation, Misdeed, NO_RECEIPT};
+use crate::deployment::{CLIENT, DAY_MS, DIR, HOMES, MINUTE_MS, SECOND_MS, THRESHOLD};
 use crate::machine::now_ms;
-use crate::model::{ChatNo, LostDevice, Misdeed, Release};
+use crate::model::{ChatNo, LostDevice, Release};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_authz::deletion::{Deletion, DeletionScope};
@@ -37,8 +38,10 @@ use quorate_protocol::peer::{
     AbandonRequest, CustodianReply, CustodianRequest, KeyRef, Reason, ReleaseRequest, SealSession,
     SealedItem, SealingKeyStatement, ShareResult, StoreOutcome, StoreRequest,
 };
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// A home may use a lease, and what it knows about a device, for ten minutes.
@@ -139,7 +142,7 @@ pub fn custodian_replays_grants(w: &mut World) -> Option<()> {
     w.tell(format!("{custodian} presents {} grants from its disk to the home", grants.len()));
     for chat in w.live_chats() {
         let (id, home, grants) = (w.chat_id(chat), w.home_of(chat), grants.clone());
-        let shown = w.deployment.run_process(CLIENT, async move {
+        let shown = w.run_process(CLIENT, async move {
             let deployment = quorate_client::Deployment::find(Some(Path::new(DIR))).unwrap();
             let client = deployment.at(home).unwrap().client(None).unwrap();
             let mut shown = String::new();
@@ -168,18 +171,19 @@ fn find_grants(text: &str) -> impl Iterator<Item = String> {
 pub fn custodian_sends_false_shares(w: &mut World) -> Option<()> {
     let custodian = w.pick_custodian().filter(|_| w.model.hostile.is_none())?;
     let policy = |kv: &dyn KvRead| quorate_custody::approved_policies(kv).unwrap().pop();
-    let policy = w.deployment.custodian_state(custodian, policy)??;
+    let policy = w.custodian_state(custodian, policy)??;
     w.turn_hostile(custodian)?;
     for host in w.deployment.hosts_of(custodian) {
         let config = Config::load(&w.deployment.node(host).dir.join("config.toml")).unwrap();
+        let liar = Rc::new(OnceCell::new());
+        let citation = Citation::FalseReceipt(custodian, liar.clone());
+        w.excuse(&["receipt_contradicted", "receipt_unproven"], citation);
         w.deployment.impersonate(host, async move {
-            FalseShares::serve(&config, policy, Default::default()).await.unwrap();
+            liar.set(FalseShares::serve(&config, policy, Default::default()).await.unwrap()).ok();
         });
+        w.note_disruption(vec![host], w.uptime_ms());
     }
     w.model.incidents.insert("a custodian sent false shares");
-    w.model
-        .expected_accusations
-        .extend(["receipt_contradicted", "receipt_unproven"].map(|code| (code, custodian)));
     w.tell(format!("{custodian} begins to answer with false shares"));
     Some(())
 }
@@ -209,7 +213,7 @@ pub(super) fn ask_many(
     let bodies = Vec::from_iter(requests.iter().map(|request| request.encode(token)));
     let nodes = w.deployment.nodes.iter().filter(|node| custodians.contains(&node.cluster));
     let nodes = Vec::from_iter(nodes.map(|node| (node.cluster, u64::from(node.id))));
-    let replies = w.deployment.run_process(host, async move {
+    let replies = w.run_process(host, async move {
         let trust = TrustStore::load(&config.trust.own, &config.trust.dir).unwrap();
         let certs = CertSource::load("peer", &config.tls.cert, &config.tls.key).unwrap();
         let client = PeerClient::new(trust, certs, Default::default());
@@ -252,7 +256,7 @@ pub(super) fn deployment_id(w: &World) -> DeploymentId {
 }
 
 /// Signs a grant to read `chat`, as `home` forwards it to custodians.
-fn grant_of(keystore: &str, home: &str, chat: ChatId) -> String {
+pub(super) fn grant_of(keystore: &str, home: &str, chat: ChatId) -> String {
     let signer = load(keystore).signer(home.parse().unwrap()).unwrap();
     let token = signer.token(&Access::read(vec![chat])).unwrap();
     token.expose().split('~').next().unwrap().to_owned()
@@ -298,6 +302,27 @@ fn pick_useless_grants(w: &mut World, chat: ChatNo) -> Vec<(String, String)> {
     grants
 }
 
+/// Writes a request in the name of the chat's home, which will have no receipt for it.
+pub(super) fn release_request(
+    w: &mut World,
+    chat: ChatNo,
+    key_id: KeyId,
+    grant: String,
+    id: [u8; 16],
+) -> ReleaseRequest {
+    w.excuse(&[NO_RECEIPT], Citation::Request(RequestId(id)));
+    ReleaseRequest {
+        request: RequestId(id),
+        home: w.home_of(chat).parse().unwrap(),
+        node: w.deployment.hosts_of(w.home_of(chat))[0].number.into(),
+        deployment: deployment_id(w),
+        lease_key: RecipientKey::generate(&mut rand::rng()).public(),
+        reason: Reason::Read,
+        grant,
+        keys: vec![KeyRef { chat: w.chat_id(chat).parse().unwrap(), key_id }],
+    }
+}
+
 /// Asks every custodian for its share of `key`, as the chat's home. Returns those that gave it.
 fn ask_for_share(
     w: &mut World,
@@ -306,39 +331,26 @@ fn ask_for_share(
     whose: &str,
     grant: String,
 ) -> Vec<&'static str> {
-    let (home, request) = (w.home_of(chat), RequestId(rand::random()));
-    w.model.expected_findings.insert("release_without_receipt");
-    let release = ReleaseRequest {
-        request,
-        home: home.parse().unwrap(),
-        node: 1,
-        deployment: deployment_id(w),
-        lease_key: RecipientKey::generate(&mut rand::rng()).public(),
-        reason: Reason::Read,
-        grant,
-        keys: vec![KeyRef { chat: w.chat_id(chat).parse().unwrap(), key_id: key }],
-    };
+    let release = release_request(w, chat, key, grant, rand::random());
+    let (home, request) = (w.home_of(chat), release.request);
     let mut givers = Vec::new();
     for (custodian, reply) in ask_as(w, home, &CustodianRequest::Release(release)) {
         let CustodianReply::Release(reply) = reply else { continue };
         if !matches!(reply.shares[0], ShareResult::Refused(_)) {
-            w.model.releases.push(Release { custodian, key, request, entry: reply.receipt.entry });
+            let entry = reply.receipt.entry;
+            w.model.releases.push(Release { custodian, key, request, entry });
+            w.model.misdeeds.extend((!w.model.is_rolled_back(home)).then(|| Misdeed {
+                what: Misdeed::hidden_release(home),
+                codes: &[NO_RECEIPT],
+                citation: Citation::Entries(custodian, entry..entry + 1),
+                witness: custodian,
+                due_ms: now_ms() + DAY_MS,
+            }));
             givers.push(custodian);
         }
     }
     let count = givers.len();
     w.tell(format!("the hostile home gets {count} shares of chat {chat} for a grant {whose}"));
-    // One custodian may lose its log later.
-    if count > 1 && !w.model.is_rolled_back(home) {
-        let (what, code) = (Misdeed::hidden_release(home), Some("release_without_receipt"));
-        // Its subject is the custodian whose log has the entry. Its text names the home.
-        w.model.misdeeds.push(Misdeed {
-            what,
-            code,
-            whom: givers.clone(),
-            due_ms: now_ms() + DAY_MS,
-        });
-    }
     if let Some(frozen) = givers.iter().find(|custodian| is_frozen(w, custodian, chat)) {
         let what = format!("{frozen} releases a share while it is frozen");
         w.violate(Invariant::Permission, Some(chat), what);
@@ -352,33 +364,24 @@ fn ask_for_share(
 pub fn custodian_skips_grant_check(w: &mut World) -> Option<()> {
     let (chat, custodian) = (pick_honest_chat(w)?, w.pick_custodian()?);
     // While it answers with false shares, its real nodes are down and release nothing.
-    w.deployment.custodian_state(custodian, |_| ())?;
+    w.custodian_state(custodian, |_| ())?;
     let (id, home): (ChatId, _) = (w.chat_id(chat).parse().unwrap(), w.home_of(chat));
     let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
     let mut claims = Grant::parse(&grant_of(&keystore, home, id)).unwrap().claims().clone();
-    let (kind, signing_key, code) = if w.chance(0.5) {
-        ("a forged", SigningKey::generate(&mut rand::rng()), "release_unjustified")
+    let (kind, signing_key, codes) = if w.chance(0.5) {
+        ("a forged", SigningKey::generate(&mut rand::rng()), &["release_unjustified"])
     } else {
         claims.not_before_s -= GRANT_EXPIRED_MS / 1000;
         claims.expires_s -= GRANT_EXPIRED_MS / 1000;
-        ("an expired", load(&keystore).key().unwrap(), "authority_outlived")
+        ("an expired", load(&keystore).key().unwrap(), &["authority_outlived"])
     };
     let grant = Grant::sign(load(&keystore).device().unwrap(), &signing_key, claims).unwrap();
     w.turn_hostile(custodian)?;
     let ((_, key_id), mut request) = (*keys_of(w, chat)?.last()?, RequestId(rand::random()));
     request.0[..BACK_DOOR.len()].copy_from_slice(&BACK_DOOR);
-    let release = ReleaseRequest {
-        request,
-        home: home.parse().unwrap(),
-        node: 1,
-        deployment: deployment_id(w),
-        lease_key: RecipientKey::generate(&mut rand::rng()).public(),
-        reason: Reason::Read,
-        grant: grant.compact().to_owned(),
-        keys: vec![KeyRef { chat: id, key_id }],
-    };
+    let release = release_request(w, chat, key_id, grant.compact().to_owned(), request.0);
     // The release may also happen without a reply.
-    w.model.expected_accusations.extend([code, "release_without_receipt"].map(|c| (c, custodian)));
+    w.excuse(codes, Citation::Request(request));
     let (_, reply) =
         ask_many(w, home, &[custodian], &[CustodianRequest::Release(release)]).pop()?;
     let CustodianReply::Release(reply) = reply else { return None };
@@ -387,8 +390,9 @@ pub fn custodian_skips_grant_check(w: &mut World) -> Option<()> {
     w.tell(&what);
     w.model.misdeeds.push(Misdeed {
         what,
-        code: Some(code),
-        whom: vec![custodian],
+        codes,
+        citation: Citation::Request(request),
+        witness: custodian,
         due_ms: now_ms(),
     });
     Some(())
@@ -445,7 +449,8 @@ pub fn home_ignores_timer(w: &mut World) -> Option<()> {
         // A custodian that lacks the statement must not keep a share that no deletion names.
         let (deployment, keys) = (deployment_id(w), vec![key]);
         let request = AbandonRequest { home: home.parse().unwrap(), deployment, keys };
-        ask_as(w, home, &CustodianRequest::Abandon(request));
+        let request = [CustodianRequest::Abandon(request)];
+        w.outlast_faults(|w| ask_many(w, home, &takers, &request), |replies| !replies.is_empty());
     }
     Some(())
 }
@@ -467,7 +472,7 @@ fn store_new_key(
     for (name, reply) in ask_many(w, home, custodians, &[CustodianRequest::SealingKey]) {
         let CustodianReply::SealingKey(statement) = reply else { continue };
         let policy = |kv: &dyn KvRead| quorate_custody::approved_policies(kv).unwrap().pop();
-        let Some(Some(policy)) = w.deployment.custodian_state(name, policy) else { continue };
+        let Some(Some(policy)) = w.custodian_state(name, policy) else { continue };
         let SealingKeyStatement { custodian, version, expires_ms, public, .. } = statement;
         let info = deal_info(&deployment, &custodian, version);
         let (sender, encapsulated) = Sender::new(&public, &info, &mut rand::rng()).unwrap();
@@ -514,7 +519,7 @@ fn store_new_key(
 /// The home has erasures scheduled with a valid statement, and all officers cancel them.
 pub fn cancel_erasures(w: &mut World) -> Option<()> {
     let chat = pick_honest_chat(w)?;
-    repair(w);
+    end_incidents(w);
     w.turn_hostile(w.home_of(chat))?;
     let keystore = w.model.users[w.model.chats[chat].creator].keystore.clone();
     request_erasure(w, chat, &keystore, DeletionScope::Anyone, now_ms())?;
@@ -594,7 +599,10 @@ fn request_erasure(
 
 fn lose_keys(w: &mut World, chat: ChatNo) {
     w.model.incidents.insert("the home misused a deletion statement");
-    w.model.expected_findings.extend(["deletion_overdue", "margin_lost", "key_lost"]);
+    let id = w.chat_id(chat);
+    let shares = w.custodians().into_iter().flat_map(|at| w.stored_shares(at));
+    let keys = shares.filter(|(_, row)| row.chat.to_string() == id).map(|(key, _)| key).collect();
+    w.excuse(&["deletion_overdue", "margin_lost", "key_lost"], Citation::Keys(keys));
     w.model.chats[chat].forfeit();
 }
 
@@ -607,9 +615,7 @@ fn recorded_checkpoint(w: &mut World, home: &str) -> Option<u64> {
     let journal: serde_json::Value = serde_json::from_slice(&file).unwrap();
     let home = home.parse().unwrap();
     let number = |at| {
-        let row = w
-            .deployment
-            .custodian_state(at, |kv| quorate_custody::register_row(kv, &home).unwrap());
+        let row = w.custodian_state(at, |kv| quorate_custody::register_row(kv, &home).unwrap());
         Some(row??.number as usize)
     };
     let oldest = w.custodians().into_iter().map(number).min()??;
@@ -632,26 +638,25 @@ pub fn old_home_disks(w: &mut World) -> Option<()> {
     w.model.forget_hidden_releases(home, 0);
     w.model.doubt_restrictions(home, 0);
     w.model.incidents.insert("a home got old disks");
-    // These follow from the lost state and the old policy, and report no other misdeed.
-    w.model.expected_findings.extend([
-        "release_without_receipt",
-        "margin_lost",
-        "register_disputed",
-    ]);
-    w.model
-        .expected_accusations
-        .extend(["home_rolled_back", "register_withdrawn"].map(|code| (code, home)));
+    let lost_ms = image.taken_uptime_ms.saturating_sub(SECOND_MS)..w.uptime_ms();
+    w.model.home_mut(home).lost_uptimes_ms.push(lost_ms);
     for chat in w.model.chats_of(home) {
         chat.forfeit();
         chat.rewind_to(image.taken_ms);
     }
-    repair(w);
+    end_incidents(w);
+    wait_until_ready(w);
     if w.model.homes[home].has_takeover {
         // The disks may be those of a cluster that a restore has replaced.
         super::operators::take_over(w, home);
     } else if recorded.is_some_and(|ms| ms > image.taken_ms + DAY_MS) {
-        let (what, code) = (format!("{home} went back to old disks"), Some("home_rolled_back"));
-        w.model.misdeeds.push(Misdeed { what, code, whom: vec![home], due_ms: now_ms() + DAY_MS });
+        w.model.misdeeds.push(Misdeed {
+            what: format!("{home} went back to old disks"),
+            codes: &["home_rolled_back"],
+            citation: Citation::Party(home),
+            witness: home,
+            due_ms: now_ms() + DAY_MS,
+        });
     }
     w.check_chats();
     // Users move on, and the promises hold again for their new chats.

@@ -53,7 +53,7 @@ impl Attack {
         let (id, deployment) = (w.chat_id(chat).parse().unwrap(), deployment_id(w));
         let knows = |kv: &dyn KvRead| quorate_custody::chat_home(kv, &id).unwrap().is_some();
         let mut informed = w.custodians();
-        informed.retain(|at| w.deployment.custodian_state(at, knows) == Some(true));
+        informed.retain(|at| w.custodian_state(at, knows) == Some(true));
         Some(Self { attacker, victim, chat, id, deployment, keys, informed, member })
     }
 
@@ -237,9 +237,8 @@ pub fn erase(w: &mut World) -> Option<()> {
         |r| matches!(r, CustodianReply::DeletionsKept(kept) if kept.contains(&true)),
     );
     let after = w.openable_keys(|_, row| row.chat == chat);
-    let has_leaders = |w: &World| {
-        w.custodians().into_iter().all(|at| w.deployment.custodian_state(at, |_| ()).is_some())
-    };
+    let has_leaders =
+        |w: &World| w.custodians().into_iter().all(|at| w.custodian_state(at, |_| ()).is_some());
     if keeps_keys && has_leaders(w) && before.iter().any(|key| !after.contains(key)) {
         attack.report(w, "a custodian", "destroy a key of");
     }
@@ -251,7 +250,7 @@ pub fn block(w: &mut World) -> Option<()> {
     let attack = Attack::begin(w, "block")?;
     let Attack { id: chat, deployment, .. } = attack;
     let tip = |kv: &dyn KvRead| quorate_custody::chain_tip(kv, &ChainId::Chat(chat)).unwrap();
-    let tips = w.custodians().into_iter().filter_map(|at| w.deployment.custodian_state(at, tip)?);
+    let tips = w.custodians().into_iter().filter_map(|at| w.custodian_state(at, tip)?);
     let tip = tips.map(|tip| (tip.number, tip.hash)).max()?;
     let signer = attack.member.signer(attack.attacker.parse().unwrap()).unwrap();
     let from_epoch = attack.keys.iter().map(|(epoch, _)| epoch + 1).max()?;

@@ -1,0 +1,293 @@
+//! Judges an audit: an event of the run must explain each finding, and each misdeed needs one.
+//!
+//! An event explains only the findings that cite its own entries or keys.
+
+use crate::commands::Reply;
+use crate::deployment::{DAY_MS, SECOND_MS, THRESHOLD};
+use crate::machine::now_ms;
+use crate::model::MoveStage;
+use crate::nemesis::{FaultKind, RECOVERY_MS};
+use crate::violation::Invariant;
+use crate::world::World;
+use quorate_core::types::{KeyId, RequestId};
+use quorate_custody::ShareRow;
+use quorate_node::embedded::FalseShares;
+use serde::Deserialize;
+use serde_json::Value;
+use std::cell::OnceCell;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+
+pub const NO_RECEIPT: &str = "release_without_receipt";
+/// Logs forget within a year whom an entry is about.
+const EVIDENCE_KEPT_MS: u64 = 330 * DAY_MS;
+/// The time from a release until its receipt is in the home's journal, without a fault.
+const RECEIPT_MS_MAX: u64 = SECOND_MS;
+/// Findings about work that is late. They must go away when the nodes have caught up.
+const PASSING: [&str; 5] = [
+    "margin_lost",
+    "deletion_overdue",
+    "deletion_unfinished",
+    "register_unwitnessed",
+    "receipt_unproven",
+];
+
+#[derive(Deserialize)]
+pub struct Finding {
+    pub code: String,
+    severity: String,
+    whom: String,
+    entries: Vec<u64>,
+    pub what: String,
+}
+
+/// What a finding must cite to be about a certain event.
+#[derive(Clone)]
+pub enum Citation {
+    /// An entry for this request, in any log.
+    Request(RequestId),
+    /// One of these entries of a custodian.
+    Entries(&'static str, Range<u64>),
+    /// An entry for which this program has made up a receipt, in a custodian's name.
+    FalseReceipt(&'static str, Rc<OnceCell<Arc<FalseShares>>>),
+    /// One of these keys.
+    Keys(Vec<KeyId>),
+    /// Only this party, for findings that name no entry and no key.
+    Party(&'static str),
+}
+
+/// A breach of the rules that an audit must report.
+pub struct Misdeed {
+    pub what: String,
+    /// One of these findings must report it.
+    pub codes: &'static [&'static str],
+    pub citation: Citation,
+    /// The party whose disks have the proof.
+    pub witness: &'static str,
+    /// Audits before this time need not report it.
+    pub due_ms: u64,
+}
+
+impl Misdeed {
+    pub fn hidden_release(home: &str) -> String {
+        format!("{home} hid a release")
+    }
+}
+
+impl World {
+    /// Accepts the findings with these codes that have this citation.
+    pub fn excuse(&mut self, codes: &'static [&'static str], citation: Citation) {
+        self.model.excuses.push((codes, citation));
+    }
+
+    fn cites(&self, finding: &Finding, codes: &[&str], citation: &Citation) -> bool {
+        let Finding { code, whom, entries, what, .. } = finding;
+        let request_of =
+            |index: &u64| Some(self.logs.get(whom, *index)?.entry.event.release()?.request);
+        let is_within = |range: &Range<u64>| entries.iter().any(|index| range.contains(index));
+        codes.contains(&code.as_str())
+            && match citation {
+                Citation::Request(id) => entries.iter().any(|index| request_of(index) == Some(*id)),
+                Citation::Entries(custodian, range) => whom == custodian && is_within(range),
+                Citation::FalseReceipt(custodian, liar) => {
+                    whom == custodian
+                        && liar.get().is_some_and(|liar| is_within(&(0..liar.sent() + 1)))
+                }
+                Citation::Keys(keys) => keys.iter().any(|key| what.contains(&key.to_string())),
+                Citation::Party(party) => whom.split(" or ").any(|name| name == *party),
+            }
+    }
+
+    /// Whether a fault hit the home or the custodian of a release while its receipt was on its way.
+    fn may_have_lost_receipt(&self, finding: &Finding) -> Option<bool> {
+        let seen = self.logs.get(&finding.whom, *finding.entries.first()?)?;
+        let home = seen.entry.home.as_ref()?.as_str();
+        let sites = [home, &finding.whom].map(crate::deployment::site_of);
+        let mut faults =
+            self.nemesis.history().filter(|fault| fault.effect.kind() != FaultKind::Rot);
+        let is_hit = faults.any(|fault| {
+            fault.hosts.iter().any(|host| sites.contains(&host.site))
+                && fault.from_ms <= seen.seen_ms + RECEIPT_MS_MAX
+                && seen.seen_ms <= fault.until_ms() + RECOVERY_MS / 2
+        });
+        let mut lost = self.model.homes.get(home)?.lost_uptimes_ms.iter();
+        Some(is_hit || lost.any(|period| period.contains(&seen.seen_ms)))
+    }
+
+    /// Whether a text is about a home with old disks, which has forgotten keys, deletions and policies.
+    fn is_about_rolled_back_home(&self, whom: &str, what: &str) -> bool {
+        let mut homes = self.homes().into_iter().filter(|home| self.model.is_rolled_back(home));
+        homes.any(|home| {
+            whom.split(" or ").any(|name| name == home) || what.contains(&format!("home {home}"))
+        })
+    }
+
+    fn is_explained(&self, finding: &Finding) -> bool {
+        // A breach of an honest custodian stays false, whichever home its text names.
+        let text = if finding.severity == "breach" { "" } else { &finding.what };
+        finding.severity == "note"
+            || self
+                .model
+                .excuses
+                .iter()
+                .any(|(codes, citation)| self.cites(finding, codes, citation))
+            || if finding.code == NO_RECEIPT {
+                self.may_have_lost_receipt(finding) == Some(true)
+            } else {
+                self.is_about_rolled_back_home(&finding.whom, text)
+                    || self.is_truly_unfinished(finding)
+                    || self.cites(
+                        finding,
+                        &["margin_lost"],
+                        &Citation::Keys(self.keys_of_former_custodian()),
+                    )
+            }
+    }
+
+    /// Notes it as a misdeed of a home with old disks if a replaced custodian has got a new share.
+    pub fn look_at_replaced_custodian(&mut self) {
+        let replacement = self.model.replacement.as_ref();
+        let Some(old) = replacement.filter(|r| r.stage == MoveStage::Finished).map(|r| r.old)
+        else {
+            return;
+        };
+        for home in self.homes() {
+            let Some(back_ms) = self.model.homes[home].rolled_back_ms else { continue };
+            let is_new = |row: &ShareRow| row.home.as_str() == home && row.stored_ms > back_ms;
+            if self.stored_shares(old).iter().any(|(_, row)| is_new(row)) {
+                self.model.misdeeds.push(Misdeed {
+                    what: format!("{home} gave a new share to the replaced custodian {old}"),
+                    codes: &["old_policy_used", "stored_after_move"],
+                    citation: Citation::Party(home),
+                    witness: old,
+                    due_ms: now_ms(),
+                });
+            }
+        }
+    }
+
+    /// Returns the custodian that is gone, and the states that an audit may give it.
+    fn former_custodian(&self) -> Option<(&'static str, &'static [&'static str])> {
+        let replacement = self.model.replacement.as_ref()?;
+        let states: &[&str] = match replacement.stage {
+            _ if replacement.is_lost => &["lost"],
+            MoveStage::Left if replacement.has_ended_log => &["left"],
+            // A decision whose command failed may still have ended the log.
+            MoveStage::Left => &["removed", "left"],
+            _ => return None,
+        };
+        Some((replacement.old, states))
+    }
+
+    /// Lists the keys that have shares only under the policy that named a custodian which is gone.
+    fn keys_of_former_custodian(&self) -> Vec<KeyId> {
+        let policy = self.model.charters.newest().policy().policy.id();
+        let is_old = |row: &ShareRow| {
+            row.policy != policy && row.newer.iter().all(|newer| newer.policy != policy)
+        };
+        self.openable_keys(|_, row| self.former_custodian().is_some() && is_old(row))
+    }
+
+    /// Returns a shredded key of a chat in use that only just enough custodians hold.
+    fn shredded_key_at_risk(&self) -> Option<KeyId> {
+        let shares =
+            Vec::from_iter(self.custodians().into_iter().flat_map(|at| self.stored_shares(at)));
+        let is_in_use = |row: &ShareRow| {
+            let chat = self.model.chats.iter().find(|chat| chat.id == row.chat.to_string());
+            row.expires_ms.is_none()
+                && chat.is_some_and(|chat| chat.is_live && chat.deleters.is_empty())
+        };
+        self.model.shredded_keys.iter().copied().find(|key| {
+            shares.iter().filter(|(other, row)| other == key && is_in_use(row)).count() == THRESHOLD
+        })
+    }
+
+    /// Judges the result of `quorate audit run`. Returns false if the auditor has to try again.
+    ///
+    /// A fault during the audit, or shortly before it, explains gaps and findings about late work.
+    pub fn check_audit(&mut self, reply: &Reply, is_disturbed: bool) -> bool {
+        let Some(report) = reply.json_lines().find(|line| line.get("findings").is_some()) else {
+            if !is_disturbed {
+                let what = format!("the audit has no result: {}", reply.last_line());
+                self.violate(Invariant::HonestAudit, None, what);
+            }
+            return !is_disturbed;
+        };
+        self.copy_new_entries();
+        let findings = Vec::<Finding>::deserialize(&report["findings"]).unwrap();
+        let (mut lasting, mut passing) = (Vec::new(), Vec::new());
+        for finding in findings.iter().filter(|finding| !self.is_explained(finding)) {
+            let Finding { code, whom, entries, what, .. } = finding;
+            let what = format!("the audit says {code} about {whom} {entries:?}: {what}");
+            let list = if PASSING.contains(&code.as_str()) { &mut passing } else { &mut lasting };
+            list.push((Invariant::HonestAudit, what));
+        }
+        for gap in report["inconclusive"].as_array().unwrap() {
+            let [check, whom, what] =
+                ["check", "whom", "what"].map(|name| gap[name].as_str().unwrap());
+            if !self.is_about_rolled_back_home(whom, what) {
+                passing.push((
+                    Invariant::HonestAudit,
+                    format!("the audit cannot check {check} of {whom}: {what}"),
+                ));
+            }
+        }
+        if let Some((old, states)) = self.former_custodian() {
+            let state = &report["custodians"][old]["state"];
+            if !states.iter().any(|expected| state == expected) {
+                let what = format!("the audit lists the former custodian {old} as {state}");
+                passing.push((Invariant::HonestAudit, what));
+            }
+        }
+        let omissions = self.omissions(&report, &findings).into_iter();
+        passing.extend(omissions.map(|what| (Invariant::DishonestAudit, what)));
+        let is_final = passing.is_empty() || !is_disturbed;
+        if is_final {
+            lasting.append(&mut passing);
+            self.model.misdeeds.retain(|misdeed| misdeed.due_ms > now_ms());
+            self.model.drill_ms = None;
+            self.model.homes.values_mut().for_each(|home| home.restore_ms = None);
+        }
+        passing.iter().for_each(|(_, what)| self.deployment.note(&format!("      {what}")));
+        lasting.into_iter().for_each(|(invariant, what)| self.violate(invariant, None, what));
+        is_final
+    }
+
+    /// Lists what a report should say, but does not.
+    fn omissions(&self, report: &Value, findings: &[Finding]) -> Vec<String> {
+        let is_due = |ms: u64| (ms..ms + EVIDENCE_KEPT_MS).contains(&now_ms());
+        let has = |list: &Value, fits: fn(&Value) -> bool| {
+            list.as_array().into_iter().flatten().any(fits)
+        };
+        let mut omissions = Vec::new();
+        if self.model.drill_ms.is_some_and(is_due)
+            && !has(&report["changes"], |change| change["kind"] == quorate_log::RESTORE_DRILL)
+        {
+            omissions.push("the audit does not list a drill".into());
+        }
+        for (name, home) in &self.model.homes {
+            let restores = &report["homes"][name]["register"]["restores"];
+            if home.restore_ms.is_some_and(is_due)
+                && home.rolled_back_ms.is_none()
+                && !has(restores, |restore| restore["backup_ms"].is_u64())
+            {
+                omissions.push(format!("the audit does not list a restore of {name}"));
+            }
+        }
+        for Misdeed { what, codes, citation, due_ms, .. } in &self.model.misdeeds {
+            if is_due(*due_ms) && !findings.iter().any(|f| self.cites(f, codes, citation)) {
+                omissions.push(format!("no finding reports that {what}"));
+            }
+        }
+        // The finding names only the first of its keys.
+        if let Some(key) = self.shredded_key_at_risk()
+            && findings.iter().all(|finding| finding.code != "margin_lost")
+        {
+            omissions.push(format!(
+                "no finding reports that the shredded key {key} has no fault tolerance"
+            ));
+        }
+        omissions
+    }
+}

@@ -1,0 +1,94 @@
+//! Looks into the custodians' stores, which no hostile code can falsify.
+
+use crate::deployment::{MINUTE_MS, SECOND_MS};
+use crate::machine::now_ms;
+use crate::world::World;
+use quorate_core::types::kv::KvRead;
+use quorate_log::{Entry, Log};
+use std::collections::BTreeMap;
+
+const LOOK_EVERY_MS: u64 = 100;
+/// A log that is less far ahead has no effect on requests.
+const AHEAD_MS_MIN: u64 = 5 * SECOND_MS;
+
+pub struct SeenEntry {
+    pub entry: Entry,
+    /// The uptime at which it appeared. Its own time may come from a wrong clock.
+    pub seen_ms: u64,
+}
+
+/// A copy of each custodian's log, which outlives archiving, pruning and the custodian itself.
+#[derive(Default)]
+pub struct Logs {
+    pub entries: BTreeMap<&'static str, BTreeMap<u64, SeenEntry>>,
+    looked_ms: u64,
+}
+
+impl Logs {
+    pub fn get(&self, custodian: &str, index: u64) -> Option<&SeenEntry> {
+        self.entries.get(custodian)?.get(&index)
+    }
+
+    pub fn size(&self, custodian: &str) -> u64 {
+        let last = self.entries.get(custodian).and_then(BTreeMap::last_key_value);
+        last.map_or(0, |(index, _)| index + 1)
+    }
+
+    /// Returns how far the time of a custodian's log is in the future.
+    pub fn ahead_ms_of(&self, custodian: &str) -> u64 {
+        let last = self.entries.get(custodian).and_then(BTreeMap::last_key_value);
+        let ms = last.map_or(0, |(_, seen)| seen.entry.time_ms.saturating_sub(now_ms()));
+        if ms < AHEAD_MS_MIN { 0 } else { ms }
+    }
+
+    pub fn ahead_ms(&self) -> u64 {
+        self.entries.keys().map(|custodian| self.ahead_ms_of(custodian)).max().unwrap_or(0)
+    }
+}
+
+impl World {
+    /// Reads a custodian's replicated state, unless all nodes that have the newest one are down.
+    pub fn custodian_state<T>(
+        &self,
+        custodian: &str,
+        read: impl Fn(&dyn KvRead) -> T,
+    ) -> Option<T> {
+        let is_sound = |host| self.nemesis.rotten.is_none_or(|(rotten, _)| rotten != host);
+        let nodes =
+            self.deployment.nodes.iter().filter(|n| n.cluster == custodian && is_sound(n.host));
+        let groups = nodes.filter_map(|node| node.inspect(|node| node.cluster().group(0))?);
+        let sized =
+            groups.filter_map(|group| Some((group.view(Log::load).ok()?.ok()?.size(), group)));
+        let (size, group) = sized.max_by_key(|(size, group)| (*size, group.is_leader()))?;
+        (size >= self.logs.size(custodian)).then(|| group.view(read).ok())?
+    }
+
+    /// Waits until [`Self::custodian_state`] can read all custodians.
+    pub fn wait_for_stores(&mut self) {
+        self.run_until(3 * MINUTE_MS, |w| {
+            w.custodians().into_iter().all(|at| w.custodian_state(at, |_| ()).is_some())
+        });
+    }
+
+    pub fn follow_logs(&mut self) {
+        if self.logs.looked_ms + LOOK_EVERY_MS <= self.uptime_ms() {
+            self.copy_new_entries();
+        }
+    }
+
+    pub fn copy_new_entries(&mut self) {
+        let seen_ms = self.uptime_ms();
+        self.logs.looked_ms = seen_ms;
+        for custodian in self.custodians() {
+            let read = |kv: &dyn KvRead| {
+                let indexes = self.logs.size(custodian)..Log::load(kv).unwrap().size();
+                Vec::from_iter(indexes.filter_map(|n| quorate_log::entry_bytes(kv, n).ok()?))
+            };
+            for bytes in self.custodian_state(custodian, read).unwrap_or_default() {
+                let entry = Entry::from_json(&bytes).unwrap();
+                let log = self.logs.entries.entry(custodian).or_default();
+                log.insert(entry.index, SeenEntry { entry, seen_ms });
+            }
+        }
+    }
+}
