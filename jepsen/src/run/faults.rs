@@ -30,7 +30,7 @@ pub struct FaultReport {
     pub left_out: Vec<String>,
 }
 
-/// Follows `steps`; ends early when `stop` is set. Fails if the deployment could not recover from a fault.
+/// Follows `steps` until `stop` is set. Fails if a recovery fails.
 pub fn follow(
     cluster: &mut Cluster,
     steps: &[Step],
@@ -55,6 +55,10 @@ pub fn follow(
             break;
         }
         report.injected.push(inject(cluster, step, recorder, stop)?);
+    }
+    // A node can also end after the last fault, and its host may restart it at once.
+    while !stop.load(Ordering::Relaxed) {
+        std::thread::sleep(Duration::from_millis(20));
     }
     restart_ended(cluster, &mut report)?;
     report.left_out = steps[report.injected.len()..].iter().map(|s| s.nemesis.clone()).collect();
