@@ -1,6 +1,8 @@
 //! Network faults. Partitions spare the clients' links, so an isolated node still gets requests.
 
-use super::{Expect, Injection, Nemesis, Random, expectation, home_node, one_cluster};
+use super::{
+    Expect, Injection, Nemesis, Random, expectation, home_node, one_cluster, one_custodian,
+};
 use crate::cluster::attach::host::HostFault;
 use crate::cluster::{CLIENTS_PORT, Cluster};
 use crate::machine::inside::command_in;
@@ -37,8 +39,10 @@ const SHAPES: [Shape; 7] = [
 
 #[derive(Default)]
 pub struct Partition {
-    /// `None` until one is chosen.
+    /// `None` for a random one.
     shape: Option<Shape>,
+    /// Whether the targets reach no other node.
+    isolates: bool,
     what: &'static str,
     /// Directed links, by ports.
     cuts: Vec<(Vec<usize>, Vec<usize>)>,
@@ -60,7 +64,8 @@ impl Partition {
 
 impl Nemesis for Partition {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
-        let shape = *self.shape.get_or_insert(SHAPES[rng.random_range(0..SHAPES.len())]);
+        let shape = self.shape.unwrap_or(SHAPES[rng.random_range(0..SHAPES.len())]);
+        self.isolates = matches!(shape, Shape::One | Shape::Jurisdiction);
         let mut home = cluster.home();
         if home.len() < 3 && matches!(shape, Shape::Ring | Shape::Bridge) {
             return Err("the home has fewer than three nodes".into());
@@ -161,9 +166,8 @@ impl Nemesis for Partition {
 
     /// Clients still reach an isolated node, which must not answer them as a leader.
     fn expectation(&self, cluster: &Cluster, nodes: &[usize]) -> Option<Expect> {
-        let isolated = matches!(self.shape, Some(Shape::One | Shape::Jurisdiction));
         // A majority of the home that is cut off together still has its quorum.
-        isolated.then(|| expectation(nodes, cluster)).flatten().filter(|e| *e == Expect::Progress)
+        expectation(nodes, cluster).filter(|e| self.isolates && *e == Expect::Progress)
     }
 
     fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {
@@ -291,9 +295,10 @@ fn traffic(cluster: &Cluster, nodes: &[usize]) -> (Traffic, Vec<usize>) {
 
 impl Nemesis for Links {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
-        match rng.random_range(0..3) {
+        match rng.random_range(0..4) {
             0 => home_node(cluster, rng),
             1 => Ok(cluster.home()),
+            2 => one_custodian(cluster, rng),
             _ => Ok((0..cluster.nodes.len()).collect()),
         }
     }

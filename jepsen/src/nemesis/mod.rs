@@ -28,7 +28,7 @@ use crate::machine::poll;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -72,6 +72,22 @@ impl Expect {
     }
 }
 
+/// The part of a deployment that a fault hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Side {
+    /// At least one home node.
+    Home,
+    /// Only custodians, so that a working home has to cope with the fault.
+    Custodians,
+}
+
+impl Side {
+    fn of(nodes: &[usize], cluster: &Cluster) -> Self {
+        if nodes.iter().any(|at| cluster.nodes[*at].home) { Self::Home } else { Self::Custodians }
+    }
+}
+
 pub type Random = ChaCha8Rng;
 
 /// A description of the fault, and the groups whose leadership the nodes gained through it.
@@ -92,7 +108,7 @@ pub type Injection = anyhow::Result<FaultEffect>;
 
 /// A fault. Nodes are indexes into [`Cluster::nodes`].
 pub trait Nemesis: Send {
-    /// Chooses the target nodes, or returns the reason to skip the fault.
+    /// Chooses the target nodes, or returns why it found none. It can be called repeatedly.
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
         home_node(cluster, rng)
     }
@@ -120,6 +136,30 @@ pub trait Nemesis: Send {
     }
 }
 
+/// Returns the nodes that the step names, or draws targets until they are on its side.
+fn targets(
+    nemesis: &mut dyn Nemesis,
+    cluster: &Cluster,
+    step: &Step,
+    rng: &mut Random,
+) -> Result<Vec<usize>, String> {
+    let mut why = "it found no target on its side".to_owned();
+    for _ in 0..DRAWS_MAX {
+        match nemesis.choose(cluster, rng) {
+            Ok(_) if !step.nodes.is_empty() => {
+                let named = step.nodes.iter().map(|name| cluster.find(name));
+                let named = named.collect::<Result<Vec<_>, _>>()?;
+                nemesis.aim(cluster, &named);
+                return Ok(named);
+            }
+            Ok(nodes) if step.side.is_some_and(|side| side != Side::of(&nodes, cluster)) => {}
+            Ok(nodes) => return Ok(nodes),
+            Err(e) => why = e,
+        }
+    }
+    Err(why)
+}
+
 /// Injects a fault, and returns its target nodes and the outcome.
 pub fn inject(
     nemesis: &mut dyn Nemesis,
@@ -127,15 +167,7 @@ pub fn inject(
     step: &Step,
 ) -> (Vec<usize>, Outcome) {
     let mut rng = ChaCha8Rng::seed_from_u64(step.seed);
-    let chosen = nemesis.choose(cluster, &mut rng).and_then(|chosen| {
-        if step.nodes.is_empty() {
-            return Ok(chosen);
-        }
-        let named: Vec<_> = step.nodes.iter().map(|n| cluster.find(n)).collect::<Result<_, _>>()?;
-        nemesis.aim(cluster, &named);
-        Ok(named)
-    });
-    let mut nodes = match chosen {
+    let mut nodes = match targets(nemesis, cluster, step, &mut rng) {
         Ok(nodes) => nodes,
         Err(why) => return (Vec::new(), Outcome::Skipped { why }),
     };
@@ -176,6 +208,8 @@ pub struct Step {
     /// The target. If this is empty, the fault chooses one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
+    /// Where the fault must choose its target. It is `None` if `nodes` names the target.
+    pub side: Option<Side>,
     /// Whether its target is made a leader. A seed's schedule does that for the first of each kind.
     pub first: bool,
     /// Follows from the run's seed.
@@ -185,6 +219,11 @@ pub struct Step {
 
 /// The faults whose target a schedule can name.
 pub const AIMABLE: &[&str] = &["kill", "pause", "power", "partition-one"];
+
+/// The faults that a seed's schedule aims at each [`Side`] in turn.
+const TWO_SIDED: &[&str] = &["kill", "pause", "power", "partition", "slow", "lossy", "rolling"];
+/// Draws of targets before a fault is skipped. Few draws fit both faults of a pair.
+const DRAWS_MAX: usize = 500;
 
 /// Time for the target of a fault to become a leader.
 const HAND_OVER_MAX: Duration = Duration::from_secs(5);
@@ -211,6 +250,14 @@ const WITH_EXPECTATION: &[&str] = &[
 ];
 pub const GAP_MS: std::ops::Range<u64> = 2_000..6_000;
 
+/// Alternates the side among the steps of one fault, and among the first steps of all faults.
+fn next_side(name: &str, earlier: &[Step]) -> Option<Side> {
+    let same = earlier.iter().rfind(|step| step.nemesis == name);
+    let last = same.or(earlier.iter().rfind(|step| step.side.is_some())).and_then(|step| step.side);
+    let side = if last == Some(Side::Home) { Side::Custodians } else { Side::Home };
+    name.split('+').all(|part| TWO_SIDED.contains(&part)).then_some(side)
+}
+
 pub fn schedule(seed: u64, names: &[String], time: Duration) -> Vec<Step> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut steps = Vec::new();
@@ -233,7 +280,8 @@ pub fn schedule(seed: u64, names: &[String], time: Duration) -> Vec<Step> {
         if at_ms + hold_ms > end_ms && !steps.is_empty() {
             break;
         }
-        steps.push(Step { at_ms, hold_ms, nemesis: name.clone(), nodes: Vec::new(), first, seed });
+        let (nemesis, side) = (name.clone(), next_side(name, &steps));
+        steps.push(Step { at_ms, hold_ms, nemesis, nodes: Vec::new(), side, first, seed });
         at_ms += hold_ms + gap_ms;
     }
     steps
@@ -375,6 +423,21 @@ mod tests {
             let steps = schedule(seed, &names(&["kill"]), Duration::from_secs(30));
             assert!(steps[0].hold_ms >= HOLD_JUDGED_MS);
             assert!(steps[0].at_ms + steps[0].hold_ms <= 30_000);
+        }
+    }
+
+    #[test]
+    fn faults_take_turns_between_the_home_and_custodians() {
+        let what = names(&["kill", "partition", "rotate"]);
+        for seed in 0..50 {
+            let steps = schedule(seed, &what, Duration::from_secs(120));
+            let sides = |prefix: &str| {
+                let named = steps.iter().filter(|step| step.nemesis.starts_with(prefix));
+                Vec::from_iter(named.filter_map(|step| step.side))
+            };
+            assert_eq!(sides("")[..2], [Side::Home, Side::Custodians]);
+            assert_ne!(sides("kill")[0], sides("kill")[1]);
+            assert_eq!(sides("rotate"), []);
         }
     }
 

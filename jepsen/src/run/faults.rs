@@ -27,7 +27,7 @@ pub struct FaultReport {
     /// Nodes that exited unexpectedly, with the ends of their logs.
     pub ended: Vec<String>,
     /// The faults at the end of the schedule that never began.
-    pub left_out: Vec<String>,
+    pub left_out: Vec<Step>,
 }
 
 /// Follows `steps` until `stop` is set. Fails if a recovery fails.
@@ -61,7 +61,7 @@ pub fn follow(
         std::thread::sleep(Duration::from_millis(20));
     }
     restart_ended(cluster, &mut report)?;
-    report.left_out = steps[report.injected.len()..].iter().map(|s| s.nemesis.clone()).collect();
+    report.left_out = steps[report.injected.len()..].to_vec();
     Ok(report)
 }
 

@@ -4,7 +4,7 @@ use super::faults::{FaultReport, StepReport};
 use super::stalls::Stalls;
 use crate::analyze::OwnFinding;
 use crate::history::{History, Kind, Process};
-use crate::nemesis::Outcome;
+use crate::nemesis::{Outcome, Side};
 use crate::verdict::Verdict;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,8 +29,8 @@ pub fn own_findings(seen: &Observations, history: &History) -> Vec<OwnFinding> {
     let injected = &seen.faults.injected;
     let mut coverage = Vec::new();
     let names: BTreeSet<&str> = injected.iter().map(|i| i.step.nemesis.as_str()).collect();
-    let left_out = seen.faults.left_out.iter().filter(|name| !names.contains(name.as_str()));
-    for name in BTreeSet::from_iter(left_out) {
+    let left_out = seen.faults.left_out.iter().map(|step| step.nemesis.as_str());
+    for name in BTreeSet::from_iter(left_out).difference(&names) {
         coverage
             .push(format!("{name} never began, because earlier faults took too long: run longer"));
     }
@@ -39,6 +39,14 @@ pub fn own_findings(seen: &Observations, history: &History) -> Vec<OwnFinding> {
         if !of().any(|i| i.hit) {
             let seen: Vec<_> = of().map(|i| i.seen.as_str()).collect();
             coverage.push(format!("{name} never had an effect: {}", seen.join("; ")));
+        }
+    }
+    // A step without a target on its side is skipped, so it has no effect.
+    for (side, whom) in [(Side::Home, "the home"), (Side::Custodians, "custodians")] {
+        let mut planned = injected.iter().map(|i| &i.step).chain(&seen.faults.left_out);
+        let is_hit = injected.iter().any(|i| i.hit && i.step.side == Some(side));
+        if !is_hit && planned.any(|step| step.side == Some(side)) {
+            coverage.push(format!("no fault that was aimed at {whom} had an effect: run longer"));
         }
     }
     let met_leader =
@@ -94,6 +102,7 @@ mod tests {
                 hold_ms: 0,
                 nemesis: name.into(),
                 nodes: Vec::new(),
+                side: None,
                 first: true,
                 seed: 0,
             },
@@ -134,7 +143,7 @@ mod tests {
         );
         for (left_out, verdict) in [("kill", Verdict::True), ("restore", Verdict::Unknown)] {
             let mut seen = of(vec![step_report("kill", true, true)]);
-            seen.faults.left_out.push(left_out.into());
+            seen.faults.left_out.push(step_report(left_out, false, false).step);
             assert_eq!(verdict_of(&seen, "coverage"), verdict, "{left_out}");
         }
         let one_of_two = vec![step_report("kill", true, true), step_report("power", false, true)];
@@ -144,6 +153,24 @@ mod tests {
             Verdict::True,
             "no fault was asked for"
         );
+    }
+
+    #[test]
+    fn faults_that_hit_only_the_home_leave_the_run_unknown() {
+        let kill = |side, hit| {
+            let mut report = step_report("kill", hit, true);
+            report.step.side = Some(side);
+            report
+        };
+        let mut seen = Observations::default();
+        seen.faults.injected.push(kill(Side::Home, true));
+        seen.faults.left_out.push(kill(Side::Custodians, false).step);
+        assert_eq!(verdict_of(&seen, "coverage"), Verdict::Unknown);
+        seen.faults.left_out.clear();
+        for (hit, verdict) in [(false, Verdict::Unknown), (true, Verdict::True)] {
+            seen.faults.injected.push(kill(Side::Custodians, hit));
+            assert_eq!(verdict_of(&seen, "coverage"), verdict);
+        }
     }
 
     #[test]

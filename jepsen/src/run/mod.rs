@@ -428,7 +428,11 @@ async fn in_cluster(
     let mut interruption = Box::pin(interruption()?);
     let stop = Arc::new(AtomicBool::new(false));
     let nemesis = {
-        let (steps, recorder, stop) = (steps.to_vec(), recorder.clone(), stop.clone());
+        let (mut steps, recorder, stop) = (steps.to_vec(), recorder.clone(), stop.clone());
+        // An inventory may list only the home.
+        if cluster.custodian_nodes().is_empty() {
+            steps.iter_mut().for_each(|step| step.side = None);
+        }
         blocking(cluster, move |cluster| faults::follow(cluster, &steps, &recorder, &stop))
     };
     let all = async {
@@ -485,7 +489,7 @@ fn with_targets(
             && nemesis::AIMABLE.contains(&step.nemesis.as_str())
             && nodes.iter().all(|node| first_nodes.contains(node))
         {
-            step.nodes.clone_from(nodes);
+            (step.nodes, step.side) = (nodes.clone(), None);
         }
     }
     steps

@@ -1,7 +1,7 @@
 //! `schedule.toml`: the options and faults of a run, which a tester can edit and run again.
 
 use super::{Spec, pair};
-use crate::nemesis::{self, AIMABLE, GAP_MS, Step};
+use crate::nemesis::{self, AIMABLE, GAP_MS, Side, Step};
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -41,6 +41,7 @@ struct Fault {
     hold_ms: u64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     nodes: Vec<String>,
+    side: Option<Side>,
     #[serde(default)]
     make_leader: bool,
     /// In hex, because TOML's integers have 63 bits.
@@ -54,6 +55,7 @@ impl Schedule {
             at_ms: step.at_ms,
             hold_ms: step.hold_ms,
             nodes: step.nodes.clone(),
+            side: step.side,
             make_leader: step.first,
             seed: Some(format!("{:016x}", step.seed)),
         };
@@ -120,7 +122,7 @@ impl Schedule {
 
 impl Fault {
     fn step(self, earliest_ms: u64, time_s: u64) -> anyhow::Result<Step> {
-        let Self { name, at_ms, hold_ms, nodes, make_leader, seed } = self;
+        let Self { name, at_ms, hold_ms, nodes, side, make_leader, seed } = self;
         nemesis::find(&name)?;
         ensure!(
             at_ms >= earliest_ms,
@@ -133,8 +135,9 @@ impl Fault {
             "only these faults take `nodes`: {}",
             AIMABLE.join(", ")
         );
+        ensure!(nodes.is_empty() || side.is_none(), "it has both `nodes` and `side`; remove one");
         let seed = seed.map_or(Ok(at_ms), |hex| u64::from_str_radix(&hex, 16));
         let seed = seed.context("seed must have up to 16 hex digits")?;
-        Ok(Step { at_ms, hold_ms, nemesis: name, nodes, first: make_leader, seed })
+        Ok(Step { at_ms, hold_ms, nemesis: name, nodes, side, first: make_leader, seed })
     }
 }
