@@ -95,7 +95,7 @@ impl Nemesis for Partition {
             }
             Shape::Bridge => {
                 home.shuffle(rng);
-                ("cut from another home node", vec![home[0]], vec![home[1]])
+                ("cut from each other", vec![home[0]], vec![home[1]])
             }
             Shape::Jurisdiction => {
                 let nodes = one_cluster(cluster, rng, |c| c.role != "home").unwrap_or_default();
@@ -139,7 +139,7 @@ impl Nemesis for Partition {
             };
             self.cuts = a.iter().enumerate().map(cut).collect();
         }
-        Ok(nodes)
+        Ok(if shape == Shape::Bridge { [nodes, peers].concat() } else { nodes })
     }
 
     fn aim(&mut self, cluster: &Cluster, nodes: &[usize]) {

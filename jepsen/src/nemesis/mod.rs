@@ -451,6 +451,7 @@ mod tests {
         for wrong in ["script:/nowhere", "kill+pause", "kill+rotate", "kill+slow+clock", "kill+"] {
             assert!(find(wrong).is_err(), "{wrong}");
         }
+        assert!(find("partition+power-all").is_err());
         assert!(find("kill+partition-one").is_ok());
         assert_eq!(needs(&names(&["lossy+clock"])), ["faketime", "tun"]);
         assert_eq!(needs(&names(&["power", "kill", "disk-full"])), ["ext4-shutdown", "loop"]);

@@ -7,34 +7,49 @@ use crate::cluster::Cluster;
 const GROUPS: [&[&str]; 3] =
     [&["kill", "pause", "power"], &["partition", "slow", "lossy"], &["clock"]];
 
-/// Each fault with its own target nodes.
-pub struct Pair([(Box<dyn Nemesis>, Vec<usize>); 2]);
+/// Each fault with its own target nodes, in the order of [`GROUPS`].
+pub struct Pair {
+    faults: [(Box<dyn Nemesis>, Vec<usize>); 2],
+    /// Whether the first fault stops its nodes.
+    stops: bool,
+}
 
 impl Pair {
-    pub fn new(faults: [(&str, Box<dyn Nemesis>); 2]) -> anyhow::Result<Self> {
+    pub fn new(mut faults: [(&str, Box<dyn Nemesis>); 2]) -> anyhow::Result<Self> {
         let group = |name: &str| GROUPS.iter().position(|g| g.iter().any(|p| name.starts_with(p)));
+        faults.sort_by_key(|(name, _)| group(name));
         let (a, b) = (faults[0].0, faults[1].0);
         anyhow::ensure!(
             group(a).zip(group(b)).is_some_and(|(a, b)| a != b) && ![a, b].contains(&"slow-disk"),
             "{a} and {b} cannot be combined: take faults from two of these groups: {}",
             GROUPS.map(|group| group.join(", ")).join("; ")
         );
-        Ok(Self(faults.map(|(_, fault)| (fault, Vec::new()))))
+        anyhow::ensure!(
+            !["kill-home", "power-home", "power-all"].contains(&a),
+            "{a} stops the whole home, so {b} would have no effect: use kill or power"
+        );
+        let stops = group(a) == group("kill");
+        Ok(Self { faults: faults.map(|(_, fault)| (fault, Vec::new())), stops })
     }
 }
 
 impl Nemesis for Pair {
     fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
         let mut all = std::collections::BTreeSet::new();
-        for (fault, nodes) in &mut self.0 {
+        for (fault, nodes) in &mut self.faults {
             *nodes = fault.choose(cluster, rng)?;
             all.extend(nodes.iter().copied());
+        }
+        let [(_, first), (_, second)] = &self.faults;
+        let stops_home = expectation(first, cluster) == Some(Expect::Stop);
+        if self.stops && (stops_home || second.iter().any(|at| first.contains(at))) {
+            return Err("one fault would stop the nodes that must notice the other".into());
         }
         Ok(all.into_iter().collect())
     }
 
     fn inject(&mut self, cluster: &mut Cluster, _: &[usize], rng: &mut Random) -> Injection {
-        let [a, b] = self.0.each_mut().map(|(fault, nodes)| {
+        let [a, b] = self.faults.each_mut().map(|(fault, nodes)| {
             let what = fault.inject(cluster, nodes, rng)?.what;
             let names: Vec<&str> = nodes.iter().map(|at| &*cluster.nodes[*at].name).collect();
             anyhow::Ok(format!("{what} ({})", names.join(", ")))
@@ -43,7 +58,7 @@ impl Nemesis for Pair {
     }
 
     fn expectation(&self, cluster: &Cluster, all: &[usize]) -> Option<Expect> {
-        match self.0.each_ref().map(|(fault, nodes)| fault.expectation(cluster, nodes)) {
+        match self.faults.each_ref().map(|(fault, nodes)| fault.expectation(cluster, nodes)) {
             [Some(Expect::Stop), _] | [_, Some(Expect::Stop)] => Some(Expect::Stop),
             [Some(_), Some(_)] => expectation(all, cluster),
             _ => None,
@@ -51,12 +66,12 @@ impl Nemesis for Pair {
     }
 
     fn observe(&mut self, cluster: &mut Cluster, _: &[usize]) -> Result<String, String> {
-        let [a, b] = self.0.each_mut().map(|(fault, nodes)| fault.observe(cluster, nodes));
+        let [a, b] = self.faults.each_mut().map(|(fault, nodes)| fault.observe(cluster, nodes));
         Ok(format!("{}; {}", a?, b?))
     }
 
     fn recover(&mut self, cluster: &mut Cluster, _: &[usize]) -> anyhow::Result<()> {
-        let [a, b] = self.0.each_mut().map(|(fault, nodes)| fault.recover(cluster, nodes));
+        let [a, b] = self.faults.each_mut().map(|(fault, nodes)| fault.recover(cluster, nodes));
         a.and(b)
     }
 }
