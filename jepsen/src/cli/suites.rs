@@ -42,6 +42,7 @@ const NIGHTLY: &[Line] = &[
         300,
     ),
     ("append", &["backup", "restore", "leave", "kill"], "tiny", 180),
+    ("append", &["restore+kill", "restore+partition", "restore+power"], "tiny", 180),
     ("sync", &["kill", "pause", "partition", "power"], "small", 180),
     ("moves", &["custodian-lost", "kill", "partition", "power"], "tiny", 180),
     ("moves", &["freeze", "liar", "rotate", "power-all", "kill"], "clustered", 180),

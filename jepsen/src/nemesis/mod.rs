@@ -255,7 +255,8 @@ fn next_side(name: &str, earlier: &[Step]) -> Option<Side> {
     let same = earlier.iter().rfind(|step| step.nemesis == name);
     let last = same.or(earlier.iter().rfind(|step| step.side.is_some())).and_then(|step| step.side);
     let side = if last == Some(Side::Home) { Side::Custodians } else { Side::Home };
-    name.split('+').all(|part| TWO_SIDED.contains(&part)).then_some(side)
+    let mut parts = name.trim_start_matches("restore+").split('+');
+    parts.all(|part| TWO_SIDED.contains(&part)).then_some(side)
 }
 
 pub fn schedule(seed: u64, names: &[String], time: Duration) -> Vec<Step> {
@@ -452,6 +453,7 @@ mod tests {
             assert!(find(wrong).is_err(), "{wrong}");
         }
         assert!(find("partition+power-all").is_err());
+        assert!(find("restore+power-all").is_ok());
         assert!(find("kill+partition-one").is_ok());
         assert_eq!(needs(&names(&["lossy+clock"])), ["faketime", "tun"]);
         assert_eq!(needs(&names(&["power", "kill", "disk-full"])), ["ext4-shutdown", "loop"]);

@@ -1,17 +1,17 @@
 //! Two faults at once, written `kill+partition`.
 
-use super::{Expect, Injection, Nemesis, Random, expectation};
+use super::{Expect, FaultEffect, Injection, Nemesis, Random, expectation};
 use crate::cluster::Cluster;
 
+const STOPPING: &[&str] = &["kill", "pause", "power"];
 /// Prefixes of the faults that can be combined. Two of one group would undo each other.
-const GROUPS: [&[&str]; 3] =
-    [&["kill", "pause", "power"], &["partition", "slow", "lossy"], &["clock"]];
+const GROUPS: [&[&str]; 4] = [&["restore"], STOPPING, &["partition", "slow", "lossy"], &["clock"]];
 
 /// Each fault with its own target nodes, in the order of [`GROUPS`].
 pub struct Pair {
     faults: [(Box<dyn Nemesis>, Vec<usize>); 2],
-    /// Whether the first fault stops its nodes.
-    stops: bool,
+    /// The name of the first fault.
+    first: String,
 }
 
 impl Pair {
@@ -28,8 +28,7 @@ impl Pair {
             !["kill-home", "power-home", "power-all"].contains(&a),
             "{a} stops the whole home, so {b} would have no effect: use kill or power"
         );
-        let stops = group(a) == group("kill");
-        Ok(Self { faults: faults.map(|(_, fault)| (fault, Vec::new())), stops })
+        Ok(Self { first: a.into(), faults: faults.map(|(_, fault)| (fault, Vec::new())) })
     }
 }
 
@@ -42,23 +41,31 @@ impl Nemesis for Pair {
         }
         let [(_, first), (_, second)] = &self.faults;
         let stops_home = expectation(first, cluster) == Some(Expect::Stop);
-        if self.stops && (stops_home || second.iter().any(|at| first.contains(at))) {
+        if STOPPING.contains(&&*self.first)
+            && (stops_home || second.iter().any(|at| first.contains(at)))
+        {
             return Err("one fault would stop the nodes that must notice the other".into());
         }
         Ok(all.into_iter().collect())
     }
 
-    fn inject(&mut self, cluster: &mut Cluster, _: &[usize], rng: &mut Random) -> Injection {
+    fn inject(&mut self, cluster: &mut Cluster, all: &[usize], rng: &mut Random) -> Injection {
+        let mut both = FaultEffect::from("");
         let [a, b] = self.faults.each_mut().map(|(fault, nodes)| {
-            let what = fault.inject(cluster, nodes, rng)?.what;
+            let FaultEffect { what, led, nodes: more } = fault.inject(cluster, nodes, rng)?;
+            nodes.extend(&more);
+            both.nodes.extend(more.into_iter().filter(|at| !all.contains(at)));
+            both.led.extend(led);
             let names: Vec<&str> = nodes.iter().map(|at| &*cluster.nodes[*at].name).collect();
             anyhow::Ok(format!("{what} ({})", names.join(", ")))
         });
-        Ok(format!("{} and {}", a?, b?).into())
+        Ok(FaultEffect { what: format!("{} and {}", a?, b?), ..both })
     }
 
     fn expectation(&self, cluster: &Cluster, all: &[usize]) -> Option<Expect> {
         match self.faults.each_ref().map(|(fault, nodes)| fault.expectation(cluster, nodes)) {
+            // Clients wait, so there are no operations to judge.
+            _ if self.first == "restore" => None,
             [Some(Expect::Stop), _] | [_, Some(Expect::Stop)] => Some(Expect::Stop),
             [Some(_), Some(_)] => expectation(all, cluster),
             _ => None,
@@ -71,7 +78,8 @@ impl Nemesis for Pair {
     }
 
     fn recover(&mut self, cluster: &mut Cluster, _: &[usize]) -> anyhow::Result<()> {
-        let [a, b] = self.faults.each_mut().map(|(fault, nodes)| fault.recover(cluster, nodes));
-        a.and(b)
+        // A restore may be unable to complete until the other fault has ended.
+        let [(first, first_nodes), (second, second_nodes)] = &mut self.faults;
+        second.recover(cluster, second_nodes).and(first.recover(cluster, first_nodes))
     }
 }

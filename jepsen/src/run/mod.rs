@@ -248,7 +248,7 @@ impl Spec {
     }
 
     fn injects(&self, name: &str) -> bool {
-        self.nemesis.iter().any(|n| n == name)
+        self.nemesis.iter().flat_map(|n| n.split('+')).any(|n| n == name)
     }
 }
 

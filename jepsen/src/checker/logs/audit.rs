@@ -130,7 +130,7 @@ fn omissions(audit: &Audit, test: &TestRecord) -> Result<Vec<String>, String> {
             "custodian-lost" if state != "lost" => {
                 missing.push(format!("that {cluster} is lost; it is {state}"));
             }
-            "restore" => restores += 1,
+            name if name.contains("restore") => restores += 1,
             _ => {}
         }
     }
@@ -252,6 +252,7 @@ mod tests {
         restored["findings"][0]["severity"] = json!("note");
         assert_eq!(verdict(&dir, "restore", &restored), True);
         assert_eq!(verdict(&dir, "restore", &audit(&[])), False);
+        assert_eq!(verdict(&dir, "restore-and-kill", &audit(&[])), False);
         for (fault, state, expected) in [
             ("leave", "left", True),
             ("leave", "removed", False),
