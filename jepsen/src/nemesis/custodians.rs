@@ -1,6 +1,8 @@
 //! Custodian faults: an isolated minority, altered shares, and a permanent loss.
 
-use super::{Expect, Injection, Nemesis, Random, expectation, one_cluster, one_custodian};
+use super::{
+    Expect, FaultEffect, Injection, Nemesis, Random, expectation, one_cluster, one_custodian,
+};
 use crate::cluster::{Cluster, health};
 use crate::machine::Ticker;
 use anyhow::Context;
@@ -60,14 +62,15 @@ impl Nemesis for Minority {
         cluster.cut(nodes, &rest);
         cluster.cut(&home, &rest);
         cluster.cut(&home, &other);
-        self.gone = [members, other].concat();
+        self.gone = [members, other.clone()].concat();
         let (plane, cut_at) = (cluster.nodes[nodes[0]].place.health, Instant::now());
         self.watch = Some(Ticker::start(SAMPLE_EVERY, move |samples: &mut Vec<CounterSample>| {
             if cut_at.elapsed() >= IN_FLIGHT {
                 samples.extend(count(plane));
             }
         }));
-        Ok("the only node of its custodian that the home reaches".into())
+        let what = "the home reaches only the first of these nodes, and no other of its custodian";
+        Ok(FaultEffect { nodes: other, ..what.into() })
     }
 
     fn expectation(&self, cluster: &Cluster, _: &[usize]) -> Option<Expect> {

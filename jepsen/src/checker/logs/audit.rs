@@ -2,11 +2,9 @@
 //!
 //! An attached deployment is also audited before the load. What was wrong then is not judged.
 
+use super::causes::{Causes, Finding, cluster_of};
 use super::rollback_detected::RollbackRecord;
-use crate::checker::health::refusals::{Answer, INVISIBLE};
-use crate::checker::health::stalls;
 use crate::checker::{CheckResult, Checker, Evidence, Judgement, TestRecord, records};
-use crate::history::{Fault, Value};
 use crate::store::{AUDIT, AUDIT_BEFORE, read_json};
 use serde::Deserialize;
 use serde_json::json;
@@ -14,29 +12,6 @@ use std::collections::BTreeMap;
 
 pub const CHECKER: Checker = Checker::new("audit", judge);
 
-/// Findings about the topology, which no fault changes.
-const PLACEMENT: &[&str] = &["one_custodian", "opens_together", "near_home"];
-/// A fault, and the findings about the custodian that it hit.
-const OF_CUSTODIAN: &[(&str, &[&str])] = &[
-    (
-        "rollback-custodian",
-        &[
-            "log_rolled_back",
-            "log_rewritten",
-            "receipt_contradicted",
-            "receipt_unproven",
-            "destroyed_without_successor",
-        ],
-    ),
-    ("split-view", &["log_forked"]),
-];
-/// A fault or workload that takes shares away, and the findings about keys that follow.
-const OF_KEYS: &[(&str, &[&str])] = &[
-    ("rollback-custodian", &["margin_lost"]),
-    ("custodian-lost", &["margin_lost"]),
-    // It shreds keys at one custodian after the other, and a fault can interrupt that.
-    ("custody", &["margin_lost", "key_lost"]),
-];
 /// The checks that the workload `orders` makes impossible: the home's clock differs from that of
 /// the custodians, and clients keep no results.
 const NOT_WITH_ORDERS: &[&str] = &["drill", "possession", "order_results"];
@@ -50,16 +25,6 @@ pub(crate) struct Audit {
     inconclusive: Vec<Gap>,
     logs: BTreeMap<String, Log>,
     custodians: BTreeMap<String, Tenure>,
-}
-
-#[derive(Deserialize)]
-struct Finding {
-    id: String,
-    code: String,
-    severity: String,
-    whom: String,
-    entries: Vec<u64>,
-    what: String,
 }
 
 #[derive(Deserialize)]
@@ -99,14 +64,6 @@ impl Audit {
     }
 }
 
-/// Returns the cluster of the first node that a fault hit.
-fn cluster_of<'a>(fault: &Fault<'a>) -> Option<&'a str> {
-    match fault.field("nodes")?.as_list()?.first()? {
-        Value::Text(name) => name.split('/').next(),
-        _ => None,
-    }
-}
-
 /// Lists what happened in the run, and is missing from a complete audit.
 fn omissions(audit: &Audit, test: &TestRecord) -> Result<Vec<String>, String> {
     let count = |code: &str, whom: &str| {
@@ -139,51 +96,25 @@ fn omissions(audit: &Audit, test: &TestRecord) -> Result<Vec<String>, String> {
     Ok(missing)
 }
 
-/// Returns the fault or other cause that explains a finding.
-fn cause<'a>(finding: &Finding, test: &'a TestRecord) -> Option<&'a str> {
-    let (code, faults) = (finding.code.as_str(), test.history.faults());
-    let lists = |table: &[(&str, &[&str])], name: &str| {
-        table.iter().any(|(cause, codes)| *cause == name && codes.contains(&code))
-    };
-    let is_lost_reply = code == "release_without_receipt";
-    let happened =
-        faults.iter().filter(|f| !f.field("outcome").is_some_and(|o| o.is_keyword("skipped")));
-    for fault in happened {
-        let name = fault.begun.f.as_str();
-        if (is_lost_reply && !INVISIBLE.contains(&name))
-            || (lists(OF_CUSTODIAN, name) && cluster_of(fault) == Some(&finding.whom))
-            || lists(OF_KEYS, name)
-        {
-            return Some(name);
-        }
-    }
-    let workload = test.spec["workload"].as_str().unwrap_or_default();
-    let timed_out =
-        || test.history.client_operations().any(|op| Answer::of(&op) == Answer::Unknown);
-    match () {
-        () if lists(OF_KEYS, workload) => Some(workload),
-        () if PLACEMENT.contains(&code) => Some("the topology"),
-        () if is_lost_reply && (timed_out() || !stalls(test).is_empty()) => Some("a timeout"),
-        () => None,
-    }
-}
-
 fn judge(test: &TestRecord) -> Judgement {
     let read = |file: &str| read_json::<Audit>(&test.dir.join(file)).map_err(|e| format!("{e:#}"));
     let audit = read(AUDIT)?;
     let before =
         if test.dir.join(AUDIT_BEFORE).exists() { read(AUDIT_BEFORE)? } else { Audit::default() };
+    let sizes = audit.logs.iter().map(|(name, log)| (name.as_str(), log.size));
+    let causes = Causes::read(test, sizes.collect())?;
     let mut found: Vec<Evidence> = Vec::new();
     let mut explained: BTreeMap<String, u64> = BTreeMap::new();
     for finding in audit.findings.iter().filter(|finding| finding.severity != "note") {
-        let Finding { code, whom, what, .. } = finding;
+        let Finding { code, whom, entries, what, .. } = finding;
+        let at = String::from_iter(entries.iter().map(|entry| format!(", entry {entry}")));
         match before
             .covers(finding)
             .then_some("the time before the run")
-            .or_else(|| cause(finding, test))
+            .or_else(|| causes.explain(finding))
         {
             Some(cause) => *explained.entry(format!("{code} by {cause}")).or_default() += 1,
-            None => found.push(format!("no fault explains {code} of {whom}: {what}").into()),
+            None => found.push(format!("no fault explains {code} of {whom}{at}: {what}").into()),
         }
     }
     let mut gaps = audit.gaps(test.spec["workload"].as_str().unwrap_or_default());
@@ -199,36 +130,109 @@ fn judge(test: &TestRecord) -> Judgement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::testing::{Directory, record};
+    use crate::checker::testing::{Directory, record_every};
+    use crate::history::SECOND;
     use crate::verdict::Verdict::{self, False, True, Unknown};
+    use quorate_log::publish::encode_bundle;
     use serde_json::Value as Json;
 
     fn audit(findings: &[(&str, &str)]) -> Json {
         let finding = |(code, whom): &(&str, &str)| json!({"id": code, "code": code, "severity": "warning", "whom": whom, "entries": [7], "what": ""});
         let findings = Vec::from_iter(findings.iter().map(finding));
-        json!({"findings": findings, "more": 0, "inconclusive": [], "logs": {}, "custodians": {}})
+        json!({"findings": findings, "more": 0, "inconclusive": [], "logs": {"ch": {"size": 1}}, "custodians": {}})
     }
 
-    /// Judges an audit after a fault that hit `ch/1`.
-    fn verdict(dir: &Directory, fault: &str, audit: &Json) -> Verdict {
+    const START_MS: u64 = 1_000_000;
+
+    /// Gives the auditor entry 7 of `ch` and its receipt. It names the node `ae/1` and the key `k`.
+    fn keep_entry(dir: &Directory, at_s: i64) {
+        let time_ms = START_MS.saturating_add_signed(at_s * 1_000);
+        let entry = json!({
+            "custodian": "ch", "index": 7, "time_ms": time_ms, "home": "ae", "node": 1,
+            "keys": [{"key": "k", "outcome": "stored"}],
+        });
+        let bundle = encode_bundle([entry.to_string().as_bytes()]);
+        dir.write("audit/kept/logs/ch/tile/entries/000.p/1", bundle);
+        let receipts = json!([{"custodian": "ch", "entry": 7, "time_ms": time_ms}]);
+        dir.write("audit/kept/homes/ae/receipts/000000.json", receipts.to_string());
+    }
+
+    /// Judges an audit after a fault that hit `node` in the first 10 s of the run.
+    fn verdict_at(dir: &Directory, fault: &str, node: &str, audit: &Json) -> Verdict {
         dir.write(AUDIT, audit.to_string());
-        let lines = format!("n info {fault}\nn info {fault} {{:nodes [\"ch/1\"]}}");
-        CHECKER.check(&TestRecord { dir: dir.0.clone(), ..record(&lines) }).verdict
+        dir.write("records/start.jsonl", START_MS.to_string());
+        let lines = format!("n info {fault}\nn info {fault} {{:nodes [\"{node}\"]}}");
+        let test = TestRecord { dir: dir.0.clone(), ..record_every(10 * SECOND, &lines) };
+        CHECKER.check(&test).verdict
+    }
+
+    fn verdict(dir: &Directory, fault: &str, audit: &Json) -> Verdict {
+        verdict_at(dir, fault, "ch/1", audit)
     }
 
     #[test]
-    fn a_fault_explains_only_its_own_findings_about_its_own_custodian() {
+    fn a_fault_explains_only_entries_of_its_time_and_parties() {
         let dir = Directory::new("audit-faults");
-        for (fault, code, whom, expected) in [
-            ("kill", "release_without_receipt", "is", True),
-            ("rotate", "release_without_receipt", "ch", False),
-            ("kill", "receipt_contradicted", "ch", False),
-            ("rollback-custodian", "receipt_contradicted", "ch", True),
-            ("rollback-custodian", "receipt_contradicted", "is", False),
-            ("rollback-custodian", "key_lost", "default", False),
-            ("kill", "margin_lost", "default", False),
+        for (fault, node, code, at_s, expected) in [
+            ("kill", "ch/1", "release_without_receipt", 5, True),
+            ("kill", "ae/1", "release_without_receipt", -1, True),
+            ("kill", "ae/1", "release_without_receipt", -3, False),
+            ("kill", "ch/1", "release_without_receipt", 26, False),
+            ("kill", "is/1", "release_without_receipt", 5, False),
+            ("kill", "ae/2", "release_without_receipt", 5, False),
+            ("rotate", "ch/1", "release_without_receipt", 5, False),
+            ("kill", "ch/1", "receipt_contradicted", 5, False),
+            ("rollback-custodian", "ch/1", "receipt_contradicted", 5, True),
+            ("rollback-custodian", "ch/1", "receipt_contradicted", 11, False),
+            ("rollback-custodian", "is/1", "receipt_contradicted", 5, False),
+            ("rollback-custodian", "ch/1", "log_rolled_back", 5, True),
+            ("rollback-custodian", "ch/1", "log_rolled_back", 11, False),
+            ("rollback-custodian", "ch/1", "key_lost", 5, False),
+            ("split-view", "ch/1", "log_forked", 5, False),
         ] {
-            assert_eq!(verdict(&dir, fault, &audit(&[(code, whom)])), expected, "{fault} {code}");
+            keep_entry(&dir, at_s);
+            let mut audit = audit(&[(code, "ch")]);
+            let case = format!("{fault} {node} {code} {at_s}");
+            assert_eq!(verdict_at(&dir, fault, node, &audit), expected, "{case}");
+            audit["findings"][0]["entries"] = json!([8]);
+            assert_eq!(verdict_at(&dir, fault, node, &audit), False, "another entry: {case}");
+        }
+    }
+
+    #[test]
+    fn a_fault_of_another_home_node_explains_only_a_dropped_receipt() {
+        let dir = Directory::new("audit-dropped");
+        let audit = audit(&[("release_without_receipt", "ch")]);
+        for (hit, released_s, node, dropped_s, expected) in [
+            ("ae/2", 20, 1, 21, True),
+            ("ae/2", 20, 3, 21, False),
+            ("ae/2", 20, 1, 15, False),
+            ("ae/2", 50, 1, 51, False),
+            ("is/1", 20, 1, 21, False),
+        ] {
+            keep_entry(&dir, released_s);
+            let dropped = json!({"node": node, "at_ms": dropped_s * 1_000});
+            dir.write("records/dropped-receipts.jsonl", dropped.to_string());
+            assert_eq!(verdict_at(&dir, "kill", hit, &audit), expected, "{hit} {dropped}");
+        }
+    }
+
+    #[test]
+    fn a_rollback_explains_only_the_missing_shares_of_its_time() {
+        let dir = Directory::new("audit-shares");
+        let mut audit = audit(&[("margin_lost", "default")]);
+        for (node, stored_s, count, first, expected) in [
+            ("sg/1", 5, 1, "k", True),
+            ("sg/1", 11, 1, "k", False),
+            ("sg/1", 5, 2, "k", False),
+            ("sg/1", 5, 1, "other", False),
+            ("is/1", 5, 1, "k", False),
+        ] {
+            keep_entry(&dir, stored_s);
+            let what = format!("{count} keys (home ae, first: {first}) are held by ch, is only");
+            audit["findings"][0]["what"] = json!(what);
+            let found = verdict_at(&dir, "rollback-custodian", node, &audit);
+            assert_eq!(found, expected, "{node} {stored_s} {what}");
         }
     }
 
@@ -239,6 +243,7 @@ mod tests {
         assert_eq!(verdict(&dir, "kill", &incomplete), True);
         incomplete["inconclusive"] = json!([{"check": "logs", "whom": "ch", "what": "no answer"}]);
         assert_eq!(verdict(&dir, "kill", &incomplete), Unknown);
+        keep_entry(&dir, 5);
         let rollback = json!({"custodian": "ch", "kept": 9, "lost": 3, "at_ms": 5, "closed_ms": 7});
         dir.write("records/rollbacks.jsonl", rollback.to_string());
         assert_eq!(verdict(&dir, "rollback-custodian", &audit(&[])), False);

@@ -23,13 +23,15 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Enough for a service manager to stop or start a node.
 const REPLY_MAX: Duration = Duration::from_secs(90);
 /// A shared connection would outlive the session, and a prompt would block it.
-const SSH_OPTIONS: [&str; 6] = [
+const SSH_OPTIONS: [&str; 7] = [
     "BatchMode=yes",
     "ControlPath=none",
     "ConnectTimeout=10",
     "ServerAliveInterval=5",
     "ServerAliveCountMax=3",
     "ExitOnForwardFailure=yes",
+    // Otherwise each poll of a killed node prints a line.
+    "LogLevel=ERROR",
 ];
 
 /// How to reach a host, and how to control the node there.

@@ -1,0 +1,205 @@
+//! Finds the fault that explains a finding of the audit, by the time and parties of its log entry.
+
+use crate::checker::health::refusals::INVISIBLE;
+use crate::checker::health::stalls;
+use crate::checker::{TestRecord, records};
+use crate::history::{Fault, Value};
+use crate::store::read_json;
+use anyhow::Context;
+use quorate_log::publish::{Tile, TileKind, decode_bundle, tiles_of};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+/// Findings about the topology, which no fault changes.
+const PLACEMENT: &[&str] = &["one_custodian", "opens_together", "near_home"];
+/// A fault can lose the receipt of a release that came this long before it.
+const IN_FLIGHT_MS: u64 = 2_000;
+/// After a fault, TCP still delivers requests whose sender has given up.
+const RECOVERY_MS: u64 = 15_000;
+/// After a fault, home nodes hand shards back to their preferred leaders.
+const REBALANCE_MS: u64 = 30_000;
+/// A home node tries to commit a receipt for 15 s, and the harness sees the drop a little later.
+const DROP_MS: u64 = 17_000;
+/// A share can reach one custodian this long after the others.
+const DELIVERY_MS: u64 = 60_000;
+
+#[derive(Deserialize)]
+pub(super) struct Finding {
+    pub(super) id: String,
+    pub(super) code: String,
+    pub(super) severity: String,
+    pub(super) whom: String,
+    pub(super) entries: Vec<u64>,
+    pub(super) what: String,
+}
+
+/// The judged fields of a log entry, or of a receipt for one.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LogEntry {
+    custodian: String,
+    #[serde(alias = "entry")]
+    index: u64,
+    time_ms: u64,
+    /// The home and its node that asked for a release.
+    home: String,
+    node: u64,
+    keys: Vec<LoggedKey>,
+}
+
+#[derive(Deserialize)]
+struct LoggedKey {
+    key: String,
+    outcome: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DroppedReceipts {
+    node: u64,
+    at_ms: u64,
+}
+
+/// A run's faults, and the logs and receipts that its auditor has kept.
+#[derive(Default)]
+pub(super) struct Causes<'a> {
+    /// The start of the run, by the custodians' clocks.
+    start_ms: u64,
+    faults: Vec<Fault<'a>>,
+    stalls: Vec<(u64, u64)>,
+    dropped: Vec<DroppedReceipts>,
+    entries: Vec<LogEntry>,
+    receipts: Vec<LogEntry>,
+}
+
+/// Returns the cluster of the first node that a fault hit.
+pub(super) fn cluster_of<'a>(fault: &Fault<'a>) -> Option<&'a str> {
+    match fault.field("nodes")?.as_list()?.first()? {
+        Value::Text(name) => name.split('/').next(),
+        _ => None,
+    }
+}
+
+/// Whether a fault hit a cluster or node. One whose injection failed may have hit any.
+fn hits(fault: &Fault<'_>, party: &str) -> bool {
+    let is_party = |node: &Value| match node {
+        Value::Text(name) => name == party || name.split('/').next() == Some(party),
+        _ => false,
+    };
+    match fault.field("nodes").and_then(Value::as_list) {
+        Some(nodes) => nodes.iter().any(is_party),
+        None => fault.field("outcome").is_some_and(|outcome| outcome.is_keyword("indeterminate")),
+    }
+}
+
+impl<'a> Causes<'a> {
+    /// Reads the files of a run. `sizes` has the size of each log that the audit read.
+    pub(super) fn read(test: &'a TestRecord, sizes: BTreeMap<&str, u64>) -> Result<Self, String> {
+        let mut causes = Self {
+            start_ms: records::read(test, "start")?[0],
+            faults: test.history.faults(),
+            stalls: stalls(test),
+            dropped: records::read_optional(test, "dropped-receipts")?,
+            ..Self::default()
+        };
+        causes.read_kept(&test.dir.join("audit/kept"), sizes).map_err(|e| format!("{e:#}"))?;
+        Ok(causes)
+    }
+
+    fn read_kept(&mut self, kept: &Path, sizes: BTreeMap<&str, u64>) -> anyhow::Result<()> {
+        for (custodian, size) in sizes {
+            for tile in tiles_of(size).filter(|tile| tile.kind == TileKind::Hashes(0)) {
+                let tile = Tile { kind: TileKind::Entries, ..tile };
+                // Pruned entries are missing. They explain nothing.
+                let path = kept.join(format!("logs/{custodian}/{tile}"));
+                let Ok(bundle) = std::fs::read(&path) else { continue };
+                for entry in decode_bundle(&tile, &bundle)? {
+                    let entry = serde_json::from_slice(entry);
+                    self.entries.push(entry.with_context(|| format!("read {}", path.display()))?);
+                }
+            }
+        }
+        let list = |dir| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|f| f.path());
+        for file in list(kept.join("homes")).flat_map(|home| list(home.join("receipts"))) {
+            self.receipts.extend(read_json::<Vec<LogEntry>>(&file)?);
+        }
+        Ok(())
+    }
+
+    /// Returns the name of the fault or other cause that explains a finding.
+    pub(super) fn explain(&self, finding: &Finding) -> Option<&'a str> {
+        let is_cited = |e: &&LogEntry| e.custodian == finding.whom && finding.entries == [e.index];
+        let entry = self.entries.iter().find(is_cited);
+        match finding.code.as_str() {
+            "release_without_receipt" => self.explain_lost_receipt(entry?),
+            "log_rolled_back" => self.explain_by_rollback(entry?),
+            // The entry is lost, so only its receipt has its time.
+            "receipt_contradicted" | "receipt_unproven" => {
+                self.receipts.iter().filter(is_cited).find_map(|r| self.explain_by_rollback(r))
+            }
+            "margin_lost" => {
+                self.find(|fault| self.took_shares(fault, &finding.what) == Some(true))
+            }
+            code => PLACEMENT.contains(&code).then_some("the topology"),
+        }
+    }
+
+    fn find(&self, explains: impl Fn(&Fault<'a>) -> bool) -> Option<&'a str> {
+        self.faults.iter().find(|fault| explains(fault)).map(|fault| fault.begun.f.as_str())
+    }
+
+    /// Whether an entry was written in a span of the history, or within these margins of it.
+    fn is_near(&self, entry: &LogEntry, span: (u64, u64), before_ms: u64, after_ms: u64) -> bool {
+        let [from_ms, to_ms] = [span.0, span.1].map(|ns| self.start_ms + ns / 1_000_000);
+        (from_ms.saturating_sub(before_ms)..=to_ms + after_ms).contains(&entry.time_ms)
+    }
+
+    fn explain_lost_receipt(&self, release: &LogEntry) -> Option<&'a str> {
+        let LogEntry { custodian, home, node, time_ms, .. } = release;
+        let is_near = |span, after_ms| self.is_near(release, span, IN_FLIGHT_MS, after_ms);
+        let soon = time_ms.saturating_sub(IN_FLIGHT_MS)..time_ms + DROP_MS;
+        let mut drops = self.dropped.iter().filter(|dropped| dropped.node == *node);
+        let is_dropped = drops.any(|dropped| soon.contains(&(self.start_ms + dropped.at_ms)));
+        let fault = self.find(|fault| {
+            let hits_party = hits(fault, custodian) || hits(fault, &format!("{home}/{node}"));
+            let lost_it = hits_party && is_near(fault.span(), RECOVERY_MS);
+            let moved_leader = hits(fault, home) && is_near(fault.span(), REBALANCE_MS);
+            !INVISIBLE.contains(&&*fault.begun.f) && (lost_it || (moved_leader && is_dropped))
+        });
+        fault.or(self.stalls.iter().any(|span| is_near(*span, RECOVERY_MS)).then_some("a stall"))
+    }
+
+    fn explain_by_rollback(&self, entry: &LogEntry) -> Option<&'a str> {
+        self.find(|fault| {
+            fault.begun.f == "rollback-custodian"
+                && hits(fault, &entry.custodian)
+                && self.is_near(entry, fault.span(), IN_FLIGHT_MS, 0)
+        })
+    }
+
+    /// Whether a fault took a share of the first key of `margin_lost`, and of enough others.
+    ///
+    /// That finding cites no entry. Only its text has the count, the first key and the holders.
+    fn took_shares(&self, fault: &Fault<'_>, what: &str) -> Option<bool> {
+        let count: usize = what.split_once(" keys")?.0.parse().ok()?;
+        let (first, rest) = what.split_once("first: ")?.1.split_once(") are held by ")?;
+        let mut holders = rest.split_once(" only")?.0.split(", ");
+        let custodian = cluster_of(fault)?;
+        let stored_since = |before_ms| self.stored(|e| self.is_near(e, fault.span(), before_ms, 0));
+        let keys = match fault.begun.f.as_str() {
+            "rollback-custodian" => {
+                &stored_since(DELIVERY_MS) - &self.stored(|entry| entry.custodian == custodian)
+            }
+            "custodian-lost" => stored_since(u64::MAX),
+            _ => return None,
+        };
+        Some(keys.contains(first) && count <= keys.len() && holders.all(|name| name != custodian))
+    }
+
+    /// Returns the keys whose shares the selected entries stored.
+    fn stored(&self, select: impl Fn(&&LogEntry) -> bool) -> BTreeSet<&str> {
+        let keys = self.entries.iter().filter(select).flat_map(|entry| &entry.keys);
+        keys.filter(|line| line.outcome == "stored").map(|line| line.key.as_str()).collect()
+    }
+}
