@@ -1,4 +1,4 @@
-//! Records when a home node drops receipts, as it does when it no longer leads their shard.
+//! Records when a home node drops receipts, as it does when it reaches no leader of their shard.
 
 use crate::cluster::{Cluster, health};
 use crate::machine::Ticker;

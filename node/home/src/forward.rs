@@ -6,7 +6,6 @@
 use crate::OPERATION_MS_MAX;
 use crate::access::directory::STANDING_MS;
 use crate::access::sessions::{BrowserSessions, TokenHash};
-use crate::admin::maintenance::journal;
 use crate::context::Context;
 use crate::context::availability::while_connected;
 use crate::error::{OperationError, RETRY_MS, Result, invalid, not_done};
@@ -138,19 +137,6 @@ impl Home {
     /// Ends all event streams. Call it before stopping the listeners, which wait for them.
     pub fn end_streams(&self) {
         self.events.close();
-    }
-
-    /// Ends the workers and wipes all leases. Call it before the groups stop.
-    pub async fn shutdown(&self) {
-        let _writing = self.parts.cx.receipts.writing.lock().await;
-        self.parts.cx.workers.stop().await;
-        self.events.close();
-        let fetcher = self.fetcher.lock().take();
-        join_all(fetcher).await;
-        if let Err(e) = journal::write(&self.parts.cx).await {
-            tracing::warn!("the last receipts were not journalled: {e}");
-        }
-        self.parts.cx.leases.remove_if(|_| true);
     }
 
     /// Runs an operation on the leader of its shard.

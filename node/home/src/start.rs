@@ -43,6 +43,21 @@ impl Home {
         events::start(&events, &cx.workers);
         let parts = Parts { cx, access, data_keys, objects, writers, locks };
         maintenance::start(&parts, &parts.cx.workers);
-        Ok(Arc::new(Self { parts, events, browsers, fetcher }))
+        let home = Arc::new(Self { parts, events, browsers, fetcher });
+        maintenance::journal::start(&home);
+        Ok(home)
+    }
+
+    /// Ends the workers and wipes all leases. Call it before the groups stop.
+    pub async fn shutdown(&self) {
+        let _writing = self.parts.cx.receipts.writing.lock().await;
+        self.parts.cx.workers.stop().await;
+        self.events.close();
+        let fetcher = self.fetcher.lock().take();
+        futures::future::join_all(fetcher).await;
+        if let Err(e) = maintenance::journal::write(self).await {
+            tracing::warn!("the last receipts were not journalled: {e}");
+        }
+        self.parts.cx.leases.remove_if(|_| true);
     }
 }

@@ -17,10 +17,8 @@ const PLACEMENT: &[&str] = &["one_custodian", "opens_together", "near_home"];
 const IN_FLIGHT_MS: u64 = 2_000;
 /// After a fault, TCP still delivers requests whose sender has given up.
 const RECOVERY_MS: u64 = 15_000;
-/// After a fault, home nodes hand shards back to their preferred leaders.
-const REBALANCE_MS: u64 = 30_000;
-/// A home node tries to commit a receipt for 15 s, and the harness sees the drop a little later.
-const DROP_MS: u64 = 17_000;
+/// A home node tries to commit a receipt for 20 s, and the harness sees the drop a little later.
+const DROP_MS: u64 = 22_000;
 /// A share can reach one custodian this long after the others.
 const DELIVERY_MS: u64 = 60_000;
 
@@ -157,17 +155,18 @@ impl<'a> Causes<'a> {
 
     fn explain_lost_receipt(&self, release: &LogEntry) -> Option<&'a str> {
         let LogEntry { custodian, home, node, time_ms, .. } = release;
-        let is_near = |span, after_ms| self.is_near(release, span, IN_FLIGHT_MS, after_ms);
+        let is_near = |span| self.is_near(release, span, IN_FLIGHT_MS, RECOVERY_MS);
         let soon = time_ms.saturating_sub(IN_FLIGHT_MS)..time_ms + DROP_MS;
         let mut drops = self.dropped.iter().filter(|dropped| dropped.node == *node);
         let is_dropped = drops.any(|dropped| soon.contains(&(self.start_ms + dropped.at_ms)));
         let fault = self.find(|fault| {
             let hits_party = hits(fault, custodian) || hits(fault, &format!("{home}/{node}"));
-            let lost_it = hits_party && is_near(fault.span(), RECOVERY_MS);
-            let moved_leader = hits(fault, home) && is_near(fault.span(), REBALANCE_MS);
-            !INVISIBLE.contains(&&*fault.begun.f) && (lost_it || (moved_leader && is_dropped))
+            let took_leader = hits(fault, home) && is_dropped;
+            !INVISIBLE.contains(&&*fault.begun.f)
+                && is_near(fault.span())
+                && (hits_party || took_leader)
         });
-        fault.or(self.stalls.iter().any(|span| is_near(*span, RECOVERY_MS)).then_some("a stall"))
+        fault.or(self.stalls.iter().any(|span| is_near(*span)).then_some("a stall"))
     }
 
     fn explain_by_rollback(&self, entry: &LogEntry) -> Option<&'a str> {

@@ -17,6 +17,7 @@ use quorate_protocol::api::journal::{
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::api::register::register_hash;
 use quorate_protocol::binary::Binary;
+use quorate_protocol::peer::Receipt;
 use serde::{Deserialize, Serialize};
 
 /// Changes a service credential in one shard.
@@ -110,6 +111,26 @@ fn journal_page(cx: &Context, shard: &Shard, after: &[u8]) -> Result<JournalPage
     let [certificate, signature] =
         [signed.certificate, signed.signature].map(|bytes| BASE64_STANDARD.encode(bytes));
     Ok(JournalPage { header: SignedHeader { payload, certificate, signature }, receipts })
+}
+
+/// Adds receipts to a shard's journal. A repetition adds them again, and audits count them once.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JournalReceipts {
+    pub shard: u32,
+    pub receipts: Vec<Receipt>,
+}
+
+impl LeaderOperation for JournalReceipts {
+    type Reply = ();
+    const WRITES: bool = true;
+    const RESTORES: bool = true;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(self.shard)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (index, _) = leader.shard.propose(Command::Journal(self.receipts)).await?;
+        Ok((index, ()))
+    }
 }
 
 /// The leader's part in a backup or restore.

@@ -25,7 +25,9 @@ pub mod statements;
 pub mod write_records;
 
 use accounts::{ForgetChain, NumberAccountStatement};
-use admin::{ChangeMove, ChangeService, ListServices, ReadJournal, ReadMove, ShardCommand};
+use admin::{
+    ChangeMove, ChangeService, JournalReceipts, ListServices, ReadJournal, ReadMove, ShardCommand,
+};
 use chats::ListShardChats;
 use disclosure::DiscloseRecords;
 use events::ReadIndex;
@@ -84,7 +86,7 @@ operations! {
     ChangeMove, ReadMove,
     ChangeShardBlock, ListShardBlocks, ChangeTakedown, ListShardTakedowns,
     ForgetChain, ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal, ShardCommand,
-    EnterEvent, ListRegister, Identify, PlaceObjects, NumberAccountStatement,
+    EnterEvent, ListRegister, Identify, PlaceObjects, NumberAccountStatement, JournalReceipts,
 }
 
 async fn answer<O: LeaderOperation>(

@@ -43,7 +43,6 @@ pub fn start(parts: &Parts, workers: &Workers) {
         Ok(Next::Idle)
     });
     clocks::start(cx, workers);
-    journal::start(cx, workers);
     let of_feeds = cx.clone();
     let feeds = PerCustodian::new(cx, workers, move |id, scope| feeds::start(&of_feeds, id, scope));
     workers.add("start-feeds").spawn(TrustWatch(feeds));
