@@ -2,28 +2,25 @@
 //!
 //! An event explains only the findings that cite its own entries or keys.
 
-use crate::commands::Reply;
-use crate::deployment::{DAY_MS, SECOND_MS, THRESHOLD};
-use crate::machine::now_ms;
-use crate::model::MoveStage;
-use crate::nemesis::{FaultKind, RECOVERY_MS};
+use crate::deployment::{DAY_MS, SECOND_MS, THRESHOLD, site_of};
+use std::collections::BTreeSet;
+use crate::machine::{Host, now_ms};
+use crate::model::{Citation, Misdeed, MoveStage};
 use crate::violation::Invariant;
 use crate::world::World;
-use quorate_core::types::{KeyId, RequestId};
+use crate::world::commands::Reply;
+use crate::world::nemesis::{Fault, RECOVERY_MS};
+use quorate_core::types::KeyId;
 use quorate_custody::ShareRow;
-use quorate_node::embedded::FalseShares;
 use serde::Deserialize;
 use serde_json::Value;
-use std::cell::OnceCell;
 use std::ops::Range;
-use std::rc::Rc;
-use std::sync::Arc;
 
 pub const NO_RECEIPT: &str = "release_without_receipt";
 /// Logs forget within a year whom an entry is about.
 const EVIDENCE_KEPT_MS: u64 = 330 * DAY_MS;
-/// The time from a release until its receipt is in the home's journal, without a fault.
-const RECEIPT_MS_MAX: u64 = SECOND_MS;
+/// The time from a release until its receipt is in the home's journal, with slow links or an election.
+const RECEIPT_MS_MAX: u64 = 3 * SECOND_MS;
 /// Findings about work that is late. They must go away when the nodes have caught up.
 const PASSING: [&str; 5] = [
     "margin_lost",
@@ -40,39 +37,6 @@ pub struct Finding {
     whom: String,
     entries: Vec<u64>,
     pub what: String,
-}
-
-/// What a finding must cite to be about a certain event.
-#[derive(Clone)]
-pub enum Citation {
-    /// An entry for this request, in any log.
-    Request(RequestId),
-    /// One of these entries of a custodian.
-    Entries(&'static str, Range<u64>),
-    /// An entry for which this program has made up a receipt, in a custodian's name.
-    FalseReceipt(&'static str, Rc<OnceCell<Arc<FalseShares>>>),
-    /// One of these keys.
-    Keys(Vec<KeyId>),
-    /// Only this party, for findings that name no entry and no key.
-    Party(&'static str),
-}
-
-/// A breach of the rules that an audit must report.
-pub struct Misdeed {
-    pub what: String,
-    /// One of these findings must report it.
-    pub codes: &'static [&'static str],
-    pub citation: Citation,
-    /// The party whose disks have the proof.
-    pub witness: &'static str,
-    /// Audits before this time need not report it.
-    pub due_ms: u64,
-}
-
-impl Misdeed {
-    pub fn hidden_release(home: &str) -> String {
-        format!("{home} hid a release")
-    }
 }
 
 impl World {
@@ -99,18 +63,19 @@ impl World {
             }
     }
 
-    /// Whether a fault hit the home or the custodian of a release while its receipt was on its way.
+    /// Whether a fault hit the custodian of a release, or the node that asked, while its receipt was on its way.
     fn may_have_lost_receipt(&self, finding: &Finding) -> Option<bool> {
         let seen = self.logs.get(&finding.whom, *finding.entries.first()?)?;
         let home = seen.entry.home.as_ref()?.as_str();
-        let sites = [home, &finding.whom].map(crate::deployment::site_of);
-        let mut faults =
-            self.nemesis.history().filter(|fault| fault.effect.kind() != FaultKind::Rot);
-        let is_hit = faults.any(|fault| {
-            fault.hosts.iter().any(|host| sites.contains(&host.site))
-                && fault.from_ms <= seen.seen_ms + RECEIPT_MS_MAX
-                && seen.seen_ms <= fault.until_ms() + RECOVERY_MS / 2
+        let asker = Host { site: site_of(home), number: seen.entry.event.release()?.node as u8 };
+        let faults = self.nemesis.history().filter(|fault| {
+            fault.from_ms <= seen.seen_ms + RECEIPT_MS_MAX && seen.seen_ms <= fault.until_ms() + RECOVERY_MS / 2
         });
+        let hit = BTreeSet::from_iter(faults.flat_map(Fault::cut_off_hosts));
+        let hit_at = |cluster| hit.iter().filter(|host| host.site == site_of(cluster)).count();
+        // Without a majority, the home has no leader that could store the receipt.
+        let tolerated = usize::from(!self.model.homes.get(home)?.has_other_nodes);
+        let is_hit = hit.contains(&asker) || hit_at(&finding.whom) > 0 || hit_at(home) > tolerated;
         let mut lost = self.model.homes.get(home)?.lost_uptimes_ms.iter();
         Some(is_hit || lost.any(|period| period.contains(&seen.seen_ms)))
     }

@@ -1,9 +1,9 @@
 //! Checks that lists, searches and exports leave no home out without saying so.
 
-use crate::commands::Reply;
 use crate::model::{ChatNo, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::Reply;
 
 impl World {
     /// Lists the chats that `user` has created, and about which a home has made promises.

@@ -1,15 +1,16 @@
 //! What an audit must, and may, say about deletions that are not finished.
 
-use crate::audits::{Citation, Finding, Misdeed};
+use crate::audits::Finding;
 use crate::deployment::{DAY_MS, MINUTE_MS, THRESHOLD};
 use crate::machine::now_ms;
-use crate::model::ChatNo;
+use crate::model::{ChatNo, Citation, Misdeed};
 use crate::world::World;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{KeyId, StatementHash};
 use quorate_home::deletion::pending::pending_deletion;
 use quorate_home::deletion::status::old_keys;
 use quorate_home::rows::table;
+use quorate_log::Event;
 use quorate_protocol::api::DeletionLevel;
 use quorate_protocol::backup::DeletionCursor;
 
@@ -79,13 +80,35 @@ impl World {
         self.model.misdeeds.retain(|misdeed| {
             undone.get(&misdeed.what).into_iter().flatten().all(|key| openable.contains(key))
         });
+        self.model.openable_keys = openable;
     }
 
-    /// Whether a finding is about a deletion that the home itself knows to be unfinished.
+    /// Whether the custodians' stores could open a key of a deletion when the audit began.
+    fn is_still_readable(&self, statement: &StatementHash) -> bool {
+        let entries = self.logs.entries.values().flat_map(|log| log.values().map(|seen| &seen.entry));
+        let mut keys = Vec::new();
+        for entry in entries {
+            let authority = match &entry.event {
+                Event::Deletion { authority, .. } => Some(*authority),
+                Event::Erase { authority, .. } => *authority,
+                other => other.release().map(|release| release.authority),
+            };
+            for line in &entry.keys {
+                match authority.is_some_and(|hash| hash.0 == statement.0) {
+                    true => keys.push(line.key),
+                    // A pending deletion also covers the key that another one brings about.
+                    false => keys.extend(line.successor.filter(|_| keys.contains(&line.key))),
+                }
+            }
+        }
+        keys.iter().any(|key| self.model.openable_keys.contains(key))
+    }
+
+    /// Whether a finding is true, and about a deletion that the home itself knows to be unfinished.
     ///
     /// Clocks jump by weeks, so an honest home can be late. A hostile one never meant to finish.
     pub fn is_truly_unfinished(&self, finding: &Finding) -> bool {
         let mut known = self.model.waiting_deletions.keys().chain(&self.model.misused_deletions);
-        finding.code == UNFINISHED && known.any(|hash| finding.what.contains(&hash.to_string()))
+        finding.code == UNFINISHED && known.any(|hash| finding.what.contains(&hash.to_string()) && self.is_still_readable(hash))
     }
 }

@@ -8,6 +8,7 @@ use quorate_deployment::config::Config;
 use quorate_node::embedded::layout::lay_out;
 use quorate_node::embedded::topology::Topology;
 use quorate_node::server::Node;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -323,4 +324,10 @@ pub fn replace_dir(from: &Path, to: &Path) {
             File::open(target).unwrap().set_modified(modified).unwrap();
         }
     }
+}
+
+/// Lists the files below a directory, which need not exist.
+pub fn files_in(dir: &Path) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { [path].into() }).collect()
 }

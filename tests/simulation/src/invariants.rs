@@ -1,17 +1,18 @@
 //! The promises that a run checks. `docs/simulation.md` lists their hostile parties and exceptions.
 
-use crate::commands::Reply;
+use crate::actions::keep_proof;
 use crate::deployment::{DAY_MS, HOUR_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, Item, UserNo};
-use crate::nemesis::RECOVERY_MS;
 use crate::planted;
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::Reply;
+use crate::world::nemesis::RECOVERY_MS;
 use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvRead;
 use quorate_custody::{Held, ShareRow};
-use quorate_log::KeyOutcome;
+use quorate_log::{Entry, KeyOutcome};
 use quorate_node::server::Node;
 use quorate_protocol::api::operator::WorkerState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Covers wrong clocks, and the time between the model's reading of the clock and the home's.
 const TIMER_SLACK_MS: u64 = 3 * HOUR_MS;
 /// A deletion may be pending for a day, and then wait a day each for the write margin, the home's
-/// nodes, a backup and a successor. Only inspections without random faults count.
+/// nodes, a backup and a successor.
 pub const INSPECTIONS_WAITING_MAX: u32 = 6;
 /// Longer than one jump of the clocks, which makes every worker look slow for a moment.
 const STUCK_MS: u64 = 30 * DAY_MS;
@@ -167,7 +168,7 @@ impl World {
             } else if deletion["kept_by_others"] != true && !waits_for.contains("joined earlier") {
                 let waiting = &mut self.model.chats[chat].waiting_deletions;
                 let waits = waiting.entry(deletion["id"].to_string()).or_default();
-                *waits += u32::from(!self.nemesis.is_on());
+                *waits += 1;
                 some_wait |= *waits <= INSPECTIONS_WAITING_MAX;
                 if *waits == INSPECTIONS_WAITING_MAX + 1 {
                     let what = format!("a deletion in chat {chat} still waits for {waits_for}");
@@ -184,17 +185,11 @@ impl World {
             return;
         }
         let line = format!("deletion show {} {deletion}", self.chat_id(chat));
-        let shown = self.as_user(user, &line).json();
-        let proof = self.new_name("proof");
-        if self.model.chats[chat].compared_deletions.len() == 1
-            && self.as_user(user, format!("{line} --proof {proof}")).is_whole
-        {
-            crate::actions::keep_evidence(
-                self,
-                "proof of a deletion",
-                format!("deletion verify {proof}"),
-            );
+        let shown = self.outlast_faults(|w| w.as_user(user, &line), |reply| reply.is_done).json();
+        if self.model.chats[chat].compared_deletions.len() == 1 {
+            keep_proof(self, user, &line);
         }
+        self.wait_for_stores();
         let named = shown["keys"].as_array().into_iter().flatten();
         let named: BTreeSet<KeyId> =
             BTreeSet::from_iter(named.map(|key| key["key_id"].as_str().unwrap().parse().unwrap()));
@@ -230,7 +225,7 @@ impl World {
             let waiting = &mut self.model.chats[chat].waiting_deletions;
             let mut overdue = left.iter().filter(|key| {
                 let waits = waiting.entry(key.to_string()).or_default();
-                *waits += u32::from(!self.nemesis.is_on());
+                *waits += 1;
                 *waits == INSPECTIONS_WAITING_MAX
             });
             if let Some(key) = overdue.next() {
@@ -266,15 +261,25 @@ impl World {
         shares.collect()
     }
 
+    /// Reads an entry from a custodian's store, or from the copy of its log if it is archived.
+    fn log_entry(&self, custodian: &str, index: u64) -> Option<Entry> {
+        let (archived, bytes) = self.custodian_state(custodian, |kv| {
+            (quorate_log::archived_until(kv).unwrap(), quorate_log::entry_bytes(kv, index).unwrap())
+        })?;
+        match index < archived {
+            true => Some(self.logs.get(custodian, index)?.entry.clone()),
+            false => Entry::from_json(&bytes?).ok(),
+        }
+    }
+
     /// Checks that each share which the hostile home received is in its custodian's log.
     pub fn check_releases_are_logged(&mut self) {
         self.wait_for_stores();
         self.copy_new_entries();
         for release in std::mem::take(&mut self.model.releases) {
-            let is_logged = self.logs.get(release.custodian, release.entry).is_some_and(|seen| {
-                let mut released =
-                    seen.entry.keys.iter().filter(|k| k.outcome == KeyOutcome::Released);
-                seen.entry.event.release().is_some_and(|logged| logged.request == release.request)
+            let is_logged = self.log_entry(release.custodian, release.entry).is_some_and(|entry| {
+                let mut released = entry.keys.iter().filter(|k| k.outcome == KeyOutcome::Released);
+                entry.event.release().is_some_and(|logged| logged.request == release.request)
                     && released.any(|k| k.key == release.key)
             });
             if !is_logged {

@@ -10,14 +10,11 @@
 
 mod actions;
 mod audits;
-mod commands;
 mod coverage;
 mod deletions;
 mod invariants;
 mod known;
-mod logs;
 mod model;
-mod nemesis;
 mod plan;
 mod planted;
 mod run;

@@ -2,13 +2,17 @@
 //!
 //! A command that failed may still have had its effect. The model then promises neither outcome.
 
-use crate::audits::{Citation, Misdeed};
 use quorate_authz::officers::DocumentHash;
 use quorate_client::Inbox;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, KeyId, OfficerId, RequestId};
 use quorate_deployment::pki::charter::Charter;
+use quorate_node::embedded::FalseShares;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
 
 /// An index into [`Model::users`].
 pub type UserNo = usize;
@@ -42,7 +46,7 @@ pub struct Home {
     /// The commands that entered disclosures of metadata.
     pub disclosures: Vec<String>,
     /// The periods whose receipts it has lost by going back to old disks.
-    pub lost_uptimes_ms: Vec<std::ops::Range<u64>>,
+    pub lost_uptimes_ms: Vec<Range<u64>>,
     /// Whether nodes were added or removed. With empty disks, they would not form a cluster.
     pub has_other_nodes: bool,
 }
@@ -284,6 +288,39 @@ pub struct Release {
     pub entry: u64,
 }
 
+/// What a finding must cite to be about a certain event.
+#[derive(Clone)]
+pub enum Citation {
+    /// An entry for this request, in any log.
+    Request(RequestId),
+    /// One of these entries of a custodian.
+    Entries(&'static str, Range<u64>),
+    /// An entry for which this program has made up a receipt, in a custodian's name.
+    FalseReceipt(&'static str, Rc<OnceCell<Arc<FalseShares>>>),
+    /// One of these keys.
+    Keys(Vec<KeyId>),
+    /// Only this party, for findings that name no entry and no key.
+    Party(&'static str),
+}
+
+/// A breach of the rules that an audit must report.
+pub struct Misdeed {
+    pub what: String,
+    /// One of these findings must report it.
+    pub codes: &'static [&'static str],
+    pub citation: Citation,
+    /// The party whose disks have the proof.
+    pub witness: &'static str,
+    /// Audits before this time need not report it.
+    pub due_ms: u64,
+}
+
+impl Misdeed {
+    pub fn hidden_release(home: &str) -> String {
+        format!("{home} hid a release")
+    }
+}
+
 /// A block, a ban or a takedown.
 #[derive(Clone, Default)]
 pub struct Restriction {
@@ -375,6 +412,8 @@ pub struct Model {
     /// The deletions that the home has not finished, each with the keys that still open it.
     pub waiting_deletions:
         BTreeMap<quorate_core::types::StatementHash, Vec<quorate_core::types::KeyId>>,
+    /// The keys that the custodians could open before the latest audit.
+    pub openable_keys: Vec<KeyId>,
     /// The statements that only the hostile home has used.
     pub misused_deletions: BTreeSet<quorate_core::types::StatementHash>,
     /// For the text of each misdeed that undid a deletion, the keys that its chat had then.

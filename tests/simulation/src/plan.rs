@@ -2,7 +2,7 @@
 
 use crate::actions::{Action, EVERYDAY, FEATURES, PASS_WEEKS};
 use crate::deployment::HOMES;
-use crate::nemesis::Rates;
+use crate::world::nemesis::Rates;
 use anyhow::{Context, bail, ensure};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};

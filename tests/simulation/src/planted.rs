@@ -1,7 +1,7 @@
 //! A planted fault that only falsifies a reply, so that nodes need no code for it.
 
-use crate::commands::Reply;
 use crate::model::{Fate, Item};
+use crate::world::commands::Reply;
 
 fn is_planted() -> bool {
     quorate_net::failpoint!("simulation::page_cuts_last", |_| true);

@@ -4,10 +4,10 @@ use crate::actions;
 use crate::deployment::{Deployment, HOMES, STACK_BYTES};
 use crate::known::KnownFailure;
 use crate::machine::{self, end_with_parent, running_host};
-use crate::nemesis::FaultKind;
 use crate::plan::Plan;
 use crate::violation::{Invariant, Violation};
 use crate::world::World;
+use crate::world::nemesis::FaultKind;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -80,7 +80,7 @@ pub fn run(plan: Plan, tolerated: Vec<KnownFailure>, is_verbose: bool) -> anyhow
     let simulate = move || {
         let homes = &HOMES[..plan.homes];
         let deployment = Deployment::draw(plan.seed, homes, is_verbose.then_some(stderr));
-        let mut world = World::new(deployment, homes, tolerated);
+        let mut world = World::new(deployment, homes, tolerated, actions::INTERLUDES);
         let mut report = Report::default();
         live(&mut world, &plan, &mut report);
         (report.failure, report.known) = (world.failure.clone(), world.known.clone());

@@ -1,9 +1,9 @@
 //! Counts what the runs have covered, and picks the seeds that add most to it.
 
 use crate::actions::Action;
-use crate::nemesis::FaultKind;
 use crate::plan::Plan;
 use crate::run::Report;
+use crate::world::nemesis::FaultKind;
 use std::collections::{BTreeMap, BTreeSet};
 use strum::IntoEnumIterator;
 

@@ -3,14 +3,14 @@
 use super::faults::log_size;
 use super::hostile::{ask_many, deployment_id};
 use super::operators::admit_auditor;
-use super::users::{files_in, send_as};
+use super::users::send_as;
 use super::waiting::end_incidents;
-use crate::commands::Reply;
-use crate::deployment::{DAY_MS, MINUTE_MS, SECOND_MS};
+use crate::deployment::{DAY_MS, MINUTE_MS, SECOND_MS, files_in};
 use crate::machine::{crash_running_process, now_ms, running_host};
 use crate::model::ArchiveState;
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::Reply;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{HomeId, KeyId};
 use quorate_net::failpoints::fail;

@@ -1,11 +1,11 @@
 //! Honest revisions of the charter, as in `docs/operations/replace.md`.
 
 use super::AUTHORITIES;
-use super::waiting::{end_incidents, wait_for_calm};
-use crate::commands::Reply;
+use super::waiting::end_incidents;
 use crate::deployment::{DIR, HOMES, MINUTE_MS, SECOND_MS};
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::Reply;
 use quorate_deployment::pki::charter::Charter;
 use std::path::Path;
 
@@ -100,7 +100,7 @@ pub fn accept_everywhere(w: &mut World) -> Option<()> {
             return Some(());
         }
         w.run_for(SECOND_MS);
-        wait_for_calm(w, 0);
+        w.wait_for_calm(0);
     }
     let what = format!("revision {newest} does not take effect at {}", waiting.join(", "));
     w.violate(Invariant::Progress, None, what);

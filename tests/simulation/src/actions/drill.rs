@@ -1,14 +1,14 @@
 //! A restore drill beside the running home.
 
 use super::operators::{backups_of, takeover_options};
-use super::users::{self, files_in};
+use super::users;
 use super::waiting::end_incidents;
-use crate::commands::Reply;
-use crate::deployment::{DIR, DRILL_DIR, MINUTE_MS, SECOND_MS};
+use crate::deployment::{DIR, DRILL_DIR, MINUTE_MS, SECOND_MS, files_in};
 use crate::machine::now_ms;
 use crate::model::ChatNo;
 use crate::violation::Invariant;
-use crate::world::World;
+use crate::world::{SETTLE_MS, World};
+use crate::world::commands::Reply;
 use std::path::Path;
 
 /// Proves the newest backup. The drill must change nothing, and show nothing that was deleted.
@@ -59,6 +59,7 @@ fn run(w: &mut World, chat: ChatNo) -> Option<()> {
 
     users::delete(w);
     w.run_for(5 * SECOND_MS);
+    w.wait_for_calm(SETTLE_MS);
     // A drill learns of deletions from the custodians, as a restore does.
     let settled_ms = w.model.settled_ms;
     for chat in w.live_chats_at(home) {

@@ -1,9 +1,11 @@
 //! Reports, proofs of deletions and results of orders, which must verify for good.
 
+use super::operators::{AUDITOR_DIR, audit, update_auditor};
+use crate::model::UserNo;
+use crate::world::commands::Reply;
+use std::path::Path;
 use crate::violation::Invariant;
 use crate::world::World;
-
-use super::operators::{AUDITOR_DIR, update_auditor};
 
 /// Stands for a new file in a command that verifies evidence.
 pub const NEW_FILE: &str = "NEW-FILE";
@@ -14,6 +16,18 @@ pub fn keep(w: &mut World, what: &str, line: String) {
     if verify(w, &format!("a new {what}"), &line).is_some() {
         w.model.evidence.push((format!("an earlier {what}"), line));
     }
+}
+
+/// Saves the proof of the deletion that the command `show` calls unreadable.
+pub fn keep_proof(w: &mut World, user: UserNo, show: &str) -> Option<()> {
+    let mut proof = String::new();
+    let reply = w.insist(|w| {
+        proof = w.new_name("proof");
+        w.as_user(user, format!("{show} --proof {proof}"))
+    });
+    w.require_done("an unreadable deletion has no proof", &reply)?;
+    keep(w, "proof of a deletion", format!("deletion verify {proof}"));
+    Some(())
 }
 
 fn verify(w: &mut World, what: &str, line: &str) -> Option<()> {
@@ -37,19 +51,22 @@ pub fn verify_all(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Has the auditor write a report about everything that the last audit has fetched.
-pub fn write_report(w: &mut World) -> Option<()> {
+/// Audits, and writes a report about everything that the audit has fetched.
+pub fn report(w: &mut World) -> Option<()> {
+    audit(w);
     let bundle = w.new_name("bundle");
     let journals =
         String::from_iter(w.homes().iter().map(|home| format!(" --journal journal-{home}.json")));
-    for line in [
-        format!("export --key auditor.key --keep audits --read-only --out {bundle}{journals}"),
-        format!("report --bundle {bundle} --from 2029-01-01 --to 2040-01-01 --html {bundle}.html"),
-    ] {
+    let export = format!("export --key auditor.key --keep audits --read-only{journals} --out");
+    let report = format!("report --bundle {bundle} --from 2029-01-01 --to 2040-01-01 --html");
+    for (line, file) in [(export, bundle.clone()), (report, format!("{bundle}.html"))] {
         // The exit code is that of the audit's verdict.
-        w.quorate(format!("--deployment {AUDITOR_DIR} audit {line}"));
+        let reply = w.insist(|w| {
+            let reply = w.quorate(format!("--deployment {AUDITOR_DIR} audit {line} {file}"));
+            Reply { is_done: Path::new(&file).exists(), ..reply }
+        });
+        w.require_done(format!("the auditor cannot write {file}"), &reply)?;
     }
-    std::fs::metadata(format!("{bundle}.html")).ok()?;
     w.tell(format!("the auditor writes a report about {bundle}"));
     keep(w, "report", format!("audit report verify {bundle}.html --bundle {bundle}"));
     Some(())

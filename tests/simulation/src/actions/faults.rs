@@ -1,15 +1,13 @@
 //! Faults that are steps of their own: long ones, those for scripts, and old disks.
 
 use super::charter::revise_everywhere;
-use super::users::files_in;
-use super::waiting::{end_incidents, wait_for_calm, wait_until_ready};
-use crate::audits::{Citation, Misdeed};
-use crate::deployment::{HOMES, HOUR_MS, MINUTE_MS, SECOND_MS, replace_dir};
+use super::waiting::{end_incidents, wait_until_ready};
+use crate::deployment::{HOMES, HOUR_MS, MINUTE_MS, SECOND_MS, files_in, replace_dir};
 use crate::machine::{Death, now_ms};
-use crate::model::{ArchiveState, DiskImage};
-use crate::nemesis::{Effect, Fault, RECOVERY_MS, ROTTEN_PAGE};
+use crate::model::{ArchiveState, Citation, DiskImage, Misdeed};
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::nemesis::{Effect, Fault, RECOVERY_MS};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -31,7 +29,7 @@ pub fn outage(w: &mut World) -> Option<()> {
     let status = w.during(Effect::Down(Death::Kill), hosts, |w| {
         w.run_for(MINUTE_MS / 2);
         // A node of the home that has just been paused knows nothing new.
-        wait_for_calm(w, RECOVERY_MS);
+        w.wait_for_calm(RECOVERY_MS);
         w.at_home(home, "status").json_lines().find(|line| line["clusters"].is_array())
     });
     let clusters = status.iter().flat_map(|status| status["clusters"].as_array()).flatten();
@@ -79,7 +77,7 @@ pub fn damage_pages(w: &mut World) -> Option<()> {
         std::fs::write(path, bytes).unwrap();
     }
     w.nemesis.rotten = Some((host, false));
-    w.model.incidents.insert(ROTTEN_PAGE);
+    w.nemesis.is_rot_in_page = true;
     w.tell(format!("pages of {} change", w.deployment.node(host)));
     w.deployment.start(host);
     wait_until_ready(w)
@@ -148,7 +146,7 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     w.model.archives.entry(custodian).and_modify(|state| *state = ArchiveState::Unsure);
     // Witnesses cosign the newest entries meanwhile, and the other custodians get all their shares.
     w.run_for(MINUTE_MS / 4);
-    wait_for_calm(w, MINUTE_MS / 2);
+    w.wait_for_calm(MINUTE_MS / 2);
     let (kept, had) = (image.log_size?, w.logs.size(custodian));
     put_back(w, &image);
     let lost = w.logs.entries.get_mut(custodian)?.split_off(&kept);

@@ -7,13 +7,13 @@ use super::operators::{
 };
 use super::users::{create_with, send_as, sign_up_as};
 use super::waiting::{end_incidents, wait_until_ready};
-use crate::commands::Reply;
 use crate::deployment::{CLIENT, DIR, HOMES, MINUTE_MS, SECOND_MS, SimulatedNode, site_of};
 use crate::machine::Death;
 use crate::model::{ChatNo, Home, UserNo};
-use crate::nemesis::Effect;
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::Reply;
+use crate::world::nemesis::Effect;
 use quorate_client::Keystore;
 use quorate_client::deployment::ClientFile;
 use quorate_deployment::config::ClusterRole;

@@ -16,6 +16,7 @@ mod nodes;
 mod officers;
 mod operators;
 mod recovery_code;
+mod renewals;
 mod routine;
 mod search;
 mod settings;
@@ -23,12 +24,10 @@ mod status;
 mod users;
 mod waiting;
 
-pub use evidence::keep as keep_evidence;
+pub use evidence::keep_proof;
 pub use routine::{end_of_life, set_up};
-pub use users::files_in;
-pub use waiting::wait_for_calm;
 
-use crate::world::World;
+use crate::world::{Interludes, World};
 
 pub const AUTHORITIES: [&str; 2] = ["id-ee", "id-jp"];
 
@@ -78,21 +77,23 @@ pub static EVERYDAY: &[Action] = &[
     action("status", 3, status::check_status),
 ];
 
-/// What other users and operators do while a command of any action runs.
-pub const MEANWHILE: [fn(&mut World) -> Option<()>; 12] = [
-    users::send,
-    users::send,
-    users::send,
-    users::delete,
-    users::delete,
-    users::edit,
-    users::upload,
-    users::read,
-    operators::back_up_meanwhile,
-    operators::transfer_leader,
-    operators::rotate_keys,
-    operators::disclose_metadata,
-];
+pub const INTERLUDES: Interludes = Interludes {
+    before_waiting: status::check_status,
+    meanwhile: &[
+        users::send,
+        users::send,
+        users::send,
+        users::delete,
+        users::delete,
+        users::edit,
+        users::upload,
+        users::read,
+        operators::back_up_meanwhile,
+        operators::transfer_leader,
+        operators::rotate_keys,
+        operators::disclose_metadata,
+    ],
+};
 
 /// The other actions, grouped by feature.
 pub static FEATURES: &[(&str, &[Action])] = &[
@@ -174,11 +175,11 @@ pub static FEATURES: &[(&str, &[Action])] = &[
         &[
             action("back-up", 6, operators::back_up),
             action("back-up-unmounted", 2, operators::back_up_unmounted),
-            action("restore", 3, operators::restore),
+            action("restore", 8, operators::restore),
             action("disclose-metadata", 3, operators::disclose_metadata),
             action("restore-drill", 3, drill::restore_drill),
             action("restore-beside-home", 6, operators::restore_beside_home),
-            action("use-second-home", 14, operators::use_home_copy),
+            action("use-second-home", 8, operators::use_home_copy),
         ],
     ),
     (
@@ -264,7 +265,7 @@ pub static FEATURES: &[(&str, &[Action])] = &[
         "audits",
         &[
             action("audit", 3, operators::audit),
-            action("report", 3, operators::report),
+            action("report", 3, evidence::report),
             action("verify-evidence", 4, evidence::verify_all),
         ],
     ),

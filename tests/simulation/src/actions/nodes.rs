@@ -2,9 +2,11 @@
 
 use super::HOME_COPY;
 use super::operators::write_auditors_addresses;
-use super::waiting::end_incidents;
+use super::waiting::{end_incidents, wait_until_ready};
+use super::status::check_replicas;
+use crate::world::nemesis::{Effect, Fault};
 use crate::deployment::{DIR, HOMES, SimulatedNode};
-use crate::machine::{Host, now_ms};
+use crate::machine::{Death, Host, now_ms};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_deployment::config::Config;
@@ -153,9 +155,12 @@ pub fn replace(w: &mut World) -> Option<()> {
     replace_at(w, host)
 }
 
-/// Replaces the node that has stopped because of damaged data.
-pub fn replace_broken(w: &mut World) -> Option<()> {
-    let host = w.all_hosts().into_iter().find(|host| w.nemesis.is_broken(*host))?;
+/// Restarts the node with damaged data, so that it reads its disk again, and then replaces it.
+pub fn replace_rotten(w: &mut World) -> Option<()> {
+    let (host, _) = w.nemesis.rotten?;
+    w.inject(Fault::new(Effect::Down(Death::Kill), vec![host], 0));
+    wait_until_ready(w);
+    check_replicas(w);
     replace_at(w, host)
 }
 

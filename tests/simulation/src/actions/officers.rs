@@ -2,10 +2,9 @@
 
 use super::evidence::{self, NEW_FILE};
 use super::waiting::{end_incidents, let_hours_pass};
-use crate::audits::Citation;
 use crate::deployment::{DAY_MS, DIR, HOUR_MS, SECOND_MS, THRESHOLD};
 use crate::machine::now_ms;
-use crate::model::{ChatNo, Order, User};
+use crate::model::{ChatNo, Citation, Order, User};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::Keystore;
@@ -123,7 +122,7 @@ pub fn open_order(w: &mut World) -> Option<()> {
         may_be_approved: approvers >= THRESHOLD,
         is_approved,
         to_ms,
-        opened_ms: now_ms(),
+        opened_ms: now_ms() + w.logs.ahead_ms(),
     });
     Some(())
 }
@@ -132,28 +131,36 @@ pub fn open_order(w: &mut World) -> Option<()> {
 ///
 /// Each home delivers its own chats, and the court must learn of those that it still lacks.
 pub fn execute_order(w: &mut World) -> Option<()> {
+    if w.model.orders.is_empty() {
+ open_order(w)?;
+}
     let order = w.pick(w.model.orders.last().cloned())?;
     if now_ms() < order.opened_ms + COOL_OFF_MS && w.chance(0.7) {
         let hours = w.pick([2, 2, EPOCH_MS_MAX / HOUR_MS + 1])?;
-        super::routine::renew_if_due(w, hours * HOUR_MS);
+        super::renewals::renew_if_due(w, hours * HOUR_MS);
         let_hours_pass(w, hours);
     }
     let is_in_force = order.may_be_approved && now_ms() < order.opened_ms + ORDER_LIFE_MS + DAY_MS;
     let mut waiting = Vec::from_iter(order.chats.iter().map(|chat| w.home_of(*chat)));
     let (mut dirs, began_ms) = (Vec::new(), now_ms());
     while let Some(home) = waiting.pop() {
-        let mut dir = String::new();
-        let execute = |w: &mut World| {
-            dir = w.new_name("result");
-            w.at_home(home, format!("order execute {} --out {dir}", order.file))
-        };
-        let reply = w.outlast_faults(execute, |reply| reply.is_done || !order.is_approved);
+        let dir = w.new_name("result");
+        let execute = |w: &mut World| w.at_home(home, format!("order execute {} --out {dir}", order.file));
+        let reply = if must_execute(w, &order, home) { w.insist(execute) } else { execute(w) };
+        if !reply.is_done && must_execute(w, &order, home) {
+            let what = format!("{home} cannot execute an approved order: {}", reply.last_line());
+            w.violate(Invariant::Disclosure, None, what);
+        }
         let result = w.tell_result(format!("{home} executes {}", order.file), &reply);
         w.model.order_results.extend(result.map(|()| dir.clone()));
         let out = format!("{dir}.json");
         dirs.push(dir);
         let opened =
             w.quorate(format!("order open-result {} --key court.key --out {out}", dirs.join(" ")));
+        if reply.is_done && !opened.is_done {
+            let what = format!("the court cannot open its result: {}", opened.last_line());
+            w.violate(Invariant::Disclosure, None, what);
+        }
         let disclosed = std::fs::read_to_string(out).ok()?;
         w.check_deleted_is_hidden("a court", &disclosed, began_ms);
         let all = 0..w.model.chats.len();
@@ -174,10 +181,23 @@ pub fn execute_order(w: &mut World) -> Option<()> {
     Some(())
 }
 
+/// Whether an order is certainly in force, and nothing but faults can be in its way.
+fn must_execute(w: &World, order: &Order, home: &str) -> bool {
+    let is_intact = |chat: &ChatNo| w.model.chats[*chat].is_live && !w.model.chats[*chat].is_forfeit;
+    order.is_approved
+        && (COOL_OFF_MS..ORDER_LIFE_MS - DAY_MS).contains(&now_ms().saturating_sub(order.opened_ms))
+        && order.chats.iter().all(is_intact)
+        && !(w.model.may_be_frozen || w.model.hostile.is_some() || w.model.is_rolled_back(home))
+}
+
 /// Checks that a home's result has each kept message and file of the order's chats and dates.
 fn check_court_has_all(w: &mut World, order: &Order, home: &str, disclosed: &str) {
-    let is_open = ["still_written", "outside_there"].iter().any(|why| disclosed.contains(why));
+    let result: serde_json::Value = serde_json::from_str(disclosed).unwrap();
+    let manifests = ["manifests", "object_manifests"].iter().flat_map(|list| result[list].as_array());
+    let manifests = Vec::from_iter(manifests.flatten().map(ToString::to_string));
     for chat in w.live_chats_at(home).into_iter().filter(|chat| order.chats.contains(chat)) {
+        let mut of_chat = manifests.iter().filter(|text| text.contains(&w.chat_id(chat)));
+        let is_open = of_chat.any(|text| text.contains("still_written") || text.contains("outside_there"));
         // The result says so if it withholds an epoch that can still be in use.
         let due_ms = if is_open { now_ms() - EPOCH_MS_MAX } else { u64::MAX };
         // The home dates a message by the custodians' clocks.

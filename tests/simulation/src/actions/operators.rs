@@ -4,8 +4,7 @@ use super::HOME_COPY;
 use super::charter::{accept_everywhere, revise_everywhere, write_revision};
 use super::officers::DOCUMENTS;
 use super::users::pick_item;
-use super::waiting::{end_incidents, wait_for_calm};
-use crate::commands::Reply;
+use super::waiting::end_incidents;
 use crate::deployment::{
     DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, SPARE, SimulatedNode, replace_dir,
 };
@@ -13,6 +12,7 @@ use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::{COPY_SITE, Host, empty_dir, now_ms};
 use crate::model::{Home, MoveStage, Replacement};
 use crate::violation::Invariant;
+use crate::world::commands::Reply;
 use crate::world::{SETTLE_MS, World};
 use quorate_client::deployment::ClientFile;
 use quorate_deployment::layout::Layout;
@@ -58,9 +58,7 @@ pub fn transfer_leader(w: &mut World) -> Option<()> {
     let host = w.pick_host()?;
     let (cluster, id) = (w.deployment.node(host).cluster, w.deployment.node(host).id);
     (w.deployment.hosts_of(cluster).len() > 1).then_some(())?;
-    let began_ms = w.uptime_ms();
     let reply = w.quorate(format!("cluster transfer-leader {cluster} --to {id}"));
-    w.note_disruption(vec![host], began_ms);
     w.tell_result(format!("{cluster}/{id} is made the leader"), &reply)
 }
 
@@ -285,7 +283,7 @@ pub(super) fn revise_policy(w: &mut World, is_lost: bool) -> Option<&'static str
     if is_lost {
         // The outbox must deliver all shares first, or the loss is more than the policy survives.
         w.run_for(MINUTE_MS);
-        wait_for_calm(w, MINUTE_MS);
+        w.wait_for_calm(MINUTE_MS);
         w.check_releases_are_logged();
         w.deployment.remove_cluster(old);
         w.model.forget_misdeeds_of(old);
@@ -346,7 +344,7 @@ pub fn follow_move(w: &mut World, counts: bool) {
     }
     if replacement.moving.is_empty() {
         replacement.stage = MoveStage::Finished;
-    } else if let Some(what) = waiting.filter(|_| counts && !w.nemesis.is_on()) {
+    } else if let Some(what) = waiting.filter(|_| counts) {
         replacement.waits += 1;
         if replacement.waits == INSPECTIONS_WAITING_MAX {
             w.violate(Invariant::Progress, None, what);
@@ -448,7 +446,7 @@ pub fn audit(w: &mut World) -> Option<()> {
     update_auditor(w);
     let results =
         String::from_iter(w.model.order_results.drain(..).map(|dir| format!(" --result {dir}")));
-    let mut is_first = true;
+    let (mut is_first, fault_chance) = (true, w.nemesis.rates.fault_chance);
     loop {
         let began_ms = w.uptime_ms();
         let reply = run_audit(w, &w.homes(), "audits", results.clone());
@@ -461,15 +459,12 @@ pub fn audit(w: &mut World) -> Option<()> {
             &reply,
             std::mem::take(&mut is_first) || w.is_disturbed(began_ms, CATCH_UP_MS),
         ) {
+w.nemesis.rates.fault_chance = fault_chance;
             return Some(());
         }
-        w.act_alone();
+ w.nemesis.rates.fault_chance /= 2.0;
+       w.act_alone();
         w.run_for(CATCH_UP_MS);
-        wait_for_calm(w, CATCH_UP_MS);
+        w.wait_for_calm(CATCH_UP_MS);
     }
-}
-
-pub fn report(w: &mut World) -> Option<()> {
-    audit(w);
-    super::evidence::write_report(w)
 }

@@ -1,19 +1,16 @@
 //! The beginning and the end of a run, the passing of time, and the upkeep that time needs.
 
 use super::faults::copy_disks_of;
-use super::operators::{self, AUDITOR};
-use super::waiting::{calm_down, end_incidents, jump, let_hours_pass, wait_until_ready};
-use super::{AUTHORITIES, HOME_COPY, charter, inbox, members, officers, settings, users};
-use crate::deployment::{DAY_MS, DIR, HOUR_MS, SECOND_MS};
+use super::renewals::renew;
+use super::waiting::{calm_down, end_incidents, let_hours_pass, wait_until_ready};
+use super::{HOME_COPY, charter, inbox, members, officers, operators, settings, users};
+use crate::deployment::{DAY_MS, HOUR_MS, SECOND_MS};
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::now_ms;
 use crate::model::{Fate, MoveStage};
-use crate::nemesis::Rates;
 use crate::violation::Invariant;
 use crate::world::World;
-
-const CERTIFICATE_LIFE_MS: u64 = 85 * DAY_MS;
-const STATEMENT_KEY_LIFE_MS: u64 = 330 * DAY_MS;
+use crate::world::nemesis::Rates;
 
 /// Starts all nodes, and creates three users, who have a group at each home.
 pub fn set_up(w: &mut World) -> Option<()> {
@@ -52,13 +49,13 @@ pub fn pass_hours(w: &mut World) -> Option<()> {
 /// Lets the requests that are on their way end, and then skips more than a day.
 fn pass_a_day(w: &mut World) {
     w.run_for(2 * SECOND_MS);
-    jump(w, DAY_MS + HOUR_MS);
+    w.jump(DAY_MS + HOUR_MS);
 }
 
 /// Checks the invariants that need no action. Returns whether deletions or a move still wait.
 fn inspect(w: &mut World) -> bool {
     end_incidents(w);
-    super::nodes::replace_broken(w);
+    super::nodes::replace_rotten(w);
     super::status::check_replicas(w);
     charter::accept_everywhere(w);
     w.check_chats();
@@ -87,8 +84,11 @@ fn inspect(w: &mut World) -> bool {
 
 pub fn pass_weeks(w: &mut World) -> Option<()> {
     inspect(w);
+    if w.nemesis.is_on() && w.chance(0.3) {
+        operators::back_up(w);
+    }
     if w.nemesis.is_on() && w.chance(0.2) {
-        operators::report(w);
+        super::evidence::report(w);
     }
     if w.chance(0.3) {
         let home = w.pick_any_home();
@@ -101,58 +101,9 @@ pub fn pass_weeks(w: &mut World) -> Option<()> {
     }
     // Two jumps, so that work which waits for a day is done before the weeks have passed.
     pass_a_day(w);
-    jump(w, ms - DAY_MS);
+    w.jump(ms - DAY_MS);
     w.tell(format!("{} days have passed", ms / DAY_MS));
     Some(())
-}
-
-/// Renews the credentials if the devices would expire within `ms`.
-pub(super) fn renew_if_due(w: &mut World, ms: u64) {
-    if now_ms() + ms >= w.model.devices_renewed_ms + super::waiting::DEVICE_LIFE_MS {
-        end_incidents(w);
-        renew(w, super::waiting::DEVICE_LIFE_MS);
-    }
-}
-
-/// Renews the credentials of people and authorities that would expire within `ms`.
-///
-/// Nodes must renew their own certificates.
-fn renew(w: &mut World, ms: u64) {
-    let is_due = |renewed_ms: &mut u64, life_ms: u64| {
-        (*renewed_ms + life_ms < now_ms() + ms + 5 * DAY_MS)
-            .then(|| *renewed_ms = now_ms())
-            .is_some()
-    };
-    let clusters = [w.custodians(), w.homes()].concat();
-    let mut replies = Vec::new();
-    if is_due(&mut w.model.operators_renewed_ms, CERTIFICATE_LIFE_MS) {
-        replies.extend(
-            clusters.iter().map(|name| w.insist(|w| w.as_company(name, "person renew operator"))),
-        );
-        w.tell("the operators' certificates are renewed");
-    }
-    if is_due(&mut w.model.statement_keys_renewed_ms, STATEMENT_KEY_LIFE_MS) {
-        replies
-            .extend(AUTHORITIES.map(|name| {
-                w.insist(|w| w.quorate(format!("identity rotate --dir {DIR}/{name}")))
-            }));
-        w.run_for(10 * SECOND_MS);
-        super::wait_for_calm(w, crate::deployment::MINUTE_MS);
-        // The users read the descriptors in a home's directory, which this updates.
-        replies.extend(
-            w.homes().into_iter().map(|home| w.insist(|w| w.as_company(home, "setup push"))),
-        );
-        w.tell("the authorities rotate their statement keys");
-    }
-    w.model.devices_renewed_ms = now_ms();
-    let active =
-        w.model.users.iter().filter(|user| user.is_active).map(|user| user.keystore.clone());
-    for keystore in Vec::from_iter(active.chain([format!("{DIR}/keystores/{AUDITOR}")])) {
-        replies.push(w.insist(|w| w.quorate(format!("--keystore {keystore} device renew"))));
-    }
-    if let Some(reply) = replies.iter().find(|reply| !reply.is_done) {
-        w.violate(Invariant::Progress, None, format!("a renewal fails: {}", reply.last_line()));
-    }
 }
 
 /// Stops the random faults, lets all pending work end, and checks every invariant once more.
@@ -160,7 +111,7 @@ pub fn end_of_life(w: &mut World) -> Option<()> {
     w.set_rates(Rates::default());
     calm_down(w);
     renew(w, 0);
-    for round in 0..=INSPECTIONS_WAITING_MAX {
+    for round in 0..=INSPECTIONS_WAITING_MAX + 1 {
         let is_misdeed_recent = w.model.misdeeds.iter().any(|misdeed| misdeed.due_ms > now_ms());
         // The first round always waits, because custodians delay some destructions by a day.
         if !inspect(w) && !is_misdeed_recent && round > 0 {

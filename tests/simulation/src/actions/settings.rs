@@ -1,10 +1,10 @@
 //! Drafts and contacts, and the check that exactly the saved ones are listed.
 
-use crate::commands::Reply;
 use crate::machine::now_ms;
 use crate::model::{Fate, Setting, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::Reply;
 
 const KINDS: [&str; 2] = ["contact", "draft"];
 

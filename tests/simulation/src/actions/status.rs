@@ -1,9 +1,9 @@
 //! Checks that what the status calls `ok` works.
 
 use super::hostile::{ask_many, grant_of, release_request};
-use crate::nemesis::RECOVERY_MS;
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::nemesis::RECOVERY_MS;
 use quorate_authz::grant::GrantRefusal;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest, Refusal, ShareResult};
 use std::collections::BTreeMap;

@@ -1,14 +1,13 @@
 //! What users do with messages, files, devices and accounts.
 
-use crate::deployment::{DAY_MS, DIR};
+use crate::deployment::{DAY_MS, DIR, files_in};
 use crate::machine::now_ms;
 use crate::model::{Chat, ChatNo, Fate, Item, LostDevice, User, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::Keystore;
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 const USERS_MAX: usize = 6;
 const LIVE_CHATS_MAX: usize = 4;
@@ -165,7 +164,12 @@ pub fn download(w: &mut World) -> Option<()> {
     w.tell_result(format!("the creator of chat {chat} downloads {}", item.text), &reply)
 }
 
-pub fn download_file(w: &mut World, chat: ChatNo, name: &str, id: &str) -> crate::commands::Reply {
+pub fn download_file(
+    w: &mut World,
+    chat: ChatNo,
+    name: &str,
+    id: &str,
+) -> crate::world::commands::Reply {
     let (out, creator) = (w.new_name("download"), w.model.chats[chat].creator);
     let reply =
         w.as_user(creator, format!("object get {} {id} --out {out} --quiet", w.chat_id(chat)));
@@ -244,12 +248,6 @@ pub(super) fn export_of(w: &mut World, user: UserNo) -> Option<()> {
         }
     }
     result
-}
-
-/// Lists the files below a directory, which need not exist.
-pub fn files_in(dir: &Path) -> BTreeSet<PathBuf> {
-    let paths = fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
-    paths.flat_map(|path| if path.is_dir() { files_in(&path) } else { [path].into() }).collect()
 }
 
 /// Joins the contents of all files below a directory.

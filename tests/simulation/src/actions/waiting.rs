@@ -1,12 +1,11 @@
 //! Waits for faults to pass, moves the clocks, and ends what people have caused.
 
 use super::HOME_COPY;
-use super::status::check_status;
 use crate::deployment::{DAY_MS, DRILL, HOUR_MS, MINUTE_MS, SECOND_MS};
 use crate::machine::now_ms;
-use crate::nemesis::RECOVERY_MS;
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::nemesis::RECOVERY_MS;
 use quorate_custody::FreezeOrigin;
 use quorate_protocol::peer::FreezeScope;
 
@@ -15,23 +14,10 @@ const READY_MS_MAX: u64 = 3 * MINUTE_MS;
 /// The lifetime of a device, less a margin.
 pub const DEVICE_LIFE_MS: u64 = 28 * DAY_MS;
 
-/// Waits until there has been no fault for `calm_ms`. The next command can bring a new one.
-pub fn wait_for_calm(w: &mut World, calm_ms: u64) {
-    while w.calm_ms() < Some(calm_ms) {
-        w.run_for(100);
-        if w.logs.ahead_ms() > 0 && w.faultless_ms() >= Some(RECOVERY_MS) {
-            // The time of a log never goes back, so the true time must pass the wrong one.
-            check_status(w);
-            w.tell(format!("everybody waits {} s for the time of a log", w.logs.ahead_ms() / 1000));
-            jump(w, w.logs.ahead_ms());
-        }
-    }
-}
-
 /// Lets the present faults, freezes and attacks pass, and waits until all nodes are ready.
 pub fn calm_down(w: &mut World) -> Option<()> {
     end_incidents(w);
-    wait_for_calm(w, RECOVERY_MS / 2);
+    w.wait_for_calm(RECOVERY_MS / 2);
     w.model.chats.iter_mut().for_each(|chat| chat.may_be_cleared = false);
     w.tell("everybody has waited for the end of the faults");
     wait_until_ready(w)
@@ -57,24 +43,15 @@ pub fn wait_until_ready(w: &mut World) -> Option<()> {
             w.violate(Invariant::Progress, None, what);
             return None;
         }
-        wait_for_calm(w, 0);
+        w.wait_for_calm(0);
     }
 }
 
 pub fn let_hours_pass(w: &mut World, hours: u64) -> Option<()> {
     (now_ms() + hours * HOUR_MS < w.model.devices_renewed_ms + DEVICE_LIFE_MS).then_some(())?;
-    jump(w, hours * HOUR_MS);
+    w.jump(hours * HOUR_MS);
     w.tell(format!("{hours} hours have passed"));
     Some(())
-}
-
-/// Moves all clocks, and lets the nodes notice that their connections and leaders are stale.
-pub(super) fn jump(w: &mut World, ms: u64) {
-    w.copy_new_entries();
-    w.deployment.machines.jump(ms);
-    w.note_disruption(w.all_hosts(), w.uptime_ms());
-    w.risk_fault(w.nemesis.rates.fault_chance);
-    w.run_for(5 * SECOND_MS);
 }
 
 /// Ends the attack of the hostile party, the outages of buckets, and all freezes. Faults go on.
@@ -92,7 +69,7 @@ pub fn end_incidents(w: &mut World) {
     w.model.freezes.clear();
     if std::mem::take(&mut w.model.may_be_frozen) {
         // A freeze whose command failed may still be on its way.
-        wait_for_calm(w, 2 * SECOND_MS);
+        w.wait_for_calm(2 * SECOND_MS);
         if w.insist_until(thaw_all, Option::is_none).is_some() {
             w.violate(Invariant::Progress, None, "officers cannot end a freeze");
         }

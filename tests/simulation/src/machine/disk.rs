@@ -24,7 +24,10 @@ pub(super) static DISKS: Mutex<BTreeMap<Pid, Disk>> = Mutex::new(BTreeMap::new()
 /// The entries of a directory. An open file outlives its removal, and keeps its inode's number.
 type Listing = BTreeMap<OsString, File>;
 
-struct UnsyncedFile {
+/// By inode.
+pub(super) type UnsyncedFiles = BTreeMap<u64, UnsyncedFile>;
+
+pub(super) struct UnsyncedFile {
     /// The process may have opened it only for writing.
     reader: File,
     synced_len: usize,
@@ -35,7 +38,7 @@ struct UnsyncedFile {
 /// How a process dies.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Death {
-    /// As by `kill -9`: the kernel still writes everything.
+    /// As by `kill -9`: the kernel keeps everything, until a power cut.
     Kill,
     PowerCut,
 }
@@ -43,14 +46,13 @@ pub enum Death {
 #[derive(Default)]
 pub(super) struct Disk {
     dir: PathBuf,
-    /// By inode.
-    files: BTreeMap<u64, UnsyncedFile>,
+    files: UnsyncedFiles,
     /// By inode: the directory, and its entries at its last sync.
     dirs: BTreeMap<u64, (File, Listing)>,
     /// How many syncs succeed before the process dies in one.
     pub fatal_sync: Option<(u32, Death)>,
-    /// Whether the copy has been made, so that later writes do not count.
-    is_copied: bool,
+    /// What is still not synced in the copy. Once that exists, later writes do not count.
+    copied: Option<UnsyncedFiles>,
 }
 
 fn path_of(file: &File) -> PathBuf {
@@ -67,10 +69,10 @@ fn list(dir: &File) -> Listing {
 }
 
 impl Disk {
-    /// Takes everything in `dir` to be synced.
-    pub fn new(dir: PathBuf) -> Self {
+    /// Takes everything in `dir` to be synced, except for what a killed process has left in `files`.
+    pub fn new(dir: PathBuf, files: UnsyncedFiles) -> Self {
         let mut unvisited = Vec::from_iter(File::open(&dir));
-        let mut disk = Self { dir: std::path::absolute(dir).unwrap(), ..Self::default() };
+        let mut disk = Self { dir: std::path::absolute(dir).unwrap(), files, ..Self::default() };
         while let Some(dir) = unvisited.pop() {
             disk.sync(&dir);
             unvisited.extend(list(&dir).into_values().filter(|e| e.metadata().unwrap().is_dir()));
@@ -78,7 +80,7 @@ impl Disk {
         disk
     }
 
-    /// Remembers the bytes that a write will replace. Returns whether it makes a file longer.
+    /// Remembers the bytes that a write will replace. Returns whether the file is on this disk.
     pub fn before_write(&mut self, file: &File, offset: usize, len: usize) -> bool {
         let Some(about) = file.metadata().ok().filter(|about| about.is_file()) else {
             return false;
@@ -95,7 +97,7 @@ impl Disk {
         let existing = &mut old[..len.min(file_len.saturating_sub(offset))];
         unsynced.reader.read_exact_at(existing, offset as u64).unwrap();
         unsynced.replaced.push((offset, old));
-        offset + len > file_len
+        true
     }
 
     pub fn sync(&mut self, file: &File) {
@@ -110,43 +112,51 @@ impl Disk {
     ///
     /// The directory itself will not do: destructors write to it, and leaked handles keep it locked.
     pub fn copy_survivors(&mut self, death: Death) {
-        if !std::mem::replace(&mut self.is_copied, true) {
+        if self.copied.is_none() {
             let chance_to_survive = match death {
                 Death::Kill => 1.0,
                 Death::PowerCut => [0.0, 0.5, 0.9][rand::random_range(0..3)],
             };
             fs::create_dir_all(&self.dir).unwrap();
             let (dir, copy) = (File::open(&self.dir).unwrap(), self.dir.with_extension("copy"));
-            self.copy(&dir, &copy, &|| rand::random_bool(chance_to_survive));
+            let mut copied = UnsyncedFiles::new();
+            self.copy(&dir, &copy, &|| rand::random_bool(chance_to_survive), &mut copied);
+            copied.retain(|_, _| death == Death::Kill);
+            self.copied = Some(copied);
         }
     }
 
-    fn copy(&self, from: &File, to: &Path, survives: &dyn Fn() -> bool) {
+    fn copy(&self, from: &File, to: &Path, survives: &dyn Fn() -> bool, copied: &mut UnsyncedFiles) {
         let about = from.metadata().unwrap();
         if about.is_dir() {
             empty_dir(to);
             let present = survives().then(|| list(from));
             let synced = self.dirs.get(&about.ino()).map(|(_, listing)| listing);
             for (name, entry) in present.as_ref().or(synced).into_iter().flatten() {
-                self.copy(entry, &to.join(name), survives);
+                self.copy(entry, &to.join(name), survives, copied);
             }
         } else {
             let mut bytes = fs::read(path_of(from)).unwrap();
-            if let Some(unsynced) = self.files.get(&about.ino()) {
-                unsynced.undo(&mut bytes, survives);
-            }
+            let unsynced = self.files.get(&about.ino());
+            unsynced.into_iter().for_each(|unsynced| unsynced.undo(&mut bytes, survives));
             fs::write(to, bytes).unwrap();
-            File::open(to).unwrap().set_modified(about.modified().unwrap()).unwrap();
+            let reader = File::open(to).unwrap();
+            reader.set_modified(about.modified().unwrap()).unwrap();
+            if let Some(&UnsyncedFile { synced_len, ref replaced, .. }) = unsynced {
+                let inode = reader.metadata().unwrap().ino();
+                copied.insert(inode, UnsyncedFile { reader, synced_len, replaced: replaced.clone() });
+            }
         }
         fs::set_permissions(to, about.permissions()).unwrap();
     }
 
-    /// Replaces the contents of the directory with the copy.
-    pub fn put_survivors_back(self) {
+    /// Replaces the contents of the directory with the copy. Returns what a later power cut can still lose.
+    pub fn put_survivors_back(self) -> UnsyncedFiles {
         empty_dir(&self.dir);
         for entry in fs::read_dir(self.dir.with_extension("copy")).unwrap().map(Result::unwrap) {
             fs::rename(entry.path(), self.dir.join(entry.file_name())).unwrap();
         }
+self.copied.unwrap()
     }
 }
 

@@ -85,8 +85,8 @@ pub(super) fn capture(pid: Pid, stream: usize, bytes: &[u8]) -> bool {
 pub(super) fn admit_write(pid: Pid, file: &File, offset: usize, len: usize) -> bool {
     // The disks are locked while they write a copy.
     let Some(mut disks) = DISKS.try_lock() else { return true };
-    let grows = disks.get_mut(&pid).is_some_and(|disk| disk.before_write(file, offset, len));
-    !grows || Kernel.disk_bytes().1 > 0
+    let is_on_disk = disks.get_mut(&pid).is_some_and(|disk| disk.before_write(file, offset, len));
+    !is_on_disk || Kernel.disk_bytes().1 > 0
 }
 
 /// Makes a file or a directory durable. Returns false if the process dies instead.

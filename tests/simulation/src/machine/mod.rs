@@ -13,7 +13,7 @@ pub use libc_overrides::{
 };
 pub use network::{COPY_SITE, Host};
 
-use disk::{DISKS, Disk};
+use disk::{DISKS, Disk, UnsyncedFiles};
 use futures::FutureExt;
 use kernel::OUTPUTS;
 use network::NETWORK;
@@ -46,7 +46,7 @@ pub struct Conditions {
     /// Machines whose processes do not run.
     pub paused: BTreeSet<Host>,
     pub stalled_disks: BTreeSet<Host>,
-    /// The space on disks that other programs have filled. At 0, no file can grow.
+    /// The space on disks that other programs have filled. At 0, every write fails, as on Btrfs or ZFS.
     pub free_bytes: BTreeMap<Host, u64>,
     /// The chance that a process misses its turn, or that a disk takes until the next tick.
     pub lag_chance: f64,
@@ -64,6 +64,8 @@ pub struct Machines {
     runnable: BTreeSet<Pid>,
     last_pid: Pid,
     jumped_ms: u64,
+    /// What the killed node of each machine has written, but not synced.
+    unsynced: BTreeMap<Host, UnsyncedFiles>,
 }
 
 /// Returns the machine whose code is running.
@@ -86,8 +88,8 @@ impl Machines {
     pub fn new(seed: u64) -> Self {
         libc_overrides::take_over(seed);
         quorate_platform::simulate(&kernel::Kernel);
-        let (processes, runnable) = Default::default();
-        Self { processes, runnable, last_pid: 0, jumped_ms: 0 }
+        let (processes, runnable, unsynced) = Default::default();
+        Self { processes, runnable, last_pid: 0, jumped_ms: 0, unsynced }
     }
 
     /// Creates a process without a main function. `polls_files` enables tokio's I/O driver.
@@ -99,12 +101,17 @@ impl Machines {
 
     /// Puts the directory `dir` of a process on a simulated disk.
     pub fn mount(&mut self, pid: Pid, dir: PathBuf) {
-        DISKS.lock().insert(pid, Disk::new(dir));
+        let unsynced = self.unsynced.remove(&self.processes[&pid].host).unwrap_or_default();
+DISKS.lock().insert(pid, Disk::new(dir, unsynced));
     }
 
     /// Lets a process with a disk complete `count` syncs, and die in the next one.
     pub fn crash_in_sync(&mut self, pid: Pid, count: u32, death: Death) {
         DISKS.lock().get_mut(&pid).unwrap().fatal_sync = Some((count, death));
+    }
+
+    pub fn cancel_crashes_in_syncs(&mut self) {
+        DISKS.lock().values_mut().for_each(|disk| disk.fatal_sync = None);
     }
 
     /// Keeps what a process prints, for [`Self::take_output`].
@@ -116,10 +123,6 @@ impl Machines {
     pub fn take_output(&mut self, pid: Pid) -> [String; 2] {
         let outputs = OUTPUTS.lock().remove(&pid).unwrap();
         outputs.map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-    }
-
-    pub fn is_alive(&self, pid: Pid) -> bool {
-        self.processes.contains_key(&pid)
     }
 
     /// Starts `main` in a process. The tasks that it spawns run until the process is killed.
@@ -152,9 +155,10 @@ impl Machines {
         NETWORK.lock().close_all(pid);
         let mut disk = DISKS.lock().remove(&pid);
         disk.iter_mut().for_each(|disk| disk.copy_survivors(death));
-        NETWORK.lock().running = (pid, process.host);
+        let host = process.host;
+NETWORK.lock().running = (pid, host);
         libc_overrides::take_turn(pid, 0, || process.kill(owned));
-        disk.into_iter().for_each(Disk::put_survivors_back);
+        self.unsynced.extend(disk.map(|disk| (host, disk.put_survivors_back())));
     }
 
     /// Advances to the next packet or tick, and runs the processes that it concerns, in random order.

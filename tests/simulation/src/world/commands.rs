@@ -1,11 +1,10 @@
 //! Runs people's commands: beside each other, under faults, and again if they must succeed.
 
-use crate::actions::wait_for_calm;
 use crate::deployment::{CLIENT, COMMAND_MS_MAX, DIR, SECOND_MS};
 use crate::machine::{Death, Host, Pid, Returned, now_ms};
 use crate::model::UserNo;
-use crate::nemesis::RECOVERY_MS;
 use crate::world::World;
+use crate::world::nemesis::RECOVERY_MS;
 use quorate_client::Failure;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -187,13 +186,16 @@ impl World {
         mut attempt: impl FnMut(&mut Self) -> T,
         is_expected: impl Fn(&T) -> bool,
     ) -> T {
-        let mut pause_ms = SECOND_MS;
+        let (mut pause_ms, fault_chance) = (SECOND_MS, self.nemesis.rates.fault_chance);
         loop {
             let (began_ms, result) = (self.uptime_ms(), attempt(self));
             if is_expected(&result) || !self.is_disturbed(began_ms, RECOVERY_MS) {
+self.nemesis.rates.fault_chance = fault_chance;
                 return result;
             }
-            wait_for_calm(self, pause_ms);
+            // Otherwise a crash would sooner or later cure a node that hangs.
+            self.nemesis.rates.fault_chance /= 2.0;
+            self.wait_for_calm(pause_ms);
             pause_ms = RECOVERY_MS.min(4 * pause_ms);
         }
     }

@@ -9,8 +9,7 @@ mod rates;
 
 pub use rates::{FaultKind, Rates};
 
-use crate::actions::files_in;
-use crate::deployment::{CLIENT, SECOND_MS};
+use crate::deployment::{CLIENT, SECOND_MS, files_in};
 use crate::machine::{CRASHED, Conditions, Death, Host, Pid};
 use crate::violation::Invariant;
 use crate::world::World;
@@ -23,9 +22,6 @@ use std::os::unix::fs::FileExt;
 
 /// The time for elections, new connections and repeated requests, after a fault has ended.
 pub const RECOVERY_MS: u64 = 10 * SECOND_MS;
-
-/// The incident after which a node may serve wrong data.
-pub const ROTTEN_PAGE: &str = "a page of redb rotted";
 
 #[derive(Clone)]
 pub enum Effect {
@@ -89,6 +85,18 @@ impl Fault {
         self.from_ms + self.duration_ms
     }
 
+    /// Lists the machines that may lose or give up a reply because of it.
+    pub fn cut_off_hosts(&self) -> Vec<Host> {
+        match &self.effect {
+            Effect::Delay { .. } | Effect::Clock { .. } | Effect::Rot => Vec::new(),
+            Effect::Partition { others, .. } => {
+                let smaller = if others.len() < self.hosts.len() { others } else { &self.hosts };
+                smaller.clone()
+            }
+            _ => self.hosts.clone(),
+        }
+    }
+
     fn apply_to(&self, conditions: &mut Conditions) {
         for &host in &self.hosts {
             match &self.effect {
@@ -125,6 +133,8 @@ pub struct Nemesis {
     past: Vec<Fault>,
     /// The node with damaged data, until an operator replaces it, and whether it has stopped.
     pub rotten: Option<(Host, bool)>,
+    /// Whether that damage is in the state store.
+    pub is_rot_in_page: bool,
     /// The faults of the present step that struck while a command ran.
     pub hits: Vec<FaultKind>,
 }
@@ -133,7 +143,7 @@ impl Nemesis {
     pub fn new() -> Self {
         let (rates, strikes_ms, in_sync, active, studied, past, rotten, hits) = Default::default();
         let rng = ChaCha8Rng::seed_from_u64(0);
-        Self { rates, rng, strikes_ms, in_sync, active, studied, past, rotten, hits }
+        Self { rates, rng, strikes_ms, in_sync, active, studied, past, rotten, is_rot_in_page: false, hits }
     }
 
     /// Whether random faults can strike.
@@ -159,6 +169,7 @@ impl Nemesis {
 impl World {
     pub fn set_rates(&mut self, rates: Rates) {
         self.nemesis.rates = rates;
+        self.deployment.machines.cancel_crashes_in_syncs();
         self.update_conditions();
     }
 
@@ -304,7 +315,7 @@ impl World {
     fn rot(&mut self, host: Host) {
         let (files, rng) =
             (files_in(&self.deployment.node(host).dir.join("data")), &mut self.nemesis.rng);
-        let is_large = |path: &&std::path::PathBuf| path.metadata().unwrap().len() > 4096;
+        let is_large = |path: &&std::path::PathBuf| path.metadata().unwrap().len() > 8192;
         let Some(path) = files.iter().filter(is_large).choose(rng) else { return };
         let used = fs::read(path).unwrap().into_iter().zip(0..).filter(|(byte, _)| *byte != 0);
         let Some((byte, at)) = Vec::from_iter(used).into_iter().choose(rng) else { return };
@@ -312,7 +323,7 @@ impl World {
         let modified = file.metadata().unwrap().modified().unwrap();
         file.write_all_at(&[byte ^ 1], at).and_then(|()| file.set_modified(modified)).unwrap();
         self.nemesis.rotten = Some((host, false));
-        self.model.incidents.extend(path.ends_with("state.redb").then_some(ROTTEN_PAGE));
+        self.nemesis.is_rot_in_page = path.ends_with("state.redb");
         self.tell(format!("byte {at} of {} has changed", path.display()));
     }
 

@@ -2,6 +2,7 @@
 
 use crate::deployment::{MINUTE_MS, SECOND_MS};
 use crate::machine::now_ms;
+use crate::violation::Invariant;
 use crate::world::World;
 use quorate_core::types::kv::KvRead;
 use quorate_log::{Entry, Log};
@@ -63,11 +64,17 @@ impl World {
         (size >= self.logs.size(custodian)).then(|| group.view(read).ok())?
     }
 
-    /// Waits until [`Self::custodian_state`] can read all custodians.
+    /// Waits until [`Self::custodian_state`] can read all honest custodians.
     pub fn wait_for_stores(&mut self) {
-        self.run_until(3 * MINUTE_MS, |w| {
-            w.custodians().into_iter().all(|at| w.custodian_state(at, |_| ()).is_some())
-        });
+        let unreadable = |w: &Self| {
+            let mut honest = w.custodians().into_iter().filter(|at| w.model.hostile != Some(at));
+            honest.find(|at| w.custodian_state(at, |_| ()).is_none())
+        };
+        self.run_until(5 * MINUTE_MS, |w| unreadable(w).is_none());
+        if let Some(custodian) = unreadable(self) {
+            let what = format!("no node of {custodian} has all entries that its log once had");
+            self.violate(Invariant::Logging, None, what);
+        }
     }
 
     pub fn follow_logs(&mut self) {

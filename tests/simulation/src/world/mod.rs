@@ -1,14 +1,17 @@
 //! The state of one run, and the helpers that its actions share.
 
-use crate::actions::MEANWHILE;
-use crate::commands::{Commands, Reply};
+pub mod commands;
+mod logs;
+pub mod nemesis;
+
 use crate::deployment::{DAY_MS, Deployment, FIRST_CUSTODIANS, SECOND_MS, SPARE};
 use crate::known::KnownFailure;
-use crate::logs::Logs;
 use crate::machine::{Host, START_MS, now_ms};
 use crate::model::{ChatNo, Home, Model, MoveStage, UserNo};
-use crate::nemesis::{Nemesis, ROTTEN_PAGE};
 use crate::violation::{Invariant, Violation};
+use commands::{Commands, Reply};
+use logs::Logs;
+use nemesis::{Nemesis, RECOVERY_MS};
 use rand::seq::IteratorRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -23,7 +26,16 @@ const ACTORS_MAX: usize = 3;
 /// After this time without a fault, the custodians have heard of every deletion.
 pub const SETTLE_MS: u64 = 15 * SECOND_MS;
 
+/// The actions that can run in the middle of another one.
+pub struct Interludes {
+    /// What other users and operators do while a command runs.
+    pub meanwhile: &'static [fn(&mut World) -> Option<()>],
+    /// What an operator does before everybody waits for a log whose time is ahead.
+    pub before_waiting: fn(&mut World) -> Option<()>,
+}
+
 pub struct World {
+    interludes: Interludes,
     pub deployment: Deployment,
     pub nemesis: Nemesis,
     pub commands: Commands,
@@ -51,9 +63,11 @@ impl World {
         deployment: Deployment,
         homes: &[&'static str],
         tolerated: Vec<KnownFailure>,
+        interludes: Interludes,
     ) -> Self {
         let homes = homes.iter().map(|home| (*home, Home::default())).collect();
         Self {
+            interludes,
             deployment,
             nemesis: Nemesis::new(),
             commands: Commands::default(),
@@ -97,7 +111,7 @@ impl World {
         let choices = ChaCha8Rng::from_rng(&mut self.nemesis.rng);
         let own = (std::mem::replace(&mut self.choices, choices), self.last_chat, self.last_user);
         self.idle_actors -= 1;
-        self.pick(MEANWHILE).unwrap()(self);
+        self.pick(self.interludes.meanwhile).unwrap()(self);
         self.idle_actors += 1;
         (self.choices, self.last_chat, self.last_user) = own;
     }
@@ -126,6 +140,31 @@ impl World {
 
     pub fn run_for(&mut self, ms: u64) {
         self.run_until(ms, |_| false);
+    }
+
+    /// Waits until there has been no fault for `calm_ms`. The next command can bring a new one.
+    pub fn wait_for_calm(&mut self, calm_ms: u64) {
+        while self.calm_ms() < Some(calm_ms) {
+            self.run_for(100);
+            if self.logs.ahead_ms() > 0 && self.faultless_ms() >= Some(RECOVERY_MS) {
+                // The time of a log never goes back, so the true time must pass the wrong one.
+                (self.interludes.before_waiting)(self);
+                self.tell(format!(
+                    "everybody waits {} s for the time of a log",
+                    self.logs.ahead_ms() / 1000
+                ));
+                self.jump(self.logs.ahead_ms());
+            }
+        }
+    }
+
+    /// Moves all clocks, and lets the nodes notice that their connections and leaders are stale.
+    pub fn jump(&mut self, ms: u64) {
+        self.copy_new_entries();
+        self.deployment.machines.jump(ms);
+        self.note_disruption(self.all_hosts(), self.uptime_ms());
+        self.risk_fault(self.nemesis.rates.fault_chance);
+        self.run_for(5 * SECOND_MS);
     }
 
     pub fn all_hosts(&self) -> Vec<Host> {
@@ -278,7 +317,9 @@ impl World {
     pub fn violate(&mut self, invariant: Invariant, chat: Option<ChatNo>, what: impl Display) {
         let mut incidents =
             chat.map_or(&self.model.incidents, |chat| &self.model.chats[chat].incidents).clone();
-        incidents.extend(self.model.incidents.get(ROTTEN_PAGE));
+        if self.nemesis.rotten.is_some() && self.nemesis.is_rot_in_page {
+incidents.insert("a page of redb rotted");
+}
         let mut what = what.to_string();
         if !incidents.is_empty() {
             what +=
