@@ -3,7 +3,7 @@
 //! The home's operator fetches the encrypted chunks, and their keys encrypted for the recipient. The
 //! recipient decrypts all of them or none.
 
-use super::parts::{PARTS_MAX, altered, begin_dir, finish_dir, read_parts};
+use super::parts::{PARTS_MAX, PartialDir, altered, read_parts};
 use super::statements::wrong;
 use crate::commands::Context;
 use crate::progress::Progress;
@@ -168,10 +168,9 @@ pub(crate) fn write(
     if objects.is_empty() {
         return Ok(Vec::new());
     }
-    let (files, partial) = (files_of(out), out.with_extension("partial"));
-    begin_dir(&partial, &files)?;
-    let written = objects.iter().map(|(dir, o)| decrypt_object(dir, o, &partial)).collect();
-    finish_dir(&partial, &files, written)
+    let partial = PartialDir::begin(&files_of(out))?;
+    let written = objects.iter().map(|(dir, o)| decrypt_object(dir, o, &partial.path)).collect();
+    partial.finish(written)
 }
 
 fn decrypt_object(dir: &Path, object: &DisclosedObject, to: &Path) -> Result<ObjectFile, Failure> {

@@ -5,7 +5,7 @@
 //! them or none: a result that anybody changed is refused.
 
 use super::objects::{self, ObjectCounts, ObjectFile, Source};
-use super::parts::{PARTS_MAX, altered, begin_dir, finish_dir, read_parts};
+use super::parts::{PARTS_MAX, PartialDir, altered, read_parts};
 use super::statements::{deployment_id, load, wrong};
 use crate::audit::results::home_of;
 use crate::audit::text::AUTHORSHIP;
@@ -116,10 +116,9 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
     let charter = deployment.charter(context.global.trust.as_deref()).ok().flatten();
     let others = charter.iter().flat_map(|charter| charter.homes()).map(|d| d.id.as_str());
     let others = Vec::from_iter(others.filter(|name| name != home));
-    let partial = with_suffix(&args.out, ".partial");
-    begin_dir(&partial, &args.out)?;
-    let fetched = fetch(&partial, &envelope, &id, context).await;
-    let kept = finish_dir(&partial, &args.out, fetched)?;
+    let partial = PartialDir::begin(&args.out)?;
+    let fetched = fetch(&partial.path, &envelope, &id, context).await;
+    let kept = partial.finish(fetched)?;
     let ResultCounts { parts, records, objects: ObjectCounts { objects, bytes, .. }, .. } = kept;
     let withheld = kept.withheld + kept.objects.withheld;
     let value = serde_json::json!({

@@ -171,7 +171,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     ] {
         assert!(alone.err.contains(said), "{said} is not in {alone:?}");
     }
-    assert!(!dir.exists() && !scratch.join("result.partial").exists());
+    assert!(!dir.exists() && !scratch.join(".quorate-result.partial").exists());
 
     approve(&mut world, &officers, "is", &id);
     let answer = eventually(BACK_MAX, || {
