@@ -122,6 +122,15 @@ impl GroupLog {
         MetaBody { vote: self.vote.clone(), committed: self.committed, purged: self.purged_on_disk }
     }
 
+    /// Forgets the committed position unless the log has that entry. The leader repeats it.
+    ///
+    /// A record has the position that was newest when it was written, so it can precede the entry,
+    /// and outlive it in a crash. An equal position implies an equal log up to there (Raft, §5.3).
+    pub fn forget_commit_of_lost_entry(&mut self) {
+        let mut stored = self.entries.iter().rev().map(|c| c.header.pos).chain(self.purged);
+        self.committed = self.committed.filter(|committed| stored.any(|pos| pos == *committed));
+    }
+
     fn next_index(&self) -> Option<u64> {
         self.entries.back().map(|c| c.header.pos.index + 1)
     }

@@ -210,6 +210,7 @@ pub fn recover(disk: &dyn Disk, dir: &Path) -> Result<RecoveredLog, WalError> {
         let (offset, seq) = (scan.state.active_len, scan.state.next_seq);
         return Err(WalError::Damaged { file, offset, seq, durable: ledger.durable });
     }
+    scan.state.groups.values_mut().for_each(GroupLog::forget_commit_of_lost_entry);
     // The data may have come from the page cache. Sync it before relying on it.
     if let Some((n, f)) = scan.state.files.last_key_value() {
         f.sync_data().map_err(|e| WalError::io("sync", &segment_path(dir, *n), e))?;

@@ -550,3 +550,16 @@ fn appends_with_a_gap_are_refused() {
     let e = g.append(vec![entry(1, 3, b"x")], Box::new(|_| {})).unwrap_err();
     assert!(matches!(e, WalError::Order(_)), "{e}");
 }
+
+#[test]
+fn a_committed_position_survives_only_with_its_entry() {
+    for (committed, is_stored) in [(pos(1, 1), true), (pos(1, 3), false), (pos(2, 2), false)] {
+        let disk = TestDisk::default();
+        let g = open(&disk).unwrap().group(0);
+        append(&g, vec![entry(1, 1, b"a"), entry(1, 2, b"b")]);
+        g.set_committed(Some(committed)).unwrap();
+        vote(&g, b"v");
+        drop(g);
+        assert_eq!(open(&disk).unwrap().group(0).committed(), is_stored.then_some(committed));
+    }
+}
