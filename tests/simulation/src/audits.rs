@@ -3,7 +3,6 @@
 //! An event explains only the findings that cite its own entries or keys.
 
 use crate::deployment::{DAY_MS, SECOND_MS, THRESHOLD, site_of};
-use std::collections::BTreeSet;
 use crate::machine::{Host, now_ms};
 use crate::model::{Citation, Misdeed, MoveStage};
 use crate::violation::Invariant;
@@ -14,6 +13,7 @@ use quorate_core::types::KeyId;
 use quorate_custody::ShareRow;
 use serde::Deserialize;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 pub const NO_RECEIPT: &str = "release_without_receipt";
@@ -69,7 +69,8 @@ impl World {
         let home = seen.entry.home.as_ref()?.as_str();
         let asker = Host { site: site_of(home), number: seen.entry.event.release()?.node as u8 };
         let faults = self.nemesis.history().filter(|fault| {
-            fault.from_ms <= seen.seen_ms + RECEIPT_MS_MAX && seen.seen_ms <= fault.until_ms() + RECOVERY_MS / 2
+            fault.from_ms <= seen.seen_ms + RECEIPT_MS_MAX
+                && seen.seen_ms <= fault.until_ms() + RECOVERY_MS / 2
         });
         let hit = BTreeSet::from_iter(faults.flat_map(Fault::cut_off_hosts));
         let hit_at = |cluster| hit.iter().filter(|host| host.site == site_of(cluster)).count();
@@ -191,7 +192,9 @@ impl World {
         for gap in report["inconclusive"].as_array().unwrap() {
             let [check, whom, what] =
                 ["check", "whom", "what"].map(|name| gap[name].as_str().unwrap());
-            if !self.is_about_rolled_back_home(whom, what) {
+            // These tests go through a home, which may still ask a custodian that is gone.
+            let uses_old_policy = ["drill", "possession"].contains(&check) && self.model.has_rolled_back_home() && self.former_custodian().is_some();
+            if !uses_old_policy && !self.is_about_rolled_back_home(whom, what) {
                 passing.push((
                     Invariant::HonestAudit,
                     format!("the audit cannot check {check} of {whom}: {what}"),

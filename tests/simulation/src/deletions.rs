@@ -85,7 +85,8 @@ impl World {
 
     /// Whether the custodians' stores could open a key of a deletion when the audit began.
     fn is_still_readable(&self, statement: &StatementHash) -> bool {
-        let entries = self.logs.entries.values().flat_map(|log| log.values().map(|seen| &seen.entry));
+        let entries =
+            self.logs.entries.values().flat_map(|log| log.values().map(|seen| &seen.entry));
         let mut keys = Vec::new();
         for entry in entries {
             let authority = match &entry.event {
@@ -109,6 +110,9 @@ impl World {
     /// Clocks jump by weeks, so an honest home can be late. A hostile one never meant to finish.
     pub fn is_truly_unfinished(&self, finding: &Finding) -> bool {
         let mut known = self.model.waiting_deletions.keys().chain(&self.model.misused_deletions);
-        finding.code == UNFINISHED && known.any(|hash| finding.what.contains(&hash.to_string()) && self.is_still_readable(hash))
+        finding.code == UNFINISHED
+            && known.any(|hash| {
+                finding.what.contains(&hash.to_string()) && self.is_still_readable(hash)
+            })
     }
 }

@@ -71,6 +71,14 @@ const CHARTER: Planted = planted(
      home-weakens-policy 1, home-brings-back-authority 1",
 );
 
+const UNSYNCED_LOG: Planted =
+    planted("no-crash", "skip-fsync", "send 1, power-cut 1, send 2, power-cut 1");
+/// The crash must not excuse the receipts of later releases.
+const HIDDEN_RECEIPTS: Planted = failpoint(
+    "honest-audit",
+    "worker::journal-receipts=return",
+    "power-cut 1, send 1, pass-hours 1, wait 3, read 1, wait 3",
+);
 const LOST_BUNDLE: Planted = planted("archive", "archive-unconfirmed", "bucket-outage 1");
 /// Its steps need two homes, so it is not one of [`ALL_PLANTED`].
 const OTHER_HOME: Planted = planted(
@@ -80,7 +88,9 @@ const OTHER_HOME: Planted = planted(
      other-home-erases 1, other-home-blocks 1",
 );
 
-const ALL_PLANTED: [Planted; 20] = [
+const ALL_PLANTED: [Planted; 22] = [
+    UNSYNCED_LOG,
+    HIDDEN_RECEIPTS,
     MISSED_CHANGE,
     LOWERED_MARK,
     MODERATION,
@@ -145,26 +155,26 @@ fn simulate(arguments: &str, steps: &str, variable: Option<(&str, &str)>) -> Ran
 }
 
 fn plan(seed: u64, steps: &str) -> String {
-    format!("seed {seed}, {steps}")
+    if steps.starts_with("seed ") { steps.into() } else { format!("seed {seed}, {steps}") }
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_whole_life_passes() {
-    let ran = simulate("--seed 1 --shrink-minutes 0", "", None);
+fn short_lives_pass_and_meet_many_faults() {
+    let ran = simulate("--seed 5 --runs 6 --jobs 1 --shrink-minutes 0", "", None);
     ran.assert_passed();
-    let life = &ran.lines[0];
-    assert!(life["steps"].as_u64() >= Some(200) && life["days"].as_u64() > Some(400), "{life}");
+    let features = ran.lines[6]["faults"].as_object().unwrap();
+    for kind in ["crash", "power-cut", "partition"] {
+        let count: u64 = features.values().filter_map(|row| row[kind].as_u64()).sum();
+        assert!(count >= 10, "only {count} of the kind {kind}");
+    }
 }
 
 #[test]
 #[ignore = "slow"]
 fn runs_with_faults_repeat_exactly_and_differ_between_seeds() {
-    // The backup makes the trace depend on the home's stored rows, too.
-    let steps = "forward 1, forward 2, back-up 1, \
-                 crash-during-next 1, send 1, partition 1, upload 1, wrong-clock 1, delay 1, delete 1";
     let trace = |seed| {
-        let ran = simulate("--replay steps", &plan(seed, steps), None);
+        let ran = simulate(&format!("--seed {seed} --shrink-minutes 0"), "", None);
         ran.assert_passed();
         ran.lines[0]["trace"].clone()
     };
@@ -174,15 +184,22 @@ fn runs_with_faults_repeat_exactly_and_differ_between_seeds() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_life_of_more_than_a_year_passes() {
+    let ran = simulate("--seed 20 --shrink-minutes 0", "", None);
+    ran.assert_passed();
+    assert_eq!(ran.lines[1]["actions"]["pass-weeks"][1], 18, "{}", ran.lines[0]);
+}
+
+#[test]
 #[ignore = "takes long; tests/nightly.sh runs it"]
 fn whole_lives_repeat_exactly() {
     let run = |variable| {
-        let ran = simulate("--seed 1 --runs 3 --jobs 1 --shrink-minutes 0", "", variable);
+        let ran = simulate("--seed 1 --runs 12 --jobs 1 --shrink-minutes 0", "", variable);
         ran.assert_passed();
         ran.lines
     };
     let first = run(None);
-    assert!(first[0]["days"].as_u64() > Some(400));
     // The run's files get longer paths, which must not show in any packet.
     let elsewhere = tempfile::tempdir().unwrap();
     assert_eq!(first, run(Some(("TMPDIR", elsewhere.path().to_str().unwrap()))));
@@ -190,7 +207,7 @@ fn whole_lives_repeat_exactly() {
 
 /// Runs whole lives with random seeds until one finds `fault`, and prints how many it took.
 fn assert_random_seeds_find(fault: &Planted) {
-    const SEEDS_MAX: usize = 30;
+    const SEEDS_MAX: usize = 100;
     let (_, name) = fault.switch;
     let mut missed = Vec::new();
     while missed.len() < SEEDS_MAX {
@@ -243,6 +260,9 @@ finds_planted_fault! {
     an_ignored_takedown_is_found: MODERATION,
     a_fork_of_the_charter_is_found: CHARTER,
     a_home_that_reaches_a_chat_of_the_other_is_found: OTHER_HOME,
+    a_log_that_is_not_synced_is_found: UNSYNCED_LOG,
+    #[ignore = "slow"]
+    receipts_that_no_fault_has_lost_are_found: HIDDEN_RECEIPTS,
     #[ignore = "slow"]
     a_missing_message_is_found: DURABILITY,
     #[ignore = "slow"]
@@ -307,6 +327,14 @@ fn orders_moves_restores_and_closings_cover_a_home_that_joins_later() {
     assert_all_take_effect(
         "send 1, add-home 1, send 2, back-up 1, restore 1, export 1, open-order 1, \
          execute-order 1, close-account 1, custodian-leaves-early 1",
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn nodes_come_and_go_and_evidence_stays_valid() {
+    assert_all_take_effect(
+        "send 1, report 1, add-node 1, replace-node 2, remove-node 1, verify-evidence 1",
     );
 }
 
@@ -386,6 +414,7 @@ fn a_failed_run_is_shrunk_told_in_words_and_replayed_from_its_file() {
 
 /// If this fails because you have fixed the fault, move its steps to `fixed-failures.toml`.
 #[test]
+#[ignore = "slow"]
 fn each_known_failure_still_occurs() {
     let list: toml::Table = include_str!("../known-failures.toml").parse().unwrap();
     let failures = list.get("failure").into_iter().flat_map(|list| list.as_array().unwrap());

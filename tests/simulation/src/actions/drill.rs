@@ -7,8 +7,8 @@ use crate::deployment::{DIR, DRILL_DIR, MINUTE_MS, SECOND_MS, files_in};
 use crate::machine::now_ms;
 use crate::model::ChatNo;
 use crate::violation::Invariant;
-use crate::world::{SETTLE_MS, World};
 use crate::world::commands::Reply;
+use crate::world::{SETTLE_MS, World};
 use std::path::Path;
 
 /// Proves the newest backup. The drill must change nothing, and show nothing that was deleted.

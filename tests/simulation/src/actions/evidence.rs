@@ -1,11 +1,12 @@
 //! Reports, proofs of deletions and results of orders, which must verify for good.
 
 use super::operators::{AUDITOR_DIR, audit, update_auditor};
+use crate::machine::empty_dir;
 use crate::model::UserNo;
-use crate::world::commands::Reply;
-use std::path::Path;
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::Reply;
+use std::path::Path;
 
 /// Stands for a new file in a command that verifies evidence.
 pub const NEW_FILE: &str = "NEW-FILE";
@@ -43,6 +44,7 @@ fn verify(w: &mut World, what: &str, line: &str) -> Option<()> {
 /// Verifies all earlier evidence with the charter and the descriptors of today.
 pub fn verify_all(w: &mut World) -> Option<()> {
     w.model.evidence.first()?;
+    empty_dir(&Path::new(AUDITOR_DIR).join("trust"));
     update_auditor(w);
     w.tell("the auditor verifies all earlier reports, proofs and results");
     let mut all = std::mem::take(&mut w.model.evidence);

@@ -2,13 +2,13 @@
 
 use super::HOME_COPY;
 use super::operators::write_auditors_addresses;
-use super::waiting::{end_incidents, wait_until_ready};
 use super::status::check_replicas;
-use crate::world::nemesis::{Effect, Fault};
+use super::waiting::{end_incidents, wait_until_ready};
 use crate::deployment::{DIR, HOMES, SimulatedNode};
 use crate::machine::{Death, Host, now_ms};
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::nemesis::{Effect, Fault};
 use quorate_deployment::config::Config;
 use quorate_deployment::layout::{Layout, NodeLayout};
 use quorate_deployment::pki::enrolment::{self, Token};

@@ -132,8 +132,8 @@ pub fn open_order(w: &mut World) -> Option<()> {
 /// Each home delivers its own chats, and the court must learn of those that it still lacks.
 pub fn execute_order(w: &mut World) -> Option<()> {
     if w.model.orders.is_empty() {
- open_order(w)?;
-}
+        open_order(w)?;
+    }
     let order = w.pick(w.model.orders.last().cloned())?;
     if now_ms() < order.opened_ms + COOL_OFF_MS && w.chance(0.7) {
         let hours = w.pick([2, 2, EPOCH_MS_MAX / HOUR_MS + 1])?;
@@ -145,7 +145,8 @@ pub fn execute_order(w: &mut World) -> Option<()> {
     let (mut dirs, began_ms) = (Vec::new(), now_ms());
     while let Some(home) = waiting.pop() {
         let dir = w.new_name("result");
-        let execute = |w: &mut World| w.at_home(home, format!("order execute {} --out {dir}", order.file));
+        let execute =
+            |w: &mut World| w.at_home(home, format!("order execute {} --out {dir}", order.file));
         let reply = if must_execute(w, &order, home) { w.insist(execute) } else { execute(w) };
         if !reply.is_done && must_execute(w, &order, home) {
             let what = format!("{home} cannot execute an approved order: {}", reply.last_line());
@@ -183,7 +184,8 @@ pub fn execute_order(w: &mut World) -> Option<()> {
 
 /// Whether an order is certainly in force, and nothing but faults can be in its way.
 fn must_execute(w: &World, order: &Order, home: &str) -> bool {
-    let is_intact = |chat: &ChatNo| w.model.chats[*chat].is_live && !w.model.chats[*chat].is_forfeit;
+    let is_intact =
+        |chat: &ChatNo| w.model.chats[*chat].is_live && !w.model.chats[*chat].is_forfeit;
     order.is_approved
         && (COOL_OFF_MS..ORDER_LIFE_MS - DAY_MS).contains(&now_ms().saturating_sub(order.opened_ms))
         && order.chats.iter().all(is_intact)
@@ -193,11 +195,13 @@ fn must_execute(w: &World, order: &Order, home: &str) -> bool {
 /// Checks that a home's result has each kept message and file of the order's chats and dates.
 fn check_court_has_all(w: &mut World, order: &Order, home: &str, disclosed: &str) {
     let result: serde_json::Value = serde_json::from_str(disclosed).unwrap();
-    let manifests = ["manifests", "object_manifests"].iter().flat_map(|list| result[list].as_array());
+    let manifests =
+        ["manifests", "object_manifests"].iter().flat_map(|list| result[list].as_array());
     let manifests = Vec::from_iter(manifests.flatten().map(ToString::to_string));
     for chat in w.live_chats_at(home).into_iter().filter(|chat| order.chats.contains(chat)) {
         let mut of_chat = manifests.iter().filter(|text| text.contains(&w.chat_id(chat)));
-        let is_open = of_chat.any(|text| text.contains("still_written") || text.contains("outside_there"));
+        let is_open =
+            of_chat.any(|text| text.contains("still_written") || text.contains("outside_there"));
         // The result says so if it withholds an epoch that can still be in use.
         let due_ms = if is_open { now_ms() - EPOCH_MS_MAX } else { u64::MAX };
         // The home dates a message by the custodians' clocks.

@@ -459,11 +459,11 @@ pub fn audit(w: &mut World) -> Option<()> {
             &reply,
             std::mem::take(&mut is_first) || w.is_disturbed(began_ms, CATCH_UP_MS),
         ) {
-w.nemesis.rates.fault_chance = fault_chance;
+            w.nemesis.rates.fault_chance = fault_chance;
             return Some(());
         }
- w.nemesis.rates.fault_chance /= 2.0;
-       w.act_alone();
+        w.nemesis.rates.fault_chance /= 2.0;
+        w.act_alone();
         w.run_for(CATCH_UP_MS);
         w.wait_for_calm(CATCH_UP_MS);
     }

@@ -1,4 +1,4 @@
-//! Waits for faults to pass, moves the clocks, and ends what people have caused.
+//! Waits for the nodes, moves the clocks, and ends what people have caused.
 
 use super::HOME_COPY;
 use crate::deployment::{DAY_MS, DRILL, HOUR_MS, MINUTE_MS, SECOND_MS};

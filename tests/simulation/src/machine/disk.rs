@@ -126,7 +126,13 @@ impl Disk {
         }
     }
 
-    fn copy(&self, from: &File, to: &Path, survives: &dyn Fn() -> bool, copied: &mut UnsyncedFiles) {
+    fn copy(
+        &self,
+        from: &File,
+        to: &Path,
+        survives: &dyn Fn() -> bool,
+        copied: &mut UnsyncedFiles,
+    ) {
         let about = from.metadata().unwrap();
         if about.is_dir() {
             empty_dir(to);
@@ -144,7 +150,8 @@ impl Disk {
             reader.set_modified(about.modified().unwrap()).unwrap();
             if let Some(&UnsyncedFile { synced_len, ref replaced, .. }) = unsynced {
                 let inode = reader.metadata().unwrap().ino();
-                copied.insert(inode, UnsyncedFile { reader, synced_len, replaced: replaced.clone() });
+                copied
+                    .insert(inode, UnsyncedFile { reader, synced_len, replaced: replaced.clone() });
             }
         }
         fs::set_permissions(to, about.permissions()).unwrap();
@@ -156,7 +163,7 @@ impl Disk {
         for entry in fs::read_dir(self.dir.with_extension("copy")).unwrap().map(Result::unwrap) {
             fs::rename(entry.path(), self.dir.join(entry.file_name())).unwrap();
         }
-self.copied.unwrap()
+        self.copied.unwrap()
     }
 }
 

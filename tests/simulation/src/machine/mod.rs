@@ -102,7 +102,7 @@ impl Machines {
     /// Puts the directory `dir` of a process on a simulated disk.
     pub fn mount(&mut self, pid: Pid, dir: PathBuf) {
         let unsynced = self.unsynced.remove(&self.processes[&pid].host).unwrap_or_default();
-DISKS.lock().insert(pid, Disk::new(dir, unsynced));
+        DISKS.lock().insert(pid, Disk::new(dir, unsynced));
     }
 
     /// Lets a process with a disk complete `count` syncs, and die in the next one.
@@ -156,7 +156,7 @@ DISKS.lock().insert(pid, Disk::new(dir, unsynced));
         let mut disk = DISKS.lock().remove(&pid);
         disk.iter_mut().for_each(|disk| disk.copy_survivors(death));
         let host = process.host;
-NETWORK.lock().running = (pid, host);
+        NETWORK.lock().running = (pid, host);
         libc_overrides::take_turn(pid, 0, || process.kill(owned));
         self.unsynced.extend(disk.map(|disk| (host, disk.put_survivors_back())));
     }

@@ -190,7 +190,7 @@ impl World {
         loop {
             let (began_ms, result) = (self.uptime_ms(), attempt(self));
             if is_expected(&result) || !self.is_disturbed(began_ms, RECOVERY_MS) {
-self.nemesis.rates.fault_chance = fault_chance;
+                self.nemesis.rates.fault_chance = fault_chance;
                 return result;
             }
             // Otherwise a crash would sooner or later cure a node that hangs.

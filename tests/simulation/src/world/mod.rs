@@ -318,8 +318,8 @@ impl World {
         let mut incidents =
             chat.map_or(&self.model.incidents, |chat| &self.model.chats[chat].incidents).clone();
         if self.nemesis.rotten.is_some() && self.nemesis.is_rot_in_page {
-incidents.insert("a page of redb rotted");
-}
+            incidents.insert("a page of redb rotted");
+        }
         let mut what = what.to_string();
         if !incidents.is_empty() {
             what +=

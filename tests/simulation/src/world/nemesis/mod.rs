@@ -143,7 +143,18 @@ impl Nemesis {
     pub fn new() -> Self {
         let (rates, strikes_ms, in_sync, active, studied, past, rotten, hits) = Default::default();
         let rng = ChaCha8Rng::seed_from_u64(0);
-        Self { rates, rng, strikes_ms, in_sync, active, studied, past, rotten, is_rot_in_page: false, hits }
+        Self {
+            rates,
+            rng,
+            strikes_ms,
+            in_sync,
+            active,
+            studied,
+            past,
+            rotten,
+            is_rot_in_page: false,
+            hits,
+        }
     }
 
     /// Whether random faults can strike.
