@@ -186,14 +186,22 @@ impl World {
         for finding in findings.iter().filter(|finding| !self.is_explained(finding)) {
             let Finding { code, whom, entries, what, .. } = finding;
             let what = format!("the audit says {code} about {whom} {entries:?}: {what}");
-            let list = if PASSING.contains(&code.as_str()) { &mut passing } else { &mut lasting };
+            let lacks_witnesses =
+                code == "log_not_believed" && what.contains("cosignatures do not meet");
+            let list = if lacks_witnesses || PASSING.contains(&code.as_str()) {
+                &mut passing
+            } else {
+                &mut lasting
+            };
             list.push((Invariant::HonestAudit, what));
         }
         for gap in report["inconclusive"].as_array().unwrap() {
             let [check, whom, what] =
                 ["check", "whom", "what"].map(|name| gap[name].as_str().unwrap());
             // These tests go through a home, which may still ask a custodian that is gone.
-            let uses_old_policy = ["drill", "possession"].contains(&check) && self.model.has_rolled_back_home() && self.former_custodian().is_some();
+            let uses_old_policy = ["drill", "possession"].contains(&check)
+                && self.model.has_rolled_back_home()
+                && self.former_custodian().is_some();
             if !uses_old_policy && !self.is_about_rolled_back_home(whom, what) {
                 passing.push((
                     Invariant::HonestAudit,

@@ -105,7 +105,7 @@ pub fn open_order(w: &mut World) -> Option<()> {
         String::from_iter(chats.iter().map(|chat| format!(" --chat {}", w.chat_id(*chat)))),
     ));
     w.tell_result(format!("a court serves {file} for the chats {chats:?}"), &reply)?;
-    let (id, approvers) = (reply.field("order")?, w.pick([0, 1, 4, 4])?);
+    let (id, approvers) = (reply.field("order")?, w.pick([0, 1, THRESHOLD, 4, 4, 4])?);
     let mut is_approved = approvers >= custodians.len();
     for custodian in custodians.into_iter().take(approvers) {
         for officer in ["bo", "cy"] {

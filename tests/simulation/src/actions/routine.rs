@@ -55,6 +55,10 @@ fn pass_a_day(w: &mut World) {
 /// Checks the invariants that need no action. Returns whether deletions or a move still wait.
 fn inspect(w: &mut World) -> bool {
     end_incidents(w);
+    if w.calm_ms() > Some(SECOND_MS) {
+        // No request of a failed command is still on its way.
+        w.model.chats.iter_mut().for_each(|chat| chat.may_be_cleared = false);
+    }
     super::nodes::replace_rotten(w);
     super::status::check_replicas(w);
     charter::accept_everywhere(w);

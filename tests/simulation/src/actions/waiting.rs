@@ -18,7 +18,6 @@ pub const DEVICE_LIFE_MS: u64 = 28 * DAY_MS;
 pub fn calm_down(w: &mut World) -> Option<()> {
     end_incidents(w);
     w.wait_for_calm(RECOVERY_MS / 2);
-    w.model.chats.iter_mut().for_each(|chat| chat.may_be_cleared = false);
     w.tell("everybody has waited for the end of the faults");
     wait_until_ready(w)
 }
