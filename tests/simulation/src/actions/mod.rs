@@ -7,19 +7,12 @@ mod evidence;
 mod faults;
 mod homes;
 mod hostile;
-mod inbox;
-mod large_chats;
 mod members;
-mod moderation;
-mod names;
 mod nodes;
 mod officers;
 mod operators;
-mod recovery_code;
 mod renewals;
 mod routine;
-mod search;
-mod settings;
 mod status;
 mod users;
 mod waiting;
@@ -28,6 +21,7 @@ pub use evidence::keep_proof;
 pub use routine::{end_of_life, set_up};
 
 use crate::world::{Interludes, World};
+use users::{inbox, large_chats, moderation, names, recovery_code, search, settings};
 
 pub const AUTHORITIES: [&str; 2] = ["id-ee", "id-jp"];
 

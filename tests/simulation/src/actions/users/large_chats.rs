@@ -1,8 +1,8 @@
 //! Subscribers of public groups, and members that are added in bulk.
 
-use super::hostile::intrude;
-use super::members::{pick_outsider, record_entry};
-use super::users::{create_with, pick_home_for, pick_item, send_as};
+use super::{create_with, pick_home_for, pick_item, send_as};
+use crate::actions::hostile::intrude;
+use crate::actions::members::{pick_outsider, record_entry};
 use crate::model::{ChatNo, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;

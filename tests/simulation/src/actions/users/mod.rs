@@ -1,5 +1,13 @@
 //! What users do with messages, files, devices and accounts.
 
+pub mod inbox;
+pub mod large_chats;
+pub mod moderation;
+pub mod names;
+pub mod recovery_code;
+pub mod search;
+pub mod settings;
+
 use crate::deployment::{DAY_MS, DIR, files_in};
 use crate::machine::now_ms;
 use crate::model::{Chat, ChatNo, Fate, Item, LostDevice, User, UserNo};

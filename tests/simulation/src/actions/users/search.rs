@@ -81,7 +81,7 @@ fn has_released_for_reading(w: &World, sizes: &[(&str, u64)]) -> Option<bool> {
             && entry.keys.iter().any(|key| key.outcome == KeyOutcome::Released)
     };
     sizes.iter().try_fold(false, |found, &(custodian, size)| {
-        (super::archive::archived(w, custodian)? <= size).then_some(())?;
+        (crate::actions::archive::archived(w, custodian)? <= size).then_some(())?;
         w.custodian_state(custodian, |kv| {
             let mut entries = (size..).map_while(|n| quorate_log::entry_bytes(kv, n).unwrap());
             found || entries.any(|bytes| is_read(Entry::from_json(&bytes).unwrap()))

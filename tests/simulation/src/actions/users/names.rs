@@ -1,6 +1,6 @@
 //! Naming a chat by its title, and forwarding.
 
-use super::users::{download_file, file_content, record};
+use super::{download_file, file_content, record};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_core::types::content::FILES;
