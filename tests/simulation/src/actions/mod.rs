@@ -27,6 +27,9 @@ pub const AUTHORITIES: [&str; 2] = ["id-ee", "id-jp"];
 
 pub const HOME_COPY: &str = "home-copy";
 
+/// The directory with the documents that courts served.
+pub const DOCUMENTS: &str = "documents";
+
 pub struct Action {
     pub name: &'static str,
     /// How often it is drawn, relative to the others in its list. With 0, only scripts use it.

@@ -1,5 +1,6 @@
 //! Freezes, legal holds, shreds and disclosure orders.
 
+use super::DOCUMENTS;
 use super::evidence::{self, NEW_FILE};
 use super::waiting::{end_incidents, let_hours_pass};
 use crate::deployment::{DAY_MS, DIR, HOUR_MS, SECOND_MS, THRESHOLD};
@@ -16,8 +17,6 @@ const COOL_OFF_MS: u64 = HOUR_MS;
 const ORDER_LIFE_MS: u64 = 30 * DAY_MS;
 /// An epoch lasts seven days at most. The eighth covers wrong clocks.
 const EPOCH_MS_MAX: u64 = 8 * DAY_MS;
-/// The directory with the documents that courts served.
-pub const DOCUMENTS: &str = "documents";
 
 /// Returns the option that names `chat`, and its description.
 fn scope(w: &World, chat: Option<ChatNo>) -> (String, String) {

@@ -1,10 +1,9 @@
 //! What operators and auditors do. The steps are those of the runbooks in `docs/operations`.
 
-use super::HOME_COPY;
 use super::charter::{accept_everywhere, revise_everywhere, write_revision};
-use super::officers::DOCUMENTS;
 use super::users::pick_item;
 use super::waiting::end_incidents;
+use super::{DOCUMENTS, HOME_COPY};
 use crate::deployment::{
     DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, SPARE, SimulatedNode, replace_dir,
 };

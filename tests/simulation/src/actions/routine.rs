@@ -3,7 +3,7 @@
 use super::faults::copy_disks_of;
 use super::renewals::renew;
 use super::waiting::{calm_down, end_incidents, let_hours_pass, wait_until_ready};
-use super::{HOME_COPY, charter, inbox, members, officers, operators, settings, users};
+use super::{DOCUMENTS, HOME_COPY, charter, inbox, members, operators, settings, users};
 use crate::deployment::{DAY_MS, HOUR_MS, SECOND_MS};
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::now_ms;
@@ -21,7 +21,7 @@ pub fn set_up(w: &mut World) -> Option<()> {
     (model.operators_renewed_ms, model.statement_keys_renewed_ms) = (now_ms(), now_ms());
     charter::record_first(w);
     operators::set_up_auditor(w);
-    std::fs::create_dir(officers::DOCUMENTS).unwrap();
+    std::fs::create_dir(DOCUMENTS).unwrap();
     w.quorate("order recipient-key --out court.key");
     for (name, home) in ["anna", "bo", "cy"].into_iter().zip(w.homes().into_iter().cycle()) {
         users::sign_up_as(w, name, home)?;

@@ -33,7 +33,7 @@ pub fn search(w: &mut World) -> Option<()> {
     let mut kept =
         w.model.chats[chat].items.iter().filter(|i| i.is_kept_since(shown.began_ms) && !i.is_file);
     let missed = kept.find(|i| history.text.contains(&i.text) && !shown.text.contains(&i.text));
-    if let Some(item) = missed.filter(|_| shown.json()["complete"] == true) {
+    if let Some(item) = missed.filter(|_| shown.is_whole && shown.json()["complete"] == true) {
         let what = format!("{name} can read {} of chat {chat}, but a search misses it", item.text);
         w.violate(Invariant::Search, Some(chat), what);
     }
