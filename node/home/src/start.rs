@@ -48,16 +48,13 @@ impl Home {
         Ok(home)
     }
 
-    /// Ends the workers and wipes all leases. Call it before the groups stop.
+    /// Stores the last receipts, ends the workers and wipes all leases. Call it before the groups stop.
     pub async fn shutdown(&self) {
-        let _writing = self.parts.cx.receipts.writing.lock().await;
+        maintenance::journal::flush(&self.parts.cx).await;
         self.parts.cx.workers.stop().await;
         self.events.close();
         let fetcher = self.fetcher.lock().take();
         futures::future::join_all(fetcher).await;
-        if let Err(e) = maintenance::journal::write(self).await {
-            tracing::warn!("the last receipts were not journalled: {e}");
-        }
         self.parts.cx.leases.remove_if(|_| true);
     }
 }

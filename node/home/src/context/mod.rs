@@ -13,7 +13,7 @@ mod late_reply;
 pub mod leases;
 pub mod locks;
 pub mod moves;
-mod receipts;
+pub mod receipts;
 pub mod scans;
 mod takeovers;
 

@@ -4,19 +4,20 @@ use parking_lot::Mutex;
 use quorate_net::workers::Signal;
 use quorate_protocol::peer::Receipt;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Receipts waiting for one shard; more are dropped and counted.
 const WAITING_MAX: usize = 16_384;
 /// Receipts in one command.
-const BATCH_MAX: usize = 256;
+pub const BATCH_MAX: usize = 256;
 
 /// Receipts by shard.
 #[derive(Default)]
 pub struct ReceiptQueue {
     waiting: Mutex<BTreeMap<u32, Vec<Receipt>>>,
     pub added: Signal,
-    /// Held while taken receipts are committed, so that a shutdown can wait for that.
-    pub writing: tokio::sync::Mutex<()>,
+    /// Has one clone for each request whose receipt may still arrive.
+    expected: Arc<()>,
 }
 
 impl ReceiptQueue {
@@ -31,12 +32,22 @@ impl ReceiptQueue {
         }
     }
 
-    /// Takes all receipts, in batches that each fit one command of a shard.
-    pub fn take(&self) -> Vec<(u32, Vec<Receipt>)> {
-        let waiting = std::mem::take(&mut *self.waiting.lock());
-        let batches = waiting.iter().flat_map(|(shard, receipts)| {
-            receipts.chunks(BATCH_MAX).map(|batch| (*shard, batch.to_vec()))
-        });
-        batches.collect()
+    /// Keeps [`Self::is_idle`] false until the result is dropped.
+    pub fn expect_one(&self) -> Arc<()> {
+        self.expected.clone()
+    }
+
+    /// Whether no receipt waits here or is on its way.
+    pub fn is_idle(&self) -> bool {
+        Arc::strong_count(&self.expected) == 1 && self.waiting.lock().values().all(Vec::is_empty)
+    }
+
+    /// Copies as many of a shard's oldest receipts as fit one command.
+    pub fn oldest(&self, shard: u32) -> Vec<Receipt> {
+        self.waiting.lock().get(&shard).into_iter().flatten().take(BATCH_MAX).cloned().collect()
+    }
+
+    pub fn remove_oldest(&self, shard: u32, count: usize) {
+        self.waiting.lock().entry(shard).or_default().drain(..count);
     }
 }

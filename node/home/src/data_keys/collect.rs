@@ -246,7 +246,10 @@ impl Collection {
         let (custodians, id) = (&self.cx.custodians, &ask.custodian);
         let wait = ask.deadline.saturating_sub(self.cx.clock.mono());
         let (cx, asked) = (Arc::downgrade(&self.cx), ask.clone());
+        let (_expected, expected_late) =
+            (self.cx.receipts.expect_one(), self.cx.receipts.expect_one());
         let on_late = move |reply: ReleaseReply| {
+            let _expected = &expected_late;
             if let Some(cx) = cx.upgrade().filter(|_| has_shares(&reply)) {
                 journal_receipt(&cx, &asked, request, &reply);
             }

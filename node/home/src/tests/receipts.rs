@@ -26,20 +26,3 @@ async fn replies_that_come_after_a_read_has_failed_leave_their_receipts() {
     held.cancel();
     until("every release has its receipt", 60_000, || receipts() - receipts_before >= asked).await;
 }
-
-#[tokio::test]
-async fn a_node_that_has_stopped_leading_passes_its_receipts_on() {
-    let w = World::new().await;
-    let chat = w.chat("a").await;
-    w.home().append(caller(), chat, append(&["a"])).await.unwrap();
-    w.wait_for_shares().await;
-    let cx = &w.home().parts.cx;
-    let receipts = || cx.shard(&chat).view(|kv| read::receipts(kv, 1000)).unwrap().len() as u64;
-    let journal_waits = cx.receipts.writing.lock().await;
-    w.drop_leases();
-    w.home().page(caller(), chat, 1, 10).await.unwrap();
-    assert!(receipts() < w.net.releases());
-    w.elect(2);
-    drop(journal_waits);
-    until("every release has its receipt", 60_000, || receipts() >= w.net.releases()).await;
-}

@@ -292,7 +292,7 @@ impl Node {
         problems::not_ready(&self.state, Scope::Node)
     }
 
-    /// Drains requests, wipes leases, transfers leadership and closes the storage.
+    /// Drains requests, transfers leadership, wipes leases and closes the storage.
     ///
     /// Acknowledged writes are durable even if closing the storage fails.
     pub async fn shutdown(self) -> Result<(), StorageError> {
@@ -302,6 +302,12 @@ impl Node {
         }
         join_few(self.planes.into_iter().map(Listener::stop)).await;
         if let Role::Home(home) = &self.state.role {
+            // A leader would go on asking for shares, and never get to its last receipt.
+            let cluster = &self.state.cluster;
+            futures::future::join_all(
+                cluster.groups().iter().map(|group| cluster.hand_over(group)),
+            )
+            .await;
             home.shutdown().await;
         }
         self.state.cluster.shutdown().await;
