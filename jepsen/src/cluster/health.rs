@@ -66,8 +66,7 @@ pub fn metric_with(at: SocketAddr, name: &str, with: &str) -> anyhow::Result<f64
     Ok(sum_of(&page, name, with))
 }
 
-/// Like [`metric_with`], for a page of metrics.
-pub fn sum_of(page: &str, name: &str, with: &str) -> f64 {
+fn sum_of(page: &str, name: &str, with: &str) -> f64 {
     page.lines()
         .filter_map(|l| l.strip_prefix(name))
         .filter(|rest| rest.starts_with(['{', ' ']) && rest.contains(with))

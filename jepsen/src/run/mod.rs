@@ -12,7 +12,6 @@ mod deletion;
 mod disks;
 mod faults;
 mod judge;
-mod receipts;
 mod recorder;
 mod records;
 pub mod schedule;
@@ -408,7 +407,6 @@ async fn in_cluster(
     cluster.notes = Notes::since(start);
     let later_ms = workload::later_s(&spec.workload).unwrap_or(0) * 1_000;
     cluster.notes.add("start", json!(quorate_client::now_ms().saturating_add_signed(later_ms)));
-    let dropped = receipts::watch(&cluster, start);
     let recorder = Arc::new(Recorder::new(start));
     let watch = stalls::watch(start);
     let checkpoints = CheckpointPoller::watch(&cluster.layout, start)?;
@@ -460,7 +458,7 @@ async fn in_cluster(
     ensure!(!interrupted, "interrupted");
     Schedule::of(spec, &with_targets(steps, &faults, &first_nodes)).write(dir)?;
     let (recovery, ready_ms) = tokio::select! {
-        inspected = recover_and_inspect(spec, dir, cluster, &clients, checkpoints, dropped) => inspected?,
+        inspected = recover_and_inspect(spec, dir, cluster, &clients, checkpoints) => inspected?,
         () = interruption => anyhow::bail!("interrupted"),
     };
     let history = recorder.history()?;
@@ -508,7 +506,6 @@ async fn recover_and_inspect(
     mut cluster: Cluster,
     clients: &Arc<Clients>,
     checkpoints: CheckpointPoller,
-    dropped: Vec<Ticker<Vec<serde_json::Value>>>,
 ) -> anyhow::Result<(Vec<String>, Option<u64>)> {
     let mut records = Records::of(dir)?;
     let history = clients.recorder.history()?;
@@ -565,9 +562,6 @@ async fn recover_and_inspect(
     recovery.extend(problems.err().map(|e| format!("{e:#}")));
     for checkpoint in checkpoints.end() {
         records.line("heads", &checkpoint)?;
-    }
-    for line in dropped.into_iter().flat_map(Ticker::stop) {
-        records.line("dropped-receipts", &line)?;
     }
     let disks = spec.attach.is_none().then(|| dir.to_owned());
     let start = clients.recorder.start();

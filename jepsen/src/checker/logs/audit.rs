@@ -200,20 +200,12 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_of_another_home_node_explains_only_a_dropped_receipt() {
-        let dir = Directory::new("audit-dropped");
+    fn a_fault_of_another_home_node_explains_no_lost_receipt() {
+        let dir = Directory::new("audit-other-node");
         let audit = audit(&[("release_without_receipt", "ch")]);
-        for (hit, released_s, node, dropped_s, expected) in [
-            ("ae/2", 20, 1, 21, True),
-            ("ae/2", 20, 3, 21, False),
-            ("ae/2", 20, 1, 15, False),
-            ("ae/2", 50, 1, 51, False),
-            ("is/1", 20, 1, 21, False),
-        ] {
-            keep_entry(&dir, released_s);
-            let dropped = json!({"node": node, "at_ms": dropped_s * 1_000});
-            dir.write("records/dropped-receipts.jsonl", dropped.to_string());
-            assert_eq!(verdict_at(&dir, "kill", hit, &audit), expected, "{hit} {dropped}");
+        keep_entry(&dir, 20);
+        for (hit, expected) in [("ae/1", True), ("ae/2", False)] {
+            assert_eq!(verdict_at(&dir, "kill", hit, &audit), expected, "{hit}");
         }
     }
 

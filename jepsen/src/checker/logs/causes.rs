@@ -17,8 +17,6 @@ const PLACEMENT: &[&str] = &["one_custodian", "opens_together", "near_home"];
 const IN_FLIGHT_MS: u64 = 2_000;
 /// After a fault, TCP still delivers requests whose sender has given up.
 const RECOVERY_MS: u64 = 15_000;
-/// A home node tries to commit a receipt for 20 s, and the harness sees the drop a little later.
-const DROP_MS: u64 = 22_000;
 /// A share can reach one custodian this long after the others.
 const DELIVERY_MS: u64 = 60_000;
 
@@ -52,13 +50,6 @@ struct LoggedKey {
     outcome: String,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DroppedReceipts {
-    node: u64,
-    at_ms: u64,
-}
-
 /// A run's faults, and the logs and receipts that its auditor has kept.
 #[derive(Default)]
 pub(super) struct Causes<'a> {
@@ -66,7 +57,6 @@ pub(super) struct Causes<'a> {
     start_ms: u64,
     faults: Vec<Fault<'a>>,
     stalls: Vec<(u64, u64)>,
-    dropped: Vec<DroppedReceipts>,
     entries: Vec<LogEntry>,
     receipts: Vec<LogEntry>,
 }
@@ -98,7 +88,6 @@ impl<'a> Causes<'a> {
             start_ms: records::read(test, "start")?[0],
             faults: test.history.faults(),
             stalls: stalls(test),
-            dropped: records::read_optional(test, "dropped-receipts")?,
             ..Self::default()
         };
         causes.read_kept(&test.dir.join("audit/kept"), sizes).map_err(|e| format!("{e:#}"))?;
@@ -154,14 +143,16 @@ impl<'a> Causes<'a> {
     }
 
     fn explain_lost_receipt(&self, release: &LogEntry) -> Option<&'a str> {
-        let LogEntry { custodian, home, node, time_ms, .. } = release;
+        let LogEntry { custodian, home, node, .. } = release;
         let is_near = |span| self.is_near(release, span, IN_FLIGHT_MS, RECOVERY_MS);
-        let soon = time_ms.saturating_sub(IN_FLIGHT_MS)..time_ms + DROP_MS;
-        let mut drops = self.dropped.iter().filter(|dropped| dropped.node == *node);
-        let is_dropped = drops.any(|dropped| soon.contains(&(self.start_ms + dropped.at_ms)));
+        let asker = format!("{home}/{node}");
         let fault = self.find(|fault| {
-            let hits_party = hits(fault, custodian) || hits(fault, &format!("{home}/{node}"));
-            let took_leader = hits(fault, home) && is_dropped;
+            let hits_party = hits(fault, custodian) || hits(fault, &asker);
+            // Without a leader, the receipt waits in the memory of the node that asked.
+            let waiting = fault.span().0..fault.span().1.saturating_add(RECOVERY_MS * 1_000_000);
+            let loses_it =
+                |next: &Fault<'_>| hits(next, &asker) && waiting.contains(&next.span().0);
+            let took_leader = hits(fault, home) && self.faults.iter().any(loses_it);
             !INVISIBLE.contains(&&*fault.begun.f)
                 && is_near(fault.span())
                 && (hits_party || took_leader)
