@@ -235,7 +235,10 @@ mod tests {
             explain([Frozen, Unreachable]),
             ["ch is frozen, and releases no share for a test"]
         );
-        assert_eq!(explain([Good, Unreachable]), ["is did not answer the home during a test"]);
+        assert_eq!(
+            explain([Good, Unreachable]),
+            ["is did not answer the home during a test, or when the home sent its share"]
+        );
         for answers in [[Lost, Unreachable], [Frozen, False], [Good, Good]] {
             assert_eq!(explain(answers), [""; 0]);
         }

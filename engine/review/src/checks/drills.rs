@@ -81,7 +81,7 @@ pub fn unavailable(
             "repeat the test in an hour; if it still refuses, ask its operator why",
         ),
         ShareAnswer::Unreachable => (
-            "did not answer the home during a test",
+            "did not answer the home during a test, or when the home sent its share",
             "ask the home's operator why it cannot reach this custodian, and repeat the test",
         ),
     };

@@ -9,7 +9,7 @@ use quorate_core::types::{ChatId, CustodianId, DataKey, EpochNo, KeyEpoch};
 use quorate_home::moves::decide::HeldSplit;
 use quorate_home::moves::state::{describe, live_split};
 use quorate_home::quorum::{NoQuorum, Quorum, WantedKey};
-use quorate_home::rows::{EpochRow, LeafRow, SplitRow};
+use quorate_home::rows::{EpochRow, LeafRow, LeafState, SplitRow};
 use quorate_protocol::peer::{KeyRef, Refusal};
 use quorate_protocol::reshare::{Generation, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +30,8 @@ pub struct KeySplit {
     pub only: Set,
     /// The log entry of each custodian's answer.
     pub entries: BTreeMap<CustodianId, u64>,
+    /// The custodians to which the home has yet to deliver their shares.
+    pub undelivered: Set,
     commitments: BTreeMap<CustodianId, [u8; 32]>,
     check: [u8; 32],
     /// The key as the shard's row described it.
@@ -61,12 +63,17 @@ impl KeySplit {
 
     pub fn of(cx: &Context, chat: ChatId, epoch: KeyEpoch, row: EpochRow) -> Result<Self> {
         let (only, entries, wrong, failed) = Default::default();
+        let undelivered = row
+            .leaves
+            .iter()
+            .filter(|leaf| matches!(leaf.state, LeafState::Pending | LeafState::Expired));
         Ok(Self {
             key: KeyRef { chat, key_id: row.key_id },
             epoch,
             policy: cx.known_policy(cx.shard(&chat), &row.policy)?,
             generation: row.history.generation,
             stored: describe(chat, epoch, &row),
+            undelivered: undelivered.map(|leaf| leaf.custodian.clone()).collect(),
             commitments: commitments(row.leaves),
             check: row.check,
             fallback: row.history.fallback,

@@ -124,6 +124,9 @@ fn report(split: &KeySplit, result: &Result<Quorum, NoQuorum>, nonce: Nonce) -> 
         Err(e) => {
             shares.extend(e.answered.iter().map(|c| drilled(c, ShareAnswer::Good)));
             shares.extend(e.refused.iter().map(|(c, why)| match why {
+                Refusal::NotHeld if split.undelivered.contains(c) => {
+                    drilled(c, ShareAnswer::Unreachable)
+                }
                 Refusal::NotHeld | Refusal::Damaged => drilled(c, ShareAnswer::Lost),
                 Refusal::Frozen => drilled(c, ShareAnswer::Frozen),
                 _ => drilled(c, ShareAnswer::Refused),
