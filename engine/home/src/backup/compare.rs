@@ -137,6 +137,21 @@ pub fn last_used_policy(
     newest.filter(|_| keys.is_empty() || suffice(restored, &answers.keys().cloned().collect()))
 }
 
+/// Returns the keys that a blocking set has stored since the backup.
+pub fn later_keys(policy: &Policy, answers: &Answers<Inventory>) -> Vec<(EpochNo, KeyId)> {
+    agreed(policy, answers, RECENT_KEYS_MAX, |answer| &answer.recent[..])
+}
+
+/// Whether a blocking set of `policy` reports a share that was moved to it.
+pub fn has_moved_to(policy: &Policy, answers: &Answers<Vec<Option<Holding>>>) -> bool {
+    let is_moved = |held: &Holding| {
+        held.shares
+            .last()
+            .is_some_and(|&(generation, under, _)| generation > 0 && under == policy.id())
+    };
+    blocks(policy, &those(answers, |held| held.iter().flatten().any(is_moved)))
+}
+
 /// Returns the cursor before all deletions that a backup may lack.
 pub fn first_deletion(backup_ms: WallMs) -> DeletionCursor {
     // A home accepts a statement for a day after its date.
@@ -295,8 +310,7 @@ impl Comparison {
         answers: &Answers<Inventory>,
     ) -> KvResult<Vec<(EpochNo, KeyId)>> {
         let (mut orphans, restored_ms) = (Vec::new(), read::meta(kv)?.backup.restored_ms);
-        for (epoch, key_id) in agreed(policy, answers, RECENT_KEYS_MAX, |answer| &answer.recent[..])
-        {
+        for (epoch, key_id) in later_keys(policy, answers) {
             // An earlier restore has dealt with these.
             if key_id.made_ms() < restored_ms {
                 continue;

@@ -28,12 +28,15 @@ use quorate_protocol::peer::{
 use quorate_protocol::request::Request;
 use quorate_protocol::reshare::Holding;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 const ANSWER_MS_MAX: u64 = 10_000;
 /// After this time, a request asks for no further deletions, so that it ends before its timeout.
 const COMPARE_MS: u64 = 5_000;
 /// Key splits of each shard that are searched for keys that have moved.
 const SAMPLED_SPLITS_MAX: usize = 16_384;
+/// Chats whose later keys are searched, too.
+const SAMPLED_CHATS_MAX: usize = 16;
 /// Chats of the logged-in account that a drill reads.
 const OWN_CHATS_MAX: usize = 8;
 
@@ -242,12 +245,40 @@ impl Restore<'_> {
             .take(KEYS_PER_REQUEST_MAX)
             .map(|(key, row)| (KeyRef { chat: key.chat, key_id: key.key_id }, row))
             .unzip();
+        let chats = BTreeSet::from_iter(keys.iter().map(|key| key.chat));
         let answers = self.holdings(keys).await;
         let all = Vec::from_iter(charter.all().map(|named| &named.policy));
         let found = compare::last_used_policy(&all, &restored, &rows, &answers);
         let found = found.and_then(|at| charter.all().nth(at));
         let found = found.ok_or_else(|| too_few(&restored, &answers))?;
-        Ok(found.clone())
+        let is_outdated = found.policy == restored
+            && compare::has_moved_to(
+                &charter.target.policy,
+                &self.later_holdings(&restored, chats).await?,
+            );
+        Ok(if is_outdated { &charter.target } else { found }.clone())
+    }
+
+    /// Asks about the keys that some chats got after the backup.
+    ///
+    /// A move skips the keys that deletions have replaced, and those may be all that the backup has.
+    async fn later_holdings(
+        &self,
+        policy: &Policy,
+        chats: BTreeSet<ChatId>,
+    ) -> Result<Answers<Vec<Option<Holding>>>> {
+        let keys_of = |chat| async move {
+            let shard = self.home.parts.cx.shard(&chat);
+            let comparison = shard.view(|kv| Comparison::new(kv, chat, self.backup_ms, false))?;
+            let keys = compare::later_keys(policy, &self.inventories(policy, &comparison).await?);
+            Result::<Vec<_>>::Ok(
+                keys.into_iter().map(|(_, key_id)| KeyRef { chat, key_id }).collect(),
+            )
+        };
+        let mut keys =
+            try_join_all(chats.into_iter().take(SAMPLED_CHATS_MAX).map(keys_of)).await?.concat();
+        keys.truncate(KEYS_PER_REQUEST_MAX);
+        Ok(self.holdings(keys).await)
     }
 
     async fn adopt_policy(&self) -> Result<()> {
