@@ -5,7 +5,7 @@ pub use super::network::known_nodes::count_known_nodes;
 use super::GroupId;
 use super::acknowledged::{Acknowledged, LogEnd, LogEnds, Rollback, Standing};
 use super::group::{Group, GroupStatus};
-use super::network::known_nodes::{GroupPeers, KnownNodes, KnownNodesError};
+use super::network::known_nodes::{KnownNodes, KnownNodesError};
 use super::network::protocol::RequestError;
 use super::network::replica::Factory;
 use super::network::router::Router;
@@ -488,17 +488,8 @@ impl Cluster {
         }
     }
 
-    /// Records removed members, so that their ids are refused permanently.
-    ///
-    /// Uses the applied membership, because an uncommitted one may still be reverted.
     pub(crate) fn note_removals(&self) {
-        let applied = self.groups().into_iter().filter_map(|group| {
-            let members = group.reader().members();
-            let index = members.log_id().as_ref()?.index();
-            let others = members.nodes().map(|(id, _)| *id).filter(|id| *id != self.node());
-            Some((group.id(), GroupPeers { index, nodes: others.collect() }))
-        });
-        self.0.router.known.note_peers(applied.collect());
+        super::network::service::note_removals(&self.0.groups, &self.0.router);
     }
 
     /// Transfers a group to its preferred leader, or away from a node that avoids leading.

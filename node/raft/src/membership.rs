@@ -142,6 +142,7 @@ impl Cluster {
 
     /// Removes `node` from every group. Its id is refused permanently.
     pub async fn remove_node(&self, node: NodeId) -> Result<(), MembershipError> {
+        self.note_removals();
         let statuses: Vec<GroupStatus> = self.groups().iter().map(Group::status).collect();
         // An earlier attempt may have left the removal uncommitted.
         let has_applied =

@@ -133,13 +133,8 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
             // Adding fails for a node that is unreachable or not approved. It can be repeated.
             let added = operator.call(&add).await.map_err(|e| {
                 let e = Failure::from(e);
-                Failure { what: format!("node {node} stays a member: {}", e.what), ..e }
+                Failure { what: format!("no node was removed: {}", e.what), ..e }
             })?;
-            // The leader has now committed or dropped the removal that an earlier attempt began.
-            if operator.call(&GetCluster {}).await?.members.iter().all(|m| m.node != node) {
-                remark(format!("Node {node} is not a member, so no node is removed."));
-                return operate(&cluster, &add, context).await;
-            }
             remark(added.detail);
             wait_for_keys(&operator, node, with).await?;
             operate(&cluster, &RemoveClusterNode { body: RemoveNode { node } }, context).await

@@ -2,6 +2,7 @@
 //!
 //! The leader or candidate in a message must be the node named in the sender's certificate.
 
+use super::known_nodes::GroupPeers;
 use super::protocol::{
     Admission, Answer, Envelope, Message, RaftCall, WIRE_VERSION, exclusion_reason,
 };
@@ -69,6 +70,21 @@ pub fn other_members(groups: &Groups) -> BTreeMap<NodeId, String> {
         others.remove(&member.group.node());
     }
     others
+}
+
+/// Records the members, and those that were removed, so that their ids are refused permanently.
+///
+/// Uses the applied membership, because an uncommitted one may still be reverted. It must also run
+/// before a removal, because a node that has just joined has recorded nobody yet.
+pub fn note_removals(groups: &Groups, router: &Router) {
+    let groups = Vec::from_iter(groups.read().values().map(|member| member.group.clone()));
+    let applied = groups.iter().filter_map(|group| {
+        let members = group.reader().members();
+        let index = members.log_id().as_ref()?.index();
+        let others = members.nodes().map(|(id, _)| *id).filter(|id| *id != group.node());
+        Some((group.id(), GroupPeers { index, nodes: others.collect() }))
+    });
+    router.known.note_peers(applied.collect());
 }
 
 pub struct RaftService {
@@ -328,10 +344,13 @@ impl RaftService {
                 reply.send(self.member(g)?.log.voted_for().map(Into::into))
             }
             RaftCall::Status(g, reply) => reply.send(Box::new(self.group(g)?.status())),
-            RaftCall::Change(g, c, reply) => match self.group(g)?.change(c).await {
-                Ok(()) => reply.send(()),
-                Err(why) => return Ok(Err(why)),
-            },
+            RaftCall::Change(g, c, reply) => {
+                note_removals(&self.groups, &self.router);
+                match self.group(g)?.change(c).await {
+                    Ok(()) => reply.send(()),
+                    Err(why) => return Ok(Err(why)),
+                }
+            }
             RaftCall::MayJoin(node, incarnation, reply) => {
                 match self.router.known.may_join(node, incarnation) {
                     Ok(()) => reply.send(()),

@@ -110,7 +110,7 @@ fn dangerous_steps_ask_first(world: &World) {
     expect(shell.execute("quorate cluster remove-node is --node 2"), USAGE, "the only voter of is");
     // Id 0 is refused at once, while an unreachable node would be retried.
     let replace = "quorate cluster replace-node is --node 2 --with 0 --address 127.0.0.1:1";
-    assert!(shell.execute(replace).err.contains("node 2 stays a member"));
+    assert!(shell.execute(replace).err.contains("no node was removed"));
     assert_eq!(world.quorate_ok(&["cluster", "show", "is"]).matches(": voter").count(), 2);
     // Node 1 stands for a replacement that an interrupted command has already added.
     let address = world.d.node(&node("is", 1)).peer;

@@ -1,6 +1,7 @@
 //! Changes the members, leaders and feature level of the node's own cluster.
 
 use super::handler::{Caller, Reply, confirm};
+use crate::server::problems::has_majority;
 use crate::server::state::NodeState;
 use quorate_core::types::Outcome;
 use quorate_deployment::pki::TrustError;
@@ -16,8 +17,23 @@ use std::time::Duration;
 /// Longest wait for another node to become leader.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(5);
 
+impl NodeState {
+    /// Sends the caller to another node if this one is no member, and so has an outdated view.
+    pub(super) fn require_membership(&self) -> Result<(), Failure> {
+        let status = self.cluster.status();
+        let is_alone = status.groups.iter().all(|group| !has_majority(self, group));
+        let why = match status.refused {
+            _ if status.removed => "is not a member".into(),
+            Some(by) if is_alone => format!("is refused {by}"),
+            _ => return Ok(()),
+        };
+        Err(Failure::unavailable(format!("node {} {why}; ask another node", status.node)))
+    }
+}
+
 impl Handle<AddClusterNode> for NodeState {
     async fn handle(&self, by: Caller, add: AddClusterNode) -> Reply {
+        self.require_membership()?;
         let AddNode { node: id, address } = add.body;
         tracing::warn!(operator = by.name, node = id, "adding a node");
         self.cluster.add_node(id, &address).await.map_err(membership_failure)?;
@@ -27,12 +43,23 @@ impl Handle<AddClusterNode> for NodeState {
 
 impl Handle<RemoveClusterNode> for NodeState {
     async fn handle(&self, by: Caller, remove: RemoveClusterNode) -> Reply {
+        self.require_membership()?;
         let id = remove.body.node;
         tracing::warn!(operator = by.name, node = id, "removing a node");
-        self.cluster.remove_node(id).await.map_err(membership_failure)?;
+        let own = self.trust_sync.store().get(&self.config.cluster);
+        let exists = own
+            .is_some_and(|own| own.endpoints.contains_key(&id) || own.removed_nodes.contains(&id));
+        let done = match self.cluster.remove_node(id).await {
+            Ok(()) => format!("Removed node {id}. Its id cannot be used again."),
+            // The reply to an earlier attempt may have been lost.
+            Err(MembershipError::NoMember(_)) if exists => {
+                format!("Node {id} is not a member, so nothing has changed.")
+            }
+            Err(error) => return Err(membership_failure(error)),
+        };
         let revoke = self.revoke_command(id);
         confirm(format!(
-            "Removed node {id}. Its id cannot be used again. Next, stop its service for good, and revoke its certificate: {revoke}"
+            "{done} Next, stop its service for good, and revoke its certificate: {revoke}"
         ))
     }
 }

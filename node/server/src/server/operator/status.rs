@@ -49,6 +49,7 @@ impl Handle<GetNodeStatus> for NodeState {
 
 impl Handle<GetCluster> for NodeState {
     async fn handle(&self, _: Caller, _: GetCluster) -> Reply<ClusterView> {
+        self.require_membership()?;
         let cluster = &self.cluster;
         let (status, feature_level) = (cluster.status(), cluster.feature_level());
         let addresses: BTreeMap<_, _> =
