@@ -3,7 +3,7 @@
 //! The home's operator fetches the encrypted chunks, and their keys encrypted for the recipient. The
 //! recipient decrypts all of them or none.
 
-use super::parts::{PARTS_MAX, PartialDir, altered, read_parts};
+use super::parts::{PARTS_MAX, StagingDir, altered, read_parts};
 use super::statements::wrong;
 use crate::commands::Context;
 use crate::progress::Progress;
@@ -160,17 +160,17 @@ pub(crate) fn verify(
     open_objects(order, (&home.deployment, &id), chats, &parts, key).map_err(altered)
 }
 
-/// Decrypts all objects into files next to `out`, or none. Each has the directory of its result.
+/// Decrypts all objects into the staged [`files_of`] `out`. Each has the directory of its result.
 pub(crate) fn write(
     objects: &[(&Path, DisclosedObject)],
+    staging: &StagingDir,
     out: &Path,
 ) -> Result<Vec<ObjectFile>, Failure> {
     if objects.is_empty() {
         return Ok(Vec::new());
     }
-    let partial = PartialDir::begin(&files_of(out))?;
-    let written = objects.iter().map(|(dir, o)| decrypt_object(dir, o, &partial.path)).collect();
-    partial.finish(written)
+    let to = staging.dir_for(&files_of(out))?;
+    objects.iter().map(|(dir, object)| decrypt_object(dir, object, &to)).collect()
 }
 
 fn decrypt_object(dir: &Path, object: &DisclosedObject, to: &Path) -> Result<ObjectFile, Failure> {

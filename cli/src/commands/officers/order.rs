@@ -2,7 +2,7 @@
 
 use super::decide::{another, decide};
 use super::result::{self, Execute, OpenResult};
-use super::statements::{deployment_id, officers, read_key, save, signed, submit, wrong};
+use super::statements::{deployment_id, load, officers, read_key, save, signed, submit, wrong};
 use super::text;
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
@@ -13,7 +13,7 @@ use quorate_authz::officers::{
     DocumentHash, OfficerKey, Order, OrderScope, Statement, Subject, Verdict,
 };
 use quorate_authz::orders::{OrderStatus, order_id};
-use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_core::types::{AccountId, ChatId, OrderId};
 use quorate_protocol::api::officers::{
@@ -164,15 +164,24 @@ async fn open(args: OrderArgs, context: &Context) -> CommandResult {
         expires_ms: now_ms().saturating_add(args.days.saturating_mul(super::propose::DAY_MS)),
         recipient: result::recipient(&args.recipient)?,
     };
-    let envelope = signed(&Statement::Order(order), &deployment_id(context)?, &[&key])?;
-    if let Some(path) = &args.out {
-        save(&envelope, path)?;
-    }
+    let deployment = deployment_id(context)?;
+    let envelope = match &args.out {
+        Some(path) if path.metadata().is_ok_and(|file| file.len() > 0) => load_same(path, order)?,
+        out => {
+            let envelope = signed(&Statement::Order(order), &deployment, &[&key])?;
+            out.iter().try_for_each(|path| save(&envelope, path))?;
+            envelope
+        }
+    };
     let id = order_id(&envelope);
     let mut all = Vec::new();
     for custodian in &args.custodians {
-        let submitted = submit(custodian, &envelope, context).await;
-        all.push(Outcome::at_custodian(custodian, submitted.map(|done| done.detail)));
+        let mut submitted = submit(custodian, &envelope, context).await.map(|done| done.detail);
+        let is_refused = submitted.as_ref().is_err_and(|e| e.exit == Exit::Conflict);
+        if is_refused && fetch(custodian, &id, context).await.is_ok() {
+            submitted = Ok("it already has this order".into());
+        }
+        all.push(Outcome::at_custodian(custodian, submitted));
     }
     let value = serde_json::json!({"order": id, "file": args.out, "submitted": all});
     context.show(&value, || {
@@ -180,6 +189,23 @@ async fn open(args: OrderArgs, context: &Context) -> CommandResult {
         format!("order {id}{}", lines.collect::<String>())
     })?;
     Ok(exit_of(&all))
+}
+
+/// Loads the order that an earlier attempt has saved. A new one would have another id.
+fn load_same(path: &Path, order: Order) -> Result<Envelope, Failure> {
+    let envelope = load(path)?;
+    match Statement::read(&envelope) {
+        Ok(Statement::Order(saved))
+            if saved.expires_ms.abs_diff(order.expires_ms) < super::propose::DAY_MS / 2
+                && saved == (Order { expires_ms: saved.expires_ms, ..order }) =>
+        {
+            Ok(envelope)
+        }
+        _ => Err(Failure::usage(
+            format!("{} already has another or an older order", path.display()),
+            "send that one with `quorate officer submit`, or give another --out for a new one",
+        )),
+    }
 }
 
 async fn fetch(

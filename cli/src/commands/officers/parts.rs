@@ -1,61 +1,95 @@
 //! Writes the directories of an order's result, and reads its signed parts.
 
-use super::statements::wrong;
 use crate::audit::results::signed_by;
 use quorate_client::exit::{Exit, Failure};
-use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::{Descriptor, files};
 use quorate_protocol::api::disclosure::{DisclosureError, PART_JSON_BYTES_MAX, Part, SignedPart};
 use quorate_protocol::code::ErrorCode;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 pub(crate) const PARTS_MAX: usize = 100_000;
 
-/// A hidden directory that gets the name of its target once it is complete.
-pub(crate) struct PartialDir {
-    pub(crate) path: PathBuf,
-    target: PathBuf,
+/// A directory in which outputs stay until they are complete. Dropping it removes it.
+pub(crate) struct StagingDir {
+    path: PathBuf,
     /// Tells a running command from one that was interrupted.
     _lock: File,
 }
 
-impl PartialDir {
-    /// Creates the directory. It replaces the one that an interrupted command has left.
-    pub(crate) fn begin(target: &Path) -> Result<Self, Failure> {
-        if target.exists() {
-            return Err(wrong(format!("{} is there already", target.display())));
-        }
-        let name = target.file_name().unwrap_or_default().display();
-        let path = target.with_file_name(format!(".quorate-{name}.partial"));
-        let lock = || {
-            let dir = File::open(&path)?;
-            match dir.try_lock() {
-                Err(TryLockError::WouldBlock) => {
-                    Err(io::Error::other("another process is writing it"))
-                }
-                _ => Ok(dir),
-            }
-        };
-        let create = || {
-            if path.is_dir() {
-                let _lock = lock()?;
-                fs::remove_dir_all(&path)?;
-            }
-            fs::DirBuilder::new().mode(0o700).create(&path).and_then(|()| lock())
-        };
-        let _lock = create().map_err(|e| Failure::file("create the directory", &path, &e))?;
-        Ok(Self { path, target: target.into(), _lock })
+impl StagingDir {
+    /// Creates it next to `out`, or takes over the one that an interrupted command has left.
+    pub(crate) fn beside(out: &Path) -> Result<Self, Failure> {
+        let name = out.file_name().unwrap_or_default().display();
+        let path = out.with_file_name(format!("{name}.quorate-partial"));
+        let locked =
+            lock_empty_dir(&path).map_err(|e| Failure::file("create the directory", &path, &e))?;
+        let what = format!("another command is writing {}", out.display());
+        let _lock =
+            locked.ok_or_else(|| Failure::usage(what, "wait for it, or give another --out"))?;
+        Ok(Self { path, _lock })
     }
 
-    /// Renames it on success and deletes it on failure, so that the target is always complete.
-    pub(crate) fn finish<T>(self, written: Result<T, Failure>) -> Result<T, Failure> {
-        let Self { path, target, .. } = &self;
-        let rename = || fs::rename(path, target).map_err(|e| Failure::file("write", target, &e));
-        let result = written.and_then(|value| rename().map(|()| value));
-        result.inspect_err(|_| drop(fs::remove_dir_all(path)))
+    /// Returns where to write what will become `target`, which must not exist.
+    pub(crate) fn path_for(&self, target: &Path) -> Result<PathBuf, Failure> {
+        match target.file_name().filter(|_| !target.exists()) {
+            Some(name) => Ok(self.path.join(name)),
+            None => {
+                let what = format!("{} is there already", target.display());
+                Err(Failure::usage(what, "move it away, or give another --out"))
+            }
+        }
     }
+
+    /// Like [`Self::path_for`], but also creates a directory there.
+    pub(crate) fn dir_for(&self, target: &Path) -> Result<PathBuf, Failure> {
+        let path = self.path_for(target)?;
+        let made = fs::DirBuilder::new().mode(0o700).create(&path);
+        made.map_err(|e| Failure::file("create the directory", &path, &e)).map(|()| path)
+    }
+
+    /// Syncs an output, and gives it its final name.
+    pub(crate) fn publish(&self, target: &Path) -> Result<(), Failure> {
+        let staged = self.path_for(target)?;
+        let published = sync_tree(&staged).and_then(|()| files::rename_durably(&staged, target));
+        published.map_err(|e| Failure::file("write", target, &e))
+    }
+}
+
+impl Drop for StagingDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.path);
+    }
+}
+
+/// Returns `None` if another process uses the directory.
+fn lock_empty_dir(path: &Path) -> io::Result<Option<File>> {
+    match fs::DirBuilder::new().mode(0o700).create(path) {
+        // Setting a mode fails for the directory of another user, who could swap what is in it.
+        Err(_) if path.is_dir() => fs::set_permissions(path, path.metadata()?.permissions())?,
+        created => created?,
+    }
+    let dir = File::open(path)?;
+    // The former holder may have removed it meanwhile. Some file systems have no locks.
+    if matches!(dir.try_lock(), Err(TryLockError::WouldBlock))
+        || dir.metadata()?.ino() != path.symlink_metadata()?.ino()
+    {
+        return Ok(None);
+    }
+    for entry in fs::read_dir(path)? {
+        let left = entry?.path();
+        fs::remove_dir_all(&left).or_else(|_| fs::remove_file(&left))?;
+    }
+    Ok(Some(dir))
+}
+
+fn sync_tree(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| sync_tree(&entry?.path()))?;
+    }
+    files::sync(path)
 }
 
 pub(crate) fn altered(why: impl std::fmt::Display) -> Failure {
@@ -104,14 +138,18 @@ mod tests {
     fn a_repeated_command_replaces_the_directory_of_an_interrupted_one_but_not_of_a_running_one() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("result");
-        let first = PartialDir::begin(&target).unwrap();
-        fs::write(first.path.join("part"), "half").unwrap();
-        assert!(PartialDir::begin(&target).is_err_and(|e| e.what.contains("another process")));
-        assert!(first.path.join("part").exists());
+        let first = StagingDir::beside(&target).unwrap();
+        let part = first.dir_for(&target).unwrap().join("part");
+        fs::write(&part, "half").unwrap();
+        assert!(StagingDir::beside(&target).is_err_and(|e| e.what.contains("another command")));
+        assert!(part.exists() && !target.exists());
 
-        // A process that another test starts could keep a closed file locked for a moment.
+        // A process that is killed loses its lock, and runs no destructor.
         first._lock.unlock().unwrap();
-        PartialDir::begin(&target).unwrap().finish(Ok(())).unwrap();
+        std::mem::forget(first);
+        let second = StagingDir::beside(&target).unwrap();
+        second.dir_for(&target).and_then(|_| second.publish(&target)).unwrap();
+        drop(second);
         assert_eq!([dir.path(), &target].map(|dir| fs::read_dir(dir).unwrap().count()), [1, 0]);
     }
 }

@@ -5,7 +5,7 @@
 //! them or none: a result that anybody changed is refused.
 
 use super::objects::{self, ObjectCounts, ObjectFile, Source};
-use super::parts::{PARTS_MAX, PartialDir, altered, read_parts};
+use super::parts::{PARTS_MAX, StagingDir, altered, read_parts};
 use super::statements::{deployment_id, load, wrong};
 use crate::audit::results::home_of;
 use crate::audit::text::AUTHORSHIP;
@@ -116,9 +116,9 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
     let charter = deployment.charter(context.global.trust.as_deref()).ok().flatten();
     let others = charter.iter().flat_map(|charter| charter.homes()).map(|d| d.id.as_str());
     let others = Vec::from_iter(others.filter(|name| name != home));
-    let partial = PartialDir::begin(&args.out)?;
-    let fetched = fetch(&partial.path, &envelope, &id, context).await;
-    let kept = partial.finish(fetched)?;
+    let staging = StagingDir::beside(&args.out)?;
+    let kept = fetch(&staging.dir_for(&args.out)?, &envelope, &id, context).await?;
+    staging.publish(&args.out)?;
     let ResultCounts { parts, records, objects: ObjectCounts { objects, bytes, .. }, .. } = kept;
     let withheld = kept.withheld + kept.objects.withheld;
     let value = serde_json::json!({
@@ -343,11 +343,9 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
         authorship: AUTHORSHIP,
     };
     let out = args.out.clone().unwrap_or_else(|| first.join("records.json"));
-    if out.exists() {
-        let what = format!("{} is there already", out.display());
-        return Err(Failure::usage(what, "name another file with --out"));
-    }
-    let objects = objects::write(&results.objects, &out)?;
+    let staging = StagingDir::beside(&out)?;
+    let staged = staging.path_for(&out)?;
+    let objects = objects::write(&results.objects, &staging, &out)?;
     let shown = DecryptedResult {
         coverage: &coverage,
         records: &results.records,
@@ -356,7 +354,11 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
         object_manifests: &results.object_manifests,
     };
     let text = Zeroizing::new(serde_json::to_vec_pretty(&shown).map_err(wrong)?);
-    private_file::create(&out, &text, "write the records to")?;
+    private_file::create(&staged, &text, "write the records to")?;
+    if !objects.is_empty() {
+        staging.publish(&objects::files_of(&out))?;
+    }
+    staging.publish(&out)?;
     let mut value = serde_json::json!(coverage);
     value["records"] = results.records.len().into();
     value["objects"] = objects.len().into();

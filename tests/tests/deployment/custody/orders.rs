@@ -148,6 +148,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         open.extend(["--chat", &chat, "--from", &from, "--to", &to]);
         open.extend(["--recipient", &recipient, "--out", text(&signed_statement)]);
         let answer = o.json(&open);
+        assert_eq!(o.json(&open)["order"], answer["order"], "a repetition makes no second order");
         let officers = ["anna", "bo"].map(|n| (n, PathBuf::from(o.file(n))));
         (answer["order"].as_str().unwrap().to_owned(), officers)
     };
@@ -171,7 +172,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     ] {
         assert!(alone.err.contains(said), "{said} is not in {alone:?}");
     }
-    assert!(!dir.exists() && !scratch.join(".quorate-result.partial").exists());
+    assert!(!dir.exists() && !scratch.join("result.quorate-partial").exists());
 
     approve(&mut world, &officers, "is", &id);
     let answer = eventually(BACK_MAX, || {
