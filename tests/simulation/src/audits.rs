@@ -11,6 +11,7 @@ use crate::world::commands::Reply;
 use crate::world::nemesis::{Fault, RECOVERY_MS};
 use quorate_core::types::KeyId;
 use quorate_custody::ShareRow;
+use quorate_log::{Entry, Event};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -21,6 +22,8 @@ pub const NO_RECEIPT: &str = "release_without_receipt";
 const EVIDENCE_KEPT_MS: u64 = 330 * DAY_MS;
 /// The time from a release until its receipt is in the home's journal, with slow links or an election.
 const RECEIPT_MS_MAX: u64 = 3 * SECOND_MS;
+/// The uptime in which a home delivers a share that a fault has held back.
+const DELIVERY_MS_MAX: u64 = 90 * SECOND_MS;
 /// Findings about work that is late. They must go away when the nodes have caught up.
 const PASSING: [&str; 5] = [
     "margin_lost",
@@ -32,11 +35,18 @@ const PASSING: [&str; 5] = [
 
 #[derive(Deserialize)]
 pub struct Finding {
+    id: String,
     pub code: String,
     severity: String,
     whom: String,
     entries: Vec<u64>,
     pub what: String,
+}
+
+fn names_time_in(text: &str, period_ms: &Range<u64>) -> bool {
+    let [from, until] = [period_ms.start, period_ms.end].map(quorate_review::time);
+    let mut parts = (0..text.len()).filter_map(|at| text.get(at..at + from.len()));
+    parts.any(|part| part.ends_with('Z') && (&*from..=&*until).contains(&part))
 }
 
 impl World {
@@ -50,6 +60,7 @@ impl World {
         let request_of =
             |index: &u64| Some(self.logs.get(whom, *index)?.entry.event.release()?.request);
         let is_within = |range: &Range<u64>| entries.iter().any(|index| range.contains(index));
+        let is_about = |home: &str| whom.split(" or ").any(|name| name == home);
         codes.contains(&code.as_str())
             && match citation {
                 Citation::Request(id) => entries.iter().any(|index| request_of(index) == Some(*id)),
@@ -59,8 +70,25 @@ impl World {
                         && liar.get().is_some_and(|liar| is_within(&(0..liar.sent() + 1)))
                 }
                 Citation::Keys(keys) => keys.iter().any(|key| what.contains(&key.to_string())),
-                Citation::Party(party) => whom.split(" or ").any(|name| name == *party),
+                Citation::Deletions(all) => all.iter().any(|id| what.contains(&id.to_string())),
+                Citation::Time(home, period) => is_about(home) && names_time_in(what, period),
+                Citation::FirstPolicy(home) => {
+                    let policy = self.model.charters.revisions[0].policy().policy.id();
+                    is_about(home) && what.contains(&policy.to_string()[..16])
+                }
+                Citation::Checkpoint(custodian, sizes) => {
+                    let size = what.split(' ').find_map(|word| word.parse().ok());
+                    whom == custodian && size.is_some_and(|size| sizes.contains(&size))
+                }
             }
+    }
+
+    /// Lists the machines that a fault or a jump has cut off, within seconds of an uptime.
+    fn hosts_hit_near(&self, at_ms: u64) -> BTreeSet<Host> {
+        let faults = self.nemesis.history().filter(|fault| {
+            fault.from_ms <= at_ms + RECEIPT_MS_MAX && at_ms <= fault.until_ms() + RECOVERY_MS / 2
+        });
+        faults.flat_map(Fault::cut_off_hosts).collect()
     }
 
     /// Whether a fault hit the custodian of a release, or the node that asked, while its receipt was on its way.
@@ -68,47 +96,52 @@ impl World {
         let seen = self.logs.get(&finding.whom, *finding.entries.first()?)?;
         let home = seen.entry.home.as_ref()?.as_str();
         let asker = Host { site: site_of(home), number: seen.entry.event.release()?.node as u8 };
-        let faults = self.nemesis.history().filter(|fault| {
-            fault.from_ms <= seen.seen_ms + RECEIPT_MS_MAX
-                && seen.seen_ms <= fault.until_ms() + RECOVERY_MS / 2
-        });
-        let hit = BTreeSet::from_iter(faults.flat_map(Fault::cut_off_hosts));
-        let hit_at = |cluster| hit.iter().filter(|host| host.site == site_of(cluster)).count();
-        // Without a majority, the home has no leader that could store the receipt.
-        let tolerated = usize::from(!self.model.homes.get(home)?.has_other_nodes);
-        let is_hit = hit.contains(&asker) || hit_at(&finding.whom) > 0 || hit_at(home) > tolerated;
+        let hit = self.hosts_hit_near(seen.seen_ms);
+        let is_hit_at =
+            |hit: &BTreeSet<Host>, cluster| hit.iter().any(|host| host.site == site_of(cluster));
+        // While the home may have no leader, the receipt waits in the memory of the node that asked.
+        let later = (seen.seen_ms..).step_by(1000).map(|ms| self.hosts_hit_near(ms));
+        let mut waiting = later.take_while(|hit| is_hit_at(hit, home));
+        let is_hit = is_hit_at(&hit, &finding.whom) || waiting.any(|hit| hit.contains(&asker));
         let mut lost = self.model.homes.get(home)?.lost_uptimes_ms.iter();
         Some(is_hit || lost.any(|period| period.contains(&seen.seen_ms)))
     }
 
-    /// Whether a text is about a home with old disks, which has forgotten keys, deletions and policies.
-    fn is_about_rolled_back_home(&self, whom: &str, what: &str) -> bool {
-        let mut homes = self.homes().into_iter().filter(|home| self.model.is_rolled_back(home));
-        homes.any(|home| {
-            whom.split(" or ").any(|name| name == home) || what.contains(&format!("home {home}"))
-        })
+    /// Whether a fault kept a new key from a custodian, and the clocks then skipped the day for its delivery.
+    fn has_skipped_delivery(&self, finding: &Finding) -> Option<bool> {
+        let destroyed = self.logs.get(&finding.whom, *finding.entries.first()?)?;
+        let all = || self.logs.entries.values().flat_map(|log| log.values());
+        let lines = all().flat_map(|seen| &seen.entry.keys);
+        let new = lines
+            .filter(|line| finding.what.contains(&line.key.to_string()))
+            .find_map(|line| line.successor)?;
+        let stored = all().find(|seen| seen.entry.keys.iter().any(|line| line.key == new))?;
+        let sites = [&finding.whom, stored.entry.home.as_ref()?.as_str()].map(site_of);
+        let is_hit =
+            self.hosts_hit_near(stored.seen_ms).iter().any(|host| sites.contains(&host.site));
+        Some(is_hit && destroyed.seen_ms < stored.seen_ms + DELIVERY_MS_MAX)
     }
 
     fn is_explained(&self, finding: &Finding) -> bool {
-        // A breach of an honest custodian stays false, whichever home its text names.
-        let text = if finding.severity == "breach" { "" } else { &finding.what };
-        finding.severity == "note"
-            || self
-                .model
-                .excuses
-                .iter()
-                .any(|(codes, citation)| self.cites(finding, codes, citation))
-            || if finding.code == NO_RECEIPT {
-                self.may_have_lost_receipt(finding) == Some(true)
-            } else {
-                self.is_about_rolled_back_home(&finding.whom, text)
-                    || self.is_truly_unfinished(finding)
-                    || self.cites(
-                        finding,
-                        &["margin_lost"],
-                        &Citation::Keys(self.keys_of_former_custodian()),
-                    )
+        let mut excuses = self.model.excuses.iter();
+        excuses.any(|(codes, citation)| self.cites(finding, codes, citation))
+            || match finding.code.as_str() {
+                NO_RECEIPT => self.may_have_lost_receipt(finding) == Some(true),
+                "destroyed_without_successor" => self.has_skipped_delivery(finding) == Some(true),
+                code @ "margin_lost" => {
+                    self.cites(finding, &[code], &Citation::Keys(self.keys_of_former_custodian()))
+                }
+                _ => finding.severity == "note" || self.is_truly_unfinished(finding),
             }
+    }
+
+    /// Whether a test could not be made because its home has lost a move, and still uses the old shares.
+    fn is_gap_of_lost_move(&self, check: &str, whom: &str, what: &str) -> bool {
+        let mut homes = self.model.homes.iter().filter(|(_, home)| home.has_lost_move);
+        // The home also names the custodians for which it did not wait.
+        let asks_former = self.former_custodian().is_some() && what.contains("did not answer");
+        ["drill", "possession"].contains(&check)
+            && homes.any(|(name, _)| *name == whom || asks_former)
     }
 
     /// Notes it as a misdeed of a home with old disks if a replaced custodian has got a new share.
@@ -120,12 +153,24 @@ impl World {
         };
         for home in self.homes() {
             let Some(back_ms) = self.model.homes[home].rolled_back_ms else { continue };
-            let is_new = |row: &ShareRow| row.home.as_str() == home && row.stored_ms > back_ms;
-            if self.stored_shares(old).iter().any(|(_, row)| is_new(row)) {
+            // An audit allows a day for wrong clocks.
+            let is_new =
+                |row: &ShareRow| row.home.as_str() == home && row.stored_ms > back_ms + DAY_MS;
+            // A move that found no key to move is in no log.
+            let ends_policy = |entry: &Entry| {
+                entry.home.as_ref().is_some_and(|of| of.as_str() == home)
+                    && matches!(&entry.event, Event::MoveRetire { batch, .. } if batch.from != batch.to)
+            };
+            let logs = self
+                .logs
+                .entries
+                .values()
+                .filter(|log| log.values().any(|seen| ends_policy(&seen.entry)));
+            if logs.count() >= 2 && self.stored_shares(old).iter().any(|(_, row)| is_new(row)) {
                 self.model.misdeeds.push(Misdeed {
                     what: format!("{home} gave a new share to the replaced custodian {old}"),
-                    codes: &["old_policy_used", "stored_after_move"],
-                    citation: Citation::Party(home),
+                    codes: &["old_policy_used"],
+                    citation: Citation::FirstPolicy(home),
                     witness: old,
                     due_ms: now_ms(),
                 });
@@ -188,7 +233,9 @@ impl World {
             let what = format!("the audit says {code} about {whom} {entries:?}: {what}");
             let lacks_witnesses =
                 code == "log_not_believed" && what.contains("cosignatures do not meet");
-            let list = if lacks_witnesses || PASSING.contains(&code.as_str()) {
+            // A custodian goes by its log's time when it gives up waiting for cosignatures.
+            let is_ahead = code == "log_outdated" && self.logs.ahead_ms_of(whom) > 0;
+            let list = if lacks_witnesses || is_ahead || PASSING.contains(&code.as_str()) {
                 &mut passing
             } else {
                 &mut lasting
@@ -198,11 +245,7 @@ impl World {
         for gap in report["inconclusive"].as_array().unwrap() {
             let [check, whom, what] =
                 ["check", "whom", "what"].map(|name| gap[name].as_str().unwrap());
-            // These tests go through a home, which may still ask a custodian that is gone.
-            let uses_old_policy = ["drill", "possession"].contains(&check)
-                && self.model.has_rolled_back_home()
-                && self.former_custodian().is_some();
-            if !uses_old_policy && !self.is_about_rolled_back_home(whom, what) {
+            if !self.is_gap_of_lost_move(check, whom, what) {
                 passing.push((
                     Invariant::HonestAudit,
                     format!("the audit cannot check {check} of {whom}: {what}"),
@@ -227,6 +270,13 @@ impl World {
         }
         passing.iter().for_each(|(_, what)| self.deployment.note(&format!("      {what}")));
         lasting.into_iter().for_each(|(invariant, what)| self.violate(invariant, None, what));
+        // Later audits then compare with the new history.
+        for Finding { id, .. } in findings.iter().filter(|f| f.code == "log_rewritten") {
+            self.quorate(format!(
+                "--deployment auditor audit acknowledge {id} --keep audits --key auditor.key \
+                 --by auditor --reason rollback"
+            ));
+        }
         is_final
     }
 

@@ -10,7 +10,7 @@ use quorate_core::types::{KeyId, StatementHash};
 use quorate_home::deletion::pending::pending_deletion;
 use quorate_home::deletion::status::old_keys;
 use quorate_home::rows::table;
-use quorate_log::Event;
+use quorate_log::{Entry, Event};
 use quorate_protocol::api::DeletionLevel;
 use quorate_protocol::backup::DeletionCursor;
 
@@ -35,20 +35,32 @@ fn waiting_in(kv: &dyn KvRead) -> Vec<(StatementHash, Vec<KeyId>)> {
     waiting.collect()
 }
 
+/// Returns the statement that an entry acts on, if it can be a deletion.
+pub fn statement_of(entry: &Entry) -> Option<StatementHash> {
+    let hash = match &entry.event {
+        Event::Deletion { authority, .. } => *authority,
+        Event::Erase { authority, .. } => (*authority)?,
+        other => other.release()?.authority,
+    };
+    Some(StatementHash(hash.0))
+}
+
 impl World {
     /// Expects a finding about content that was deleted at `deleted_ms`, and is shown again.
     pub fn note_undone_deletion(&mut self, chat: ChatNo, deleted_ms: u64, what: &str) {
         let name = self.home_of(chat);
         let (home, id) = (name.parse().unwrap(), self.chat_id(chat).parse().unwrap());
         let from = DeletionCursor { at_ms: deleted_ms - COMMAND_MS_MAX, hash: Default::default() };
-        let has_statement = |kv: &dyn KvRead| {
+        let statements = |kv: &dyn KvRead| {
             let kept = quorate_custody::kept_deletions(kv, &home, &id, from).unwrap();
-            kept.iter().filter_map(DeletionCursor::of).any(|(_, at)| at.at_ms <= deleted_ms)
+            let kept = kept.iter().filter_map(DeletionCursor::of).map(|(_, at)| at);
+            Vec::from_iter(kept.filter(|at| at.at_ms <= deleted_ms).map(|at| at.hash))
         };
-        let mut custodians = self.custodians();
-        custodians.retain(|at| self.custodian_state(at, has_statement) == Some(true));
+        let kept =
+            self.custodians().into_iter().filter_map(|at| self.custodian_state(at, statements));
+        let kept = Vec::from_iter(kept.filter(|hashes| !hashes.is_empty()));
         // A timer has no statement, and a statement may not have left the home.
-        if custodians.len() >= THRESHOLD {
+        if kept.len() >= THRESHOLD {
             let what = format!("{name} undid a deletion: {what}");
             let keys = self.openable_keys(|_, row| row.chat == id);
             self.model.undone_deletions.insert(what.clone(), keys);
@@ -56,7 +68,7 @@ impl World {
             self.model.misdeeds.push(Misdeed {
                 what,
                 codes: &[UNFINISHED],
-                citation: Citation::Party(name),
+                citation: Citation::Deletions(kept.concat()),
                 witness: name,
                 due_ms,
             });
@@ -89,13 +101,8 @@ impl World {
             self.logs.entries.values().flat_map(|log| log.values().map(|seen| &seen.entry));
         let mut keys = Vec::new();
         for entry in entries {
-            let authority = match &entry.event {
-                Event::Deletion { authority, .. } => Some(*authority),
-                Event::Erase { authority, .. } => *authority,
-                other => other.release().map(|release| release.authority),
-            };
             for line in &entry.keys {
-                match authority.is_some_and(|hash| hash.0 == statement.0) {
+                match statement_of(entry) == Some(*statement) {
                     true => keys.push(line.key),
                     // A pending deletion also covers the key that another one brings about.
                     false => keys.extend(line.successor.filter(|_| keys.contains(&line.key))),

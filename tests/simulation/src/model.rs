@@ -2,6 +2,7 @@
 //!
 //! A command that failed may still have had its effect. The model then promises neither outcome.
 
+use crate::deployment::{DAY_MS, HOUR_MS, MINUTE_MS};
 use quorate_authz::officers::DocumentHash;
 use quorate_client::Inbox;
 use quorate_core::crypto::sign::SigningKey;
@@ -47,6 +48,8 @@ pub struct Home {
     pub disclosures: Vec<String>,
     /// The periods whose receipts it has lost by going back to old disks.
     pub lost_uptimes_ms: Vec<Range<u64>>,
+    /// Whether its old disks are from before the end of a move or a refresh.
+    pub has_lost_move: bool,
     /// Whether nodes were added or removed. With empty disks, they would not form a cluster.
     pub has_other_nodes: bool,
 }
@@ -267,6 +270,8 @@ pub struct DiskImage {
     pub dir: String,
     pub taken_ms: u64,
     pub taken_uptime_ms: u64,
+    /// Whether the home had moved its shares away from a replaced custodian.
+    pub has_moved: bool,
     /// The entries in a custodian's log then. `None` for a home.
     pub log_size: Option<u64>,
 }
@@ -299,8 +304,14 @@ pub enum Citation {
     FalseReceipt(&'static str, Rc<OnceCell<Arc<FalseShares>>>),
     /// One of these keys.
     Keys(Vec<KeyId>),
-    /// Only this party, for findings that name no entry and no key.
-    Party(&'static str),
+    /// One of these deletion statements.
+    Deletions(Vec<quorate_core::types::StatementHash>),
+    /// This home, and a time in this period.
+    Time(&'static str, Range<u64>),
+    /// This home, and the policy that the replacement of a custodian has ended.
+    FirstPolicy(&'static str),
+    /// This custodian, and an earlier checkpoint of its log with one of these sizes.
+    Checkpoint(&'static str, Range<u64>),
 }
 
 /// A breach of the rules that an audit must report.
@@ -478,10 +489,24 @@ impl Model {
         self.misdeeds.retain(|misdeed| misdeed.witness != custodian);
     }
 
+    /// Adapts what audits must say about earlier rollbacks, now that `home` has disks from `state_ms`.
+    ///
+    /// These disks may bring back what was lost. Otherwise one finding can cover both losses.
+    pub fn merge_rollbacks(&mut self, home: &str, state_ms: u64, until_ms: u64) {
+        self.misdeeds.retain_mut(|misdeed| match &mut misdeed.citation {
+            _ if misdeed.witness != home => true,
+            Citation::Time(_, lost) if !(lost.start + MINUTE_MS..lost.end).contains(&state_ms) => {
+                lost.end = until_ms;
+                true
+            }
+            _ => false,
+        });
+    }
+
     /// Stops expecting a finding for hidden releases whose receipts would be lost anyway.
     pub fn forget_hidden_releases(&mut self, home: &str, lost_from_ms: u64) {
         // They are due after a day, and the audit allows for clocks that differ.
-        let due_ms = lost_from_ms + crate::deployment::DAY_MS - 3 * crate::deployment::HOUR_MS;
+        let due_ms = lost_from_ms + DAY_MS - 3 * HOUR_MS;
         self.misdeeds.retain(|m| m.what != Misdeed::hidden_release(home) || m.due_ms < due_ms);
     }
 }

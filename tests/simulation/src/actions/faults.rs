@@ -97,6 +97,7 @@ pub fn copy_disks_of(w: &mut World, cluster: &'static str) -> Option<()> {
         dir: w.new_name("image"),
         taken_ms: now_ms(),
         taken_uptime_ms: w.uptime_ms(),
+        has_moved: w.model.replacement.as_ref().is_some_and(|r| !r.moving.contains(cluster)),
         log_size,
     };
     for (node_dir, copy) in node_dirs(w, &image) {
@@ -147,6 +148,7 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     // Witnesses cosign the newest entries meanwhile, and the other custodians get all their shares.
     w.run_for(MINUTE_MS / 4);
     w.wait_for_calm(MINUTE_MS / 2);
+    w.copy_new_entries();
     let (kept, had) = (image.log_size?, w.logs.size(custodian));
     put_back(w, &image);
     let lost = w.logs.entries.get_mut(custodian)?.split_off(&kept);
@@ -156,10 +158,16 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
         Citation::Keys(keys.collect()),
     );
     w.excuse(
-        &["receipt_contradicted", "receipt_unproven"],
+        &[
+            "receipt_contradicted",
+            "receipt_unproven",
+            "possession_unrecorded",
+            "drill_contradicted",
+            "result_contradicted",
+        ],
         Citation::Entries(custodian, kept..had),
     );
-    w.excuse(&["log_rewritten"], Citation::Party(custodian));
+    w.excuse(&["log_rewritten"], Citation::Checkpoint(custodian, kept + 1..had + 1));
     w.run_for(MINUTE_MS / 2);
     for at in [custodian].into_iter().chain(w.custodians().into_iter().filter(|c| *c != custodian))
     {

@@ -11,6 +11,7 @@ mod members;
 mod nodes;
 mod officers;
 mod operators;
+mod races;
 mod renewals;
 mod routine;
 mod status;
@@ -256,6 +257,11 @@ pub static FEATURES: &[(&str, &[Action])] = &[
             action("power-cut", 0, faults::power_cut),
             action("clock-ahead", 0, faults::clock_ahead),
             action("damage-pages", 0, faults::damage_pages),
+            action("tear-backlog", 0, races::tear_backlog),
+            action("hand-over-in-read", 0, races::hand_over_in_read),
+            action("stop-leader-in-read", 0, races::stop_leader_in_read),
+            action("stop-followers-in-read", 0, races::stop_followers_in_read),
+            action("drill-before-delivery", 0, races::drill_before_delivery),
         ],
     ),
     (

@@ -12,6 +12,7 @@ use crate::world::nemesis::{Effect, Fault};
 use quorate_deployment::config::Config;
 use quorate_deployment::layout::{Layout, NodeLayout};
 use quorate_deployment::pki::enrolment::{self, Token};
+use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -64,13 +65,9 @@ fn role_of(cluster: &str) -> &'static str {
     if HOMES.contains(&cluster) { "home" } else { "custodian" }
 }
 
-/// Runs a command until it succeeds, or says that an earlier attempt has removed the node.
+/// Runs a command until it succeeds.
 fn operate(w: &mut World, line: String) -> Option<()> {
-    let reply = w.insist(|w| {
-        let mut reply = w.quorate(&line);
-        reply.is_done |= line.contains("remove-node") && reply.text.contains("is not a member");
-        reply
-    });
+    let reply = w.insist(|w| w.quorate(&line));
     w.tell_result(format!("an operator runs `{line:.60}`"), &reply);
     w.require_done(format!("`{line:.60}` does not succeed"), &reply)
 }
@@ -122,7 +119,21 @@ fn create(w: &mut World, cluster: &'static str) -> Option<u8> {
 /// Removes a node with `command`, and then stops and revokes it.
 fn retire(w: &mut World, host: Host, command: String) -> Option<()> {
     let (cluster, id, began_ms) = (w.deployment.node(host).cluster, host.number, w.uptime_ms());
-    operate(w, format!("cluster {command} {cluster} --node {id} --yes"))?;
+    let line = format!("cluster {command} {cluster} --node {id} --yes");
+    operate(w, line.clone())?;
+    // The removed node still runs, and must not answer for the cluster.
+    let show = |w: &mut World| w.quorate(format!("cluster show {cluster}")).json();
+    let lacks_it = |view: &Value| {
+        view["members"].as_array().is_some_and(|all| all.iter().all(|m| m["node"] != id))
+    };
+    if !lacks_it(&w.insist_until(show, lacks_it)) {
+        w.violate(
+            Invariant::VisibleFailure,
+            None,
+            format!("{cluster} shows its removed node {id}"),
+        );
+    }
+    operate(w, line)?;
     w.deployment.crash(host);
     w.note_disruption(vec![host], began_ms);
     w.deployment.nodes.retain(|node| node.host != host);

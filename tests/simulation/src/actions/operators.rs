@@ -1,7 +1,7 @@
 //! What operators and auditors do. The steps are those of the runbooks in `docs/operations`.
 
 use super::charter::{accept_everywhere, revise_everywhere, write_revision};
-use super::users::pick_item;
+use super::users::{check_takes_chat, pick_item};
 use super::waiting::end_incidents;
 use super::{DOCUMENTS, HOME_COPY};
 use crate::deployment::{
@@ -177,6 +177,22 @@ pub fn restore(w: &mut World) -> Option<()> {
         w.insist(|w| w.at_home(home, &line));
     }
     back_up_again(w, home);
+    check_takes_chat(w, home);
+    resume_lost_move(w, home)
+}
+
+/// Starts the move again if a restored home still depends on the replaced custodian, as the runbook says.
+fn resume_lost_move(w: &mut World, home: &'static str) -> Option<()> {
+    let Some(old) = w.model.replacement.as_ref().map(|r| r.old) else { return Some(()) };
+    let status = w.insist(|w| w.at_home(home, "move status")).json();
+    if status["needed"].as_array()?.iter().any(|name| name == old)
+        && !status["policy"].as_str()?.contains(SPARE)
+    {
+        start_move(w, home)?;
+        let replacement = w.model.replacement.as_mut().filter(|r| r.stage != MoveStage::Left)?;
+        replacement.moving.insert(home);
+        (replacement.stage, replacement.waits) = (MoveStage::Started, 0);
+    }
     Some(())
 }
 

@@ -1,6 +1,7 @@
 //! Checks that what the status calls `ok` works.
 
 use super::hostile::{ask_many, grant_of, release_request};
+use crate::model::ChatNo;
 use crate::violation::Invariant;
 use crate::world::World;
 use crate::world::nemesis::RECOVERY_MS;
@@ -20,6 +21,9 @@ pub fn check_status(w: &mut World) -> Option<()> {
         shown.iter().any(|cluster| cluster["name"] == *at && cluster["state"] == "ok")
     });
     w.tell(format!("the status of {home} shows these custodians as ok: {}", sound.join(", ")));
+    if shown.iter().any(|cluster| cluster["name"] == home && cluster["state"] == "ok") {
+        check_home_serves(w, chat, began_ms);
+    }
     let key = w.openable_keys(|_, row| row.chat == id).pop()?;
     let grant = grant_of(&w.model.users[w.model.chats[chat].creator].keystore, home, id);
     let request = release_request(w, chat, key, grant, rand::random());
@@ -45,6 +49,20 @@ pub fn check_status(w: &mut World) -> Option<()> {
         w.violate(Invariant::VisibleFailure, None, what);
     }
     Some(())
+}
+
+/// Checks that a chat's home, which was `ok` at the uptime `ok_ms`, reads from all shards and takes a write.
+fn check_home_serves(w: &mut World, chat: ChatNo, ok_ms: u64) {
+    let home = w.home_of(chat);
+    // Neither needs a key, so no freeze is in their way.
+    for line in ["home takedown list".into(), format!("home takedown lift {}", w.chat_id(chat))] {
+        let reply = w.at_home(home, &line);
+        if !reply.is_done && !w.is_disturbed(ok_ms, RECOVERY_MS) {
+            let what =
+                format!("the status shows {home} as ok, but `{line}` fails: {}", reply.last_line());
+            w.violate(Invariant::VisibleFailure, None, what);
+        }
+    }
 }
 
 /// Checks that ready nodes which have applied the same entries have the same data.

@@ -77,6 +77,22 @@ impl World {
         }
     }
 
+    /// Adds the history of each key that `text` names to the transcript.
+    pub(super) fn note_entries_about(&mut self, text: &str) {
+        for (custodian, log) in &self.logs.entries {
+            for SeenEntry { entry, .. } in log.values() {
+                if entry.keys.iter().any(|line| text.contains(&line.key.to_string())) {
+                    let (time, json) =
+                        (quorate_review::time(entry.time_ms), entry.to_json().unwrap());
+                    self.deployment.note(&format!(
+                        "      {custodian} {time} {}",
+                        String::from_utf8_lossy(&json)
+                    ));
+                }
+            }
+        }
+    }
+
     pub fn follow_logs(&mut self) {
         if self.logs.looked_ms + LOOK_EVERY_MS <= self.uptime_ms() {
             self.copy_new_entries();

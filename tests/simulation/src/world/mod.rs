@@ -325,6 +325,7 @@ impl World {
             what +=
                 &format!(" [earlier: {}]", Vec::from_iter(incidents.iter().copied()).join("; "));
         }
+        self.note_entries_about(&what);
         self.tell(format!("VIOLATION of {invariant}: {what}"));
         let violation = Violation { invariant, what };
         let known = self.tolerated.iter().find(|known| known.matches(&violation));

@@ -198,7 +198,12 @@ pub fn bring_back_authority(w: &mut World) -> Option<()> {
     };
     let readmit = format!("--readmit {authority}");
     let is_written_before = w.chance(0.5) && write_revision(w, &readmit).is_done;
-    let reply = w.insist(|w| w.decide(at, format!("withdraw-authority {authority}")));
+    let reply = w.insist(|w| {
+        let mut reply = w.decide(at, format!("withdraw-authority {authority}"));
+        // An earlier attempt may have lost only its answer.
+        reply.is_done |= is_approved(w) == Some(false);
+        reply
+    });
     w.require_done(format!("{at} cannot withdraw {authority}"), &reply)?;
     w.tell(format!("the officers of {at} withdraw {authority}"));
     match is_written_before {

@@ -8,9 +8,10 @@ use super::members::{change_timer, invite, join_with, leave_as};
 use super::users::{pick_item, read, read_all_files};
 use super::waiting::{end_incidents, let_hours_pass, wait_until_ready};
 use crate::audits::NO_RECEIPT;
+use crate::deletions::statement_of;
 use crate::deployment::{CLIENT, DAY_MS, DIR, HOMES, MINUTE_MS, SECOND_MS, THRESHOLD};
 use crate::machine::now_ms;
-use crate::model::{ChatNo, Citation, LostDevice, Misdeed, Release};
+use crate::model::{ChatNo, Citation, DiskImage, LostDevice, Misdeed, Release};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_authz::deletion::{Deletion, DeletionScope};
@@ -29,6 +30,7 @@ use quorate_core::types::{
 use quorate_deployment::config::Config;
 use quorate_deployment::pki::{CertSource, TrustStore};
 use quorate_home::rows::Incarnation;
+use quorate_log::Event;
 use quorate_net::peer::{PeerClient, services};
 use quorate_node::embedded::FalseShares;
 use quorate_protocol::PROTOCOL_VERSION;
@@ -40,6 +42,7 @@ use quorate_protocol::peer::{
 };
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -622,6 +625,40 @@ fn recorded_checkpoint(w: &mut World, home: &str) -> Option<u64> {
     journal["register"][oldest - 1]["time_ms"].as_u64()
 }
 
+/// Accepts the findings that cite what a home has done since `image` was taken.
+fn excuse_lost_period(w: &mut World, image: &DiskImage, uptimes_ms: &Range<u64>) -> Citation {
+    w.copy_new_entries();
+    let seen = w.logs.entries.values().flat_map(|log| log.values());
+    let lost = seen.filter(|seen| seen.seen_ms >= uptimes_ms.start).map(|seen| &seen.entry);
+    let lost = Vec::from_iter(
+        lost.filter(|entry| entry.home.as_ref().is_none_or(|home| home.as_str() == image.cluster)),
+    );
+    let keys = Vec::from_iter(lost.iter().flat_map(|entry| &entry.keys).map(|line| line.key));
+    let deletions = Vec::from_iter(lost.iter().copied().filter_map(statement_of));
+    let until_ms = lost.iter().map(|entry| entry.time_ms).fold(now_ms(), u64::max);
+    let from_ms = lost.iter().map(|entry| entry.time_ms).fold(image.taken_ms, u64::min);
+    let is_moving = w.model.replacement.is_some() && !image.has_moved;
+    if is_moving
+        || lost
+            .iter()
+            .any(|entry| matches!(entry.event, Event::MoveStore { .. } | Event::MoveRetire { .. }))
+    {
+        w.model.home_mut(image.cluster).has_lost_move = true;
+        w.excuse(&["old_policy_used"], Citation::FirstPolicy(image.cluster));
+    }
+    let time = Citation::Time(image.cluster, from_ms..until_ms);
+    w.excuse(
+        &["home_rolled_back", "register_withdrawn", "disclosure_lost", "register_disputed"],
+        time.clone(),
+    );
+    w.excuse(
+        &["margin_lost", "key_lost", "deletion_overdue", "destroyed_without_successor"],
+        Citation::Keys(keys),
+    );
+    w.excuse(&["deletion_unfinished"], Citation::Deletions(deletions));
+    time
+}
+
 /// A home goes back to earlier disks, and to the policy of that time.
 ///
 /// All promises about the chats of the other home remain.
@@ -636,9 +673,11 @@ pub fn old_home_disks(w: &mut World) -> Option<()> {
     put_back(w, &image);
     w.model.home_mut(home).rolled_back_ms = Some(now_ms());
     w.model.forget_hidden_releases(home, 0);
+    w.model.merge_rollbacks(home, image.taken_ms, now_ms() + w.logs.ahead_ms());
     w.model.doubt_restrictions(home, 0);
     w.model.incidents.insert("a home got old disks");
     let lost_ms = image.taken_uptime_ms.saturating_sub(SECOND_MS)..w.uptime_ms();
+    let lost_time = excuse_lost_period(w, &image, &lost_ms);
     w.model.home_mut(home).lost_uptimes_ms.push(lost_ms);
     for chat in w.model.chats_of(home) {
         chat.forfeit();
@@ -653,7 +692,7 @@ pub fn old_home_disks(w: &mut World) -> Option<()> {
         w.model.misdeeds.push(Misdeed {
             what: format!("{home} went back to old disks"),
             codes: &["home_rolled_back"],
-            citation: Citation::Party(home),
+            citation: lost_time,
             witness: home,
             due_ms: now_ms() + DAY_MS,
         });

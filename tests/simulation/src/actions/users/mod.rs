@@ -56,6 +56,14 @@ pub fn create_chat(w: &mut World) -> Option<()> {
     Some(())
 }
 
+/// Checks that a home can still split a new key.
+pub fn check_takes_chat(w: &mut World, home: &str) {
+    if !w.model.homes[home].has_lost_move {
+        let reply = w.insist(|w| w.as_user(0, format!("chat create empty --home {home}")));
+        w.require_done(format!("{home} takes no new chat"), &reply);
+    }
+}
+
 /// Picks the home of a new chat, which is usually that of its creator's region.
 pub(super) fn pick_home_for(w: &mut World, creator: UserNo) -> &'static str {
     let own = w.model.users[creator].home;

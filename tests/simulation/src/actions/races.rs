@@ -1,0 +1,107 @@
+//! Narrow races that have shown faults of Quorate. A seed would lose them with the next change of the code.
+
+use super::users::{create_chat, send};
+use super::waiting::{let_hours_pass, wait_until_ready};
+use crate::deployment::{CLIENT, FIRST_CUSTODIANS, SECOND_MS};
+use crate::machine::{Death, Host};
+use crate::violation::Invariant;
+use crate::world::World;
+use crate::world::nemesis::{Effect, Fault, RECOVERY_MS};
+use quorate_net::failpoints::fail;
+
+/// Lists the nodes that lead no shard.
+fn followers_of(w: &World, cluster: &str) -> Vec<Host> {
+    let mut hosts = w.deployment.hosts_of(cluster);
+    hosts.retain(|host| {
+        let groups = w.deployment.node(*host).inspect(|node| node.cluster().groups());
+        groups.is_some_and(|groups| groups.iter().all(|group| !group.is_leader()))
+    });
+    hosts
+}
+
+/// Lets a follower's disk fall behind the commits, and cuts its power while it writes the backlog.
+pub fn tear_backlog(w: &mut World) -> Option<()> {
+    let home = w.pick_any_home();
+    // Only some power cuts keep the beginning of a write, and lose its end.
+    for _ in 0..10 {
+        let host = followers_of(w, home).pop()?;
+        w.during(Effect::DiskStall, vec![host], |w| (0..4).try_for_each(|_| send(w)))?;
+        w.deployment.machines.crash_in_sync(w.deployment.node(host).pid()?, 0, Death::PowerCut);
+        wait_until_ready(w)?;
+    }
+    Some(())
+}
+
+/// Runs `act` with a chat's home, while slow custodians are sending it shares for a read.
+fn during_read(w: &mut World, act: impl FnOnce(&mut World, &str) -> Option<()>) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let_hours_pass(w, 1)?;
+    w.wait_for_calm(RECOVERY_MS);
+    let keystore = &w.model.users[w.model.chats[chat].creator].keystore;
+    let line = format!("--keystore {keystore} message history {}", w.chat_id(chat));
+    for (custodian, ms) in FIRST_CUSTODIANS.into_iter().zip([800, 300, 300]) {
+        w.inject(Fault::new(Effect::Delay { ms }, w.deployment.hosts_of(custodian), 5 * SECOND_MS));
+    }
+    let read = w.begin_command(CLIENT, &line);
+    w.run_for(200);
+    let result = act(w, w.home_of(chat));
+    w.finish_command(read);
+    w.wait_for_calm(RECOVERY_MS);
+    result
+}
+
+pub fn hand_over_in_read(w: &mut World) -> Option<()> {
+    during_read(w, |w, home| {
+        let reply = w.quorate(format!(
+            "cluster transfer-leader {home} --to {}",
+            followers_of(w, home).pop()?.number
+        ));
+        w.tell_result(format!("{home} changes its leader during a read"), &reply)
+    })
+}
+
+pub fn stop_leader_in_read(w: &mut World) -> Option<()> {
+    during_read(w, |w, home| {
+        let mut leaders = w.deployment.hosts_of(home);
+        leaders.retain(|host| !followers_of(w, home).contains(host));
+        stop_for_a_while(w, &leaders)
+    })
+}
+
+pub fn stop_followers_in_read(w: &mut World) -> Option<()> {
+    during_read(w, |w, home| stop_for_a_while(w, &followers_of(w, home)))
+}
+
+/// Stops nodes as SIGTERM does. That is no fault, so it excuses no lost receipt.
+fn stop_for_a_while(w: &mut World, hosts: &[Host]) -> Option<()> {
+    for host in hosts {
+        w.deployment.stop(*host);
+        w.tell(format!("an operator stops {}", w.deployment.node(*host)));
+    }
+    w.run_for(RECOVERY_MS);
+    w.start_nodes(hosts);
+    wait_until_ready(w)
+}
+
+/// Runs an auditor's drill after a custodian is back, and before the home has sent the share that it missed.
+pub fn drill_before_delivery(w: &mut World) -> Option<()> {
+    const SENDERS: [&str; 2] = ["worker::deliver-shares", "worker::repair-shares"];
+    SENDERS.iter().for_each(|worker| fail::cfg(*worker, "return").unwrap());
+    w.during(Effect::Down(Death::Kill), w.deployment.hosts_of(FIRST_CUSTODIANS[0]), |w| {
+        create_chat(w);
+        w.run_for(3 * RECOVERY_MS);
+    });
+    w.wait_for_calm(RECOVERY_MS);
+    let chat = w.model.chats.len() - 1;
+    let reply =
+        w.as_user(w.model.chats[chat].creator, format!("audit drill --chat {}", w.chat_id(chat)));
+    SENDERS.iter().for_each(fail::remove);
+    if let Some(finding) = reply.json()["findings"].get(0) {
+        w.violate(Invariant::HonestAudit, Some(chat), format!("a drill says {}", finding["what"]));
+    }
+    w.tell(format!(
+        "a drill cannot test chat {chat}: {}",
+        reply.json()["inconclusive"].get(0)?["what"]
+    ));
+    Some(())
+}
