@@ -133,6 +133,7 @@ fn retire(w: &mut World, host: Host, command: String) -> Option<()> {
             format!("{cluster} shows its removed node {id}"),
         );
     }
+    // An operator whose answer was lost repeats the command.
     operate(w, line)?;
     w.deployment.crash(host);
     w.note_disruption(vec![host], began_ms);

@@ -46,11 +46,17 @@ impl Handle<RemoveClusterNode> for NodeState {
         self.require_membership()?;
         let id = remove.body.node;
         tracing::warn!(operator = by.name, node = id, "removing a node");
-        let own = self.trust_sync.store().get(&self.config.cluster);
-        let exists = own
-            .is_some_and(|own| own.endpoints.contains_key(&id) || own.removed_nodes.contains(&id));
+        let own = self.trust_sync.store().newest_own();
+        let exists = own.endpoints.contains_key(&id) || own.removed_nodes.contains(&id);
+        let is_current =
+            self.cluster.status().groups.iter().all(|g| has_majority(self, g) && !g.is_behind);
         let done = match self.cluster.remove_node(id).await {
             Ok(()) => format!("Removed node {id}. Its id cannot be used again."),
+            Err(MembershipError::NoMember(_)) if !is_current => {
+                return Err(Failure::unavailable(
+                    "this node may not know the newest members; ask another node",
+                ));
+            }
             // The reply to an earlier attempt may have been lost.
             Err(MembershipError::NoMember(_)) if exists => {
                 format!("Node {id} is not a member, so nothing has changed.")

@@ -625,7 +625,7 @@ fn recorded_checkpoint(w: &mut World, home: &str) -> Option<u64> {
     journal["register"][oldest - 1]["time_ms"].as_u64()
 }
 
-/// Accepts the findings that cite what a home has done since `image` was taken.
+/// Accepts the findings that cite what a home has done since `image` was taken, and returns that period.
 fn excuse_lost_period(w: &mut World, image: &DiskImage, uptimes_ms: &Range<u64>) -> Citation {
     w.copy_new_entries();
     let seen = w.logs.entries.values().flat_map(|log| log.values());
