@@ -122,11 +122,21 @@ impl World {
         Some(is_hit && destroyed.seen_ms < stored.seen_ms + DELIVERY_MS_MAX)
     }
 
+    /// Whether the one custodian that recorded a checkpoint did so in a period that its home has lost.
+    fn disputes_lost_checkpoint(&self, finding: &Finding) -> Option<bool> {
+        let (home, custodian) = finding.whom.split_once(" or ")?;
+        let index = finding.what.split_once("from entry ")?.1.split(' ').next()?.parse().ok()?;
+        let seen_ms = self.logs.get(custodian, index)?.seen_ms;
+        let mut lost = self.model.homes.get(home)?.lost_uptimes_ms.iter();
+        Some(lost.any(|period| (period.start..period.end + RECOVERY_MS).contains(&seen_ms)))
+    }
+
     fn is_explained(&self, finding: &Finding) -> bool {
         let mut excuses = self.model.excuses.iter();
         excuses.any(|(codes, citation)| self.cites(finding, codes, citation))
             || match finding.code.as_str() {
                 NO_RECEIPT => self.may_have_lost_receipt(finding) == Some(true),
+                "register_disputed" => self.disputes_lost_checkpoint(finding) == Some(true),
                 "destroyed_without_successor" => self.has_skipped_delivery(finding) == Some(true),
                 code @ "margin_lost" => {
                     self.cites(finding, &[code], &Citation::Keys(self.keys_of_former_custodian()))

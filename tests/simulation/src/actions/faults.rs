@@ -171,6 +171,7 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     w.run_for(MINUTE_MS / 2);
     for at in [custodian].into_iter().chain(w.custodians().into_iter().filter(|c| *c != custodian))
     {
+        let first = w.logs.size(at);
         let reply = w.insist(|w| {
             let checkpoint = w.quorate(format!("log checkpoint {custodian}"));
             let Some((size, root)) = checkpoint.field("size").zip(checkpoint.field("root")) else {
@@ -179,6 +180,10 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
             w.decide(at, format!("accept-checkpoint {custodian} {size} {root}"))
         });
         w.tell_result(format!("the officers of {at} accept the log of {custodian}"), &reply);
+        // Officers who get no answer decide again, and an audit reports each further decision.
+        w.wait_for_stores();
+        w.copy_new_entries();
+        w.excuse(&["log_rolled_back"], Citation::Entries(at, first..w.logs.size(at)));
     }
     wait_until_ready(w);
     let (codes, citation) =
