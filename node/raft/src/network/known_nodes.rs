@@ -117,6 +117,12 @@ impl KnownNodes {
         Ok(())
     }
 
+    /// Whether [`Self::meet`] has accepted `node`, and it has not been removed since.
+    pub fn has_met(&self, node: NodeId) -> bool {
+        let state = self.state.lock();
+        state.seen.contains_key(&node) && !state.removed.contains(&node)
+    }
+
     /// Stores the `applied` memberships, and marks the nodes that have left as removed.
     ///
     /// A node counts as removed only when no group has it, because any group may need its vote.

@@ -6,6 +6,7 @@ use super::service::{Groups, Member, other_members};
 use crate::GroupId;
 use crate::acknowledged::{LogEnds, Standing};
 use crate::group::Group;
+use crate::processes::{Process, Sighting};
 use quorate_core::types::NodeId;
 use quorate_platform::join_few;
 use std::collections::BTreeMap;
@@ -57,6 +58,17 @@ async fn ask_all(groups: &BTreeMap<GroupId, Arc<Member>>, router: &Router) -> Re
     }
     for (node, address) in &others {
         router.set_default_address(*node, address);
+    }
+    // The log may name only nodes that have left. Their successors call this node every second.
+    let own = router.processes.describe().node;
+    for Sighting { process: Process { node, address, listen, .. }, .. } in
+        router.processes.running()
+    {
+        if node != own && !others.contains_key(&node) && router.known.has_met(node) {
+            let address = address.unwrap_or_else(|| listen.to_string());
+            router.set_address(node, &address);
+            others.insert(node, address);
+        }
     }
     let has: LogEnds = groups.iter().map(|(id, m)| (*id, m.end())).collect();
     let answers = join_few(others.keys().map(|node| router.rejoin(*node, has.clone()))).await;
