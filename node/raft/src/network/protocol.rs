@@ -12,7 +12,7 @@ use quorate_core::types::NodeId;
 use quorate_net::peer::CallError;
 use serde::{Deserialize, Serialize};
 
-pub const WIRE_VERSION: u8 = 3;
+pub const WIRE_VERSION: u8 = 4;
 
 quorate_protocol::requests! {
     /// A request to another node of this cluster.
@@ -54,7 +54,6 @@ quorate_protocol::requests! {
         group: GroupId,
         id: String,
         len: u64,
-        hash: [u8; 32],
         vote: PlainVote,
         meta: PlainApplied,
     } => Installed(PlainVote),

@@ -5,7 +5,7 @@ use super::pipeline::{Delivery, entry_bytes};
 use super::protocol::{
     Admission, Answer, Envelope, Message, RequestError, WIRE_VERSION, exclusion_reason, to_member,
 };
-use super::transfer::{CHUNK_BYTES, blocking, hash_file};
+use super::transfer::{CHUNK_BYTES, blocking};
 use crate::acknowledged::{Acknowledged, LogEnds, Standing};
 use crate::contact::Contact;
 use crate::group::GroupStatus;
@@ -263,9 +263,8 @@ impl Router {
             }
             offset = now;
         }
-        let hash = blocking(move || hash_file(&file)).await?;
         let meta = PlainApplied::new(meta.last_log_id, &meta.last_membership);
-        let install = to_member::SnapshotInstall { group, id, len, hash, vote: vote.into(), meta };
+        let install = to_member::SnapshotInstall { group, id, len, vote: vote.into(), meta };
         Ok(SnapshotResponse { vote: self.ask(target, install, INSTALL_WAIT_MAX).await?.into() })
     }
 }

@@ -323,7 +323,7 @@ impl RaftService {
                     None => return Ok(Err("no such transfer; restart it".into())),
                 }
             }
-            RaftCall::SnapshotInstall(group, id, len, hash, vote, meta, reply) => {
+            RaftCall::SnapshotInstall(group, id, len, vote, meta, reply) => {
                 check_sender(&vote)?;
                 let (vote, meta) = (vote.into(), meta.try_into().map_err(failed)?);
                 let member = self.member(group)?;
@@ -331,7 +331,7 @@ impl RaftService {
                 let Some(i) = incoming.take().filter(|i| i.id() == id) else {
                     return Ok(Err("no such transfer; restart it".into()));
                 };
-                match i.finish(len, hash).await {
+                match i.finish(len).await {
                     Err(why) => return Ok(Err(why)),
                     Ok(file) => {
                         let s = Snapshot { meta, snapshot: SnapshotSource::Received(file) };

@@ -181,6 +181,11 @@ pub fn publish(dir: &Path, file: SnapshotFile) -> Result<SnapshotFile, SnapshotE
     Ok(SnapshotFile { id, path, len: file.len })
 }
 
+/// Reads a whole file, and checks all its checksums.
+pub fn verify(path: &Path) -> Result<(), SnapshotError> {
+    Reader::open(path)?.verify().map(drop)
+}
+
 /// Reads a snapshot file block by block.
 pub struct Reader {
     path: PathBuf,

@@ -429,11 +429,14 @@ impl MachineState {
         Ok(self.set_durable(state)?)
     }
 
-    /// Returns a file for a follower, and writes one if there is none.
+    /// Returns a file for a follower, and writes one if there is no sound one.
     fn export(&self) -> io::Result<SnapshotFile> {
         let _exporting = self.exporting.lock();
         if let Some(file) = self.file() {
-            return Ok(file);
+            match snapshot::verify(&file.path) {
+                Ok(()) => return Ok(file),
+                Err(e) => tracing::warn!("{e}; writing a new one"),
+            }
         }
         let bytes = self.store.stored_bytes();
         let _space = Reservation::new(&self.snapshots, bytes).ok_or_else(|| {

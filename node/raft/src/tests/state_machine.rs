@@ -1,5 +1,6 @@
 //! The state machine with log and snapshots: restarts, installs, refusals.
 
+use crate::network::transfer::Incoming;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::{self, Reader, SnapshotError};
 use crate::storage::state_error::StateError;
@@ -172,6 +173,29 @@ fn the_state_is_copied_only_for_a_transfer_which_postpones_snapshots() {
         drop(hold);
         n.sm.try_create_snapshot_builder(false).await.unwrap().build_snapshot().await.unwrap();
         assert_eq!(files(), 0);
+    });
+}
+
+#[test]
+fn a_follower_refuses_a_damaged_snapshot_and_the_leader_writes_a_new_one() {
+    block(async {
+        let [dir, follower] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let send = async |SnapshotFile { id, path, len }| {
+            let (mut incoming, _) = Incoming::begin(follower.path(), id, len).await?;
+            incoming.take(0, std::fs::read(path).unwrap()).await?;
+            incoming.finish(len).await
+        };
+        let mut n = open(dir.path(), "redb", &CrashDisk::default()).unwrap();
+        n.write(0, 30).await;
+        let source = n.snapshot().await.snapshot;
+        let (_, file) = source.clone().into_file().unwrap();
+        let mut bytes = std::fs::read(&file.path).unwrap();
+        bytes[file.len as usize / 2] ^= 1;
+        std::fs::write(&file.path, bytes).unwrap();
+
+        assert!(send(file).await.is_err_and(|why| why.contains("damaged")));
+        assert_eq!(std::fs::read_dir(follower.path()).unwrap().count(), 0);
+        send(source.into_file().unwrap().1).await.unwrap();
     });
 }
 
