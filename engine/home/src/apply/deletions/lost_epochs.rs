@@ -1,13 +1,14 @@
 //! Retires the epochs that a deletion names and that a restored shard does not have.
 
-use super::{erasure, id_of};
+use super::{erasure, id_of, rekey};
 use crate::apply::context::Context;
 use crate::deletion::rows::{ALL_REMOVED, DeletionRow};
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::read;
 use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
-use quorate_core::types::{ChatId, EpochNo};
+use quorate_core::types::{ChatId, EpochNo, KeyEpoch};
+use quorate_protocol::backup::RECENT_KEYS_MAX;
 use std::collections::BTreeSet;
 
 /// Retires the orphans of a deletion's epochs that the backup lacks, and returns these epochs.
@@ -21,6 +22,36 @@ pub(crate) fn retire_lost_epochs(
     for (epoch, _) in erasure::orphans(cx, &d.chat, None)? {
         if d.covers(epoch) && !has_key(cx, &d.chat, epoch)? && lost.insert(epoch) {
             erasure::retire_orphans(cx, &d.chat, Some(epoch), &[id_of(mandate)])?;
+        }
+    }
+    lost.append(&mut join_retirements(cx, mandate)?);
+    Ok(lost)
+}
+
+/// Makes a deletion a cause of the orphans that earlier ones have retired in its lost epochs.
+///
+/// Returns these epochs. Their orphans open the content of this deletion, too.
+fn join_retirements(cx: &mut Context<'_>, mandate: &Mandate) -> KvResult<BTreeSet<EpochNo>> {
+    let (d, mut lost) = (mandate.deletion(), BTreeSet::new());
+    let mut first = d.what.ends_epochs().then_some(0);
+    for &epoch in &d.epochs {
+        if first.is_none() && !has_key(cx, &d.chat, epoch)? {
+            first = Some(epoch);
+        }
+    }
+    let Some(first) = first else { return Ok(lost) };
+    let [from, until] = [first, EpochNo::MAX].map(|epoch| (d.chat, KeyEpoch::Content(epoch)));
+    let newest = table::RETIRED.between(from, until).reverse();
+    for (id, mut row) in newest.rows(cx.kv, RECENT_KEYS_MAX)? {
+        if let Some(epoch) = id.epoch.content()
+            && row.is_orphan
+            && d.covers(epoch)
+            && !has_key(cx, &d.chat, epoch)?
+        {
+            lost.insert(epoch);
+            // Custodians may refuse the earlier statement, for example after a revocation.
+            rekey::add_cause(&mut row.causes, id_of(mandate));
+            table::RETIRED.put(cx.kv, id, &row)?;
         }
     }
     Ok(lost)

@@ -46,10 +46,15 @@ pub fn schedule(
     if now {
         pending.urgent = pending.urgent.max(removals);
     }
-    pending.causes.retain(|other| other.account != cause.account);
-    pending.causes.truncate(CAUSES_MAX - 1);
-    pending.causes.push(cause);
+    add_cause(&mut pending.causes, cause);
     put_pending(cx, chat, epoch, row, pending)
+}
+
+/// Keeps the newest deletion of each account, for up to [`CAUSES_MAX`] accounts.
+pub(super) fn add_cause(causes: &mut Vec<DeletionId>, cause: DeletionId) {
+    causes.retain(|other| other.account != cause.account);
+    causes.truncate(CAUSES_MAX - 1);
+    causes.push(cause);
 }
 
 /// Begins a collection window. It doubles if the previous one has only just ended.

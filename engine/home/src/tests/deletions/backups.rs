@@ -463,6 +463,25 @@ fn a_repeated_deletion_destroys_the_lost_homes_keys_of_its_epochs() {
 }
 
 #[test]
+fn every_deletion_in_a_lost_epoch_reports_its_key_and_justifies_its_erasure() {
+    let orphan = KeyId([99; 16]);
+    for (what, messages) in [(Own, &[1, 4][..]), (Own, &[4]), (Clear, &[]), (Chat, &[])] {
+        let later = |s: &mut Scene| {
+            let key = s.open_key();
+            s.apply(Command::CloseEpoch(key));
+            s.write(1, "in a later epoch");
+            s.write(1, "in the same epoch");
+            s.delete(1, Own, &[3]);
+            s.delete(1, what, messages)
+        };
+        let (s, second) = restored_with_orphans(&[(1, orphan)], later, |_| Vec::new());
+        assert!(s.old_keys(&second).iter().any(|key| key.key_id == orphan), "{what:?}");
+        let rows = table::RETIRED.all().values(&s.shard.kv, 9).unwrap();
+        assert!(rows.iter().any(|row| row.is_orphan && row.causes.contains(&second)), "{what:?}");
+    }
+}
+
+#[test]
 fn a_chat_that_ends_with_its_accounts_loses_its_orphans() {
     let (mut s, _) = restored_after(|_| ());
     for by in [1, 2] {
