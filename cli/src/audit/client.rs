@@ -157,6 +157,11 @@ impl LogClient {
         self.fetch(path, token, None).await
     }
 
+    /// Fetches a list that grows with the log, from a node that has at least `size` entries.
+    pub async fn get_list(&self, path: &str, size: u64) -> Result<Bytes, Failure> {
+        self.get(&format!("{path}?size={size}"), true).await
+    }
+
     /// Tries the nodes in turn until one has the file or, for a POST, until the leader answers.
     async fn fetch(
         &self,

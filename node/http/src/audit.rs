@@ -75,6 +75,8 @@ pub trait AuditApi: Send + Sync + 'static {
     fn witnessed(&self, log: String) -> BoxFuture<'_, AuditResult<Option<String>>>;
     /// Verifies an auditor's token.
     fn admits(&self, token: &str) -> AuditResult<Result<AuditorId, AuditorRefusal>>;
+    /// Returns the number of log entries that this node has.
+    fn size(&self) -> AuditResult<u64>;
     /// Returns a tile of hashes or a bundle of entries under the newest checkpoint.
     fn tile(&self, tile: Tile) -> BoxFuture<'_, AuditResult<Bytes>>;
     /// Returns the disclosed fields that are still stored for a bundle.
@@ -152,6 +154,30 @@ impl FromRequestParts<Arc<dyn AuditApi>> for Auditor {
     }
 }
 
+/// Refuses a request with `?size=N` while this node has fewer entries.
+///
+/// Unlike a tile, a list that grows with the log does not show that it is incomplete.
+struct CaughtUp;
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SizeQuery {
+    #[serde(default)]
+    size: u64,
+}
+
+impl FromRequestParts<Arc<dyn AuditApi>> for CaughtUp {
+    type Rejection = Failure;
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<dyn AuditApi>) -> HttpResult<Self> {
+        let (SizeQuery { size }, has) = (input::query(parts)?, api.size()?);
+        if has < size {
+            let why = format!("this node has only {has} of {size} entries");
+            return Err(problem::TILE_UNKNOWN.because(why));
+        }
+        Ok(Self)
+    }
+}
+
 fn reply(kind: &'static str, cache: &'static str, body: impl IntoResponse) -> Response {
     let headers = [
         (header::CONTENT_TYPE, kind),
@@ -207,7 +233,12 @@ async fn entries(api: Api, Path(rest): Path<String>, _: Auditor) -> HttpResult<R
     Ok(reply("application/octet-stream", ENTRIES_CACHE, api.tile(tile).await?))
 }
 
-async fn disclosed_fields(api: Api, Path(bundle): Path<u64>, _: Auditor) -> HttpResult<Response> {
+async fn disclosed_fields(
+    api: Api,
+    Path(bundle): Path<u64>,
+    _: Auditor,
+    _: CaughtUp,
+) -> HttpResult<Response> {
     Ok(reply("application/json", "no-store", Json(api.disclosed_fields(bundle).await?)))
 }
 
@@ -241,7 +272,7 @@ impl Handle<GetCharter> for Operations {
     }
 }
 
-async fn orders(api: Api, _: Auditor) -> HttpResult<Response> {
+async fn orders(api: Api, _: Auditor, _: CaughtUp) -> HttpResult<Response> {
     Ok(reply("application/json", "no-store", Json(api.orders()?)))
 }
 

@@ -80,12 +80,12 @@ impl KeptLog<'_> {
     ///
     /// Entries come last: after a failure, none is judged with older disclosed fields or orders.
     pub async fn private_part(&self, size: u64) -> Result<(), Failure> {
-        self.renew(ORDERS.relative(), |file: SubmittedOrders| file.orders).await?;
+        self.renew(ORDERS.relative(), size, |file: SubmittedOrders| file.orders).await?;
         let mut lost = BTreeMap::new();
         // Disclosed fields may have been erased since the last audit, so fetch them all again.
         for bundle in 0..size.div_ceil(WIDTH.into()) {
             match self
-                .renew(&DISCLOSED_FIELDS.with(bundle), |file: BundleFields| file.entries)
+                .renew(&DISCLOSED_FIELDS.with(bundle), size, |file: BundleFields| file.entries)
                 .await
             {
                 // The copy from an earlier audit stays.
@@ -105,9 +105,10 @@ impl KeptLog<'_> {
     async fn renew<F: DeserializeOwned, T: PartialEq>(
         &self,
         path: &str,
+        size: u64,
         items: fn(F) -> Vec<T>,
     ) -> Result<(), Failure> {
-        let (name, bytes) = (self.name(path), self.client.get(path, true).await?);
+        let (name, bytes) = (self.name(path), self.client.get_list(path, size).await?);
         let served = serde_json::from_slice(&bytes).map(items).unwrap_or_default();
         match read_json(self.dir, &name).map(|kept| kept.map(items).unwrap_or_default()) {
             Ok(kept) if kept.iter().all(|item| served.contains(item)) => {

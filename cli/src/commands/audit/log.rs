@@ -205,7 +205,7 @@ async fn show(
         let bytes = tiles.tile(&tile).map_err(|e| wrong(&e))?;
         let mut fields = BundleFields::default();
         if !json && wanted(&tile) {
-            let served = log.client.get(&DISCLOSED_FIELDS.with(tile.index), true).await?;
+            let served = log.client.get_list(&DISCLOSED_FIELDS.with(tile.index), to).await?;
             fields = serde_json::from_slice(&served).map_err(|e| wrong(&e))?;
         }
         for (index, entry) in

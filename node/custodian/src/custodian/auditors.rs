@@ -85,6 +85,10 @@ impl AuditApi for Custodian {
         Box::pin(async move { self.possession_checks.run(&token, asked).await })
     }
 
+    fn size(&self) -> AuditResult<u64> {
+        Ok(self.replica.view(Log::load).map_err(unavailable)?.size())
+    }
+
     fn tile(&self, tile: Tile) -> BoxFuture<'_, AuditResult<Bytes>> {
         Box::pin(self.publisher.tile_bytes(tile))
     }

@@ -27,6 +27,9 @@ impl AuditApi for FakeLog {
     fn revocation(&self, _: Envelope) -> BoxFuture<'_, RegistryResult<AccountTip>> {
         unreachable!()
     }
+    fn size(&self) -> AuditResult<u64> {
+        unreachable!()
+    }
     fn tile(&self, _: Tile) -> Answer<'_, Bytes> {
         Box::pin(async { Ok(Bytes::new()) })
     }
