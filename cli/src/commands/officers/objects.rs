@@ -160,7 +160,9 @@ pub(crate) fn verify(
     open_objects(order, (&home.deployment, &id), chats, &parts, key).map_err(altered)
 }
 
-/// Decrypts all objects into the staged [`files_of`] `out`. Each has the directory of its result.
+/// Decrypts all objects into a staged directory, which [`files_of`] names after `out`.
+///
+/// Each object comes with the directory that holds its encrypted chunks.
 pub(crate) fn write(
     objects: &[(&Path, DisclosedObject)],
     staging: &StagingDir,

@@ -15,7 +15,8 @@ use quorate_authz::officers::{
 use quorate_authz::orders::{OrderStatus, order_id};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_core::types::{AccountId, ChatId, OrderId};
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::{AccountId, ChatId, DeploymentId, OrderId};
 use quorate_protocol::api::officers::{
     ChatScope, GetOrder, ListOrders, OfficersView, OrderDetail, OrderView,
 };
@@ -166,7 +167,9 @@ async fn open(args: OrderArgs, context: &Context) -> CommandResult {
     };
     let deployment = deployment_id(context)?;
     let envelope = match &args.out {
-        Some(path) if path.metadata().is_ok_and(|file| file.len() > 0) => load_same(path, order)?,
+        Some(path) if path.metadata().is_ok_and(|file| file.len() > 0) => {
+            load_same(path, order, &deployment, &key)?
+        }
         out => {
             let envelope = signed(&Statement::Order(order), &deployment, &[&key])?;
             out.iter().try_for_each(|path| save(&envelope, path))?;
@@ -192,12 +195,18 @@ async fn open(args: OrderArgs, context: &Context) -> CommandResult {
 }
 
 /// Loads the order that an earlier attempt has saved. A new one would have another id.
-fn load_same(path: &Path, order: Order) -> Result<Envelope, Failure> {
+fn load_same(
+    path: &Path,
+    order: Order,
+    deployment: &DeploymentId,
+    key: &SigningKey,
+) -> Result<Envelope, Failure> {
     let envelope = load(path)?;
     match Statement::read(&envelope) {
         Ok(Statement::Order(saved))
             if saved.expires_ms.abs_diff(order.expires_ms) < super::propose::DAY_MS / 2
-                && saved == (Order { expires_ms: saved.expires_ms, ..order }) =>
+                && saved == (Order { expires_ms: saved.expires_ms, ..order })
+                && envelope == signed(&Statement::Order(saved.clone()), deployment, &[key])? =>
         {
             Ok(envelope)
         }

@@ -66,10 +66,12 @@ impl Drop for StagingDir {
 
 /// Returns `None` if another process uses the directory.
 fn lock_empty_dir(path: &Path) -> io::Result<Option<File>> {
-    match fs::DirBuilder::new().mode(0o700).create(path) {
-        // Setting a mode fails for the directory of another user, who could swap what is in it.
-        Err(_) if path.is_dir() => fs::set_permissions(path, path.metadata()?.permissions())?,
-        created => created?,
+    if let Err(e) = fs::DirBuilder::new().mode(0o700).create(path) {
+        let found = path.symlink_metadata().map_err(|_| e)?;
+        // Another owner could read or redirect the decrypted files.
+        if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
+            return Err(io::Error::other("it exists, and is not a directory of yours"));
+        }
     }
     let dir = File::open(path)?;
     // The former holder may have removed it meanwhile. Some file systems have no locks.
@@ -133,6 +135,18 @@ fn read_part(path: &Path) -> Result<Option<SignedPart>, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_link_or_a_directory_of_another_user_is_not_used_for_staging() {
+        let dir = tempfile::tempdir().unwrap();
+        let [link, foreign] = ["link", "foreign"].map(|name| dir.path().join(name));
+        fs::create_dir(&foreign).unwrap();
+        std::os::unix::fs::symlink(&foreign, &link).unwrap();
+        assert!(lock_empty_dir(&link).is_err());
+        // Only root can give a directory away.
+        let is_foreign = std::os::unix::fs::chown(&foreign, Some(54321), None).is_ok();
+        assert_eq!(lock_empty_dir(&foreign).is_err(), is_foreign);
+    }
 
     #[test]
     fn a_repeated_command_replaces_the_directory_of_an_interrupted_one_but_not_of_a_running_one() {
