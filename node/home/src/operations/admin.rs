@@ -128,6 +128,7 @@ impl LeaderOperation for JournalReceipts {
         ShardRef::Shard(self.shard)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
+        // The node of a restore drill refuses them for good, so a refusal is not repeated.
         let (index, _) = leader.shard.propose(Command::Journal(self.receipts)).await?;
         Ok((index, ()))
     }
