@@ -148,10 +148,10 @@ impl World {
     /// Whether a test could not be made because its home has lost a move, and still uses the old shares.
     fn is_gap_of_lost_move(&self, check: &str, whom: &str, what: &str) -> bool {
         let mut homes = self.model.homes.iter().filter(|(_, home)| home.has_lost_move);
-        // The home also names the custodians for which it did not wait.
-        let asks_former = self.former_custodian().is_some() && what.contains("did not answer");
+        // After one refusal, the home waits for no other custodian. And it never ends the move.
+        let names_custodian = what.contains("did not answer") || what.contains("were moving");
         ["drill", "possession"].contains(&check)
-            && homes.any(|(name, _)| *name == whom || asks_former)
+            && homes.any(|(name, _)| *name == whom || names_custodian)
     }
 
     /// Notes it as a misdeed of a home with old disks if a replaced custodian has got a new share.

@@ -23,11 +23,9 @@ impl World {
             let of_chat = &self.model.chats[chat];
             let is_member = of_chat.creator == user || of_chat.members.contains(&user);
             // A block hides a dialogue, and a group that the blocker has not accepted yet.
-            let has_blocked = self
-                .model
-                .restrictions
-                .iter()
-                .any(|r| (r.by, r.target) == (Some(user), of_chat.creator));
+            let blocks = self.model.restrictions.iter().filter(|r| r.is_block);
+            let has_blocked =
+                blocks.map(|r| (r.by, r.target)).any(|pair| pair == (Some(user), of_chat.creator));
             let is_promised = is_member && !has_blocked && of_chat.is_group && !of_chat.is_forfeit;
             if is_promised && !missing.contains(of_chat.home) && !reply.text.contains(&of_chat.id) {
                 let (name, home) = (self.name(user), of_chat.home);

@@ -202,6 +202,9 @@ impl World {
             );
         } else if named.is_empty() && shown["target"]["messages"].get(0).is_some() {
             self.violate(Invariant::Deletion, Some(chat), format!("{what}, but names no key"));
+        } else if shown["level"] == "hidden" {
+            let what = format!("{what}, but its proof waits for {}", shown["waits_for"]);
+            self.violate(Invariant::Evidence, Some(chat), what);
         }
     }
 

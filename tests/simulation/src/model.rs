@@ -341,6 +341,7 @@ pub struct Restriction {
     /// The user who imposed it, or `None` for the home's operator.
     pub by: Option<UserNo>,
     pub target: UserNo,
+    pub is_block: bool,
     /// Commands of `target` that must fail.
     pub forbidden: Vec<String>,
     /// The command of `by` that ends it.

@@ -434,7 +434,11 @@ fn no_fixed_failure_returns() {
     let failed = Vec::from_iter(scripts.iter().filter_map(|(name, steps)| {
         let ran = simulate("--replay steps", &plan(1, steps.as_str().unwrap()), None);
         let is_clean = ran.code == Some(0) && ran.lines[0]["known_failures"].get(0).is_none();
-        (!is_clean).then(|| format!("{name}: {:?}\n{}", ran.lines.first(), ran.stderr))
+        // A race that does not take place would pass, too.
+        let actions = ran.lines.last().and_then(|totals| totals["actions"].as_object());
+        let has_effect =
+            actions.is_some_and(|all| all.values().all(|counts| counts[0] == 0 || counts[1] != 0));
+        (!is_clean || !has_effect).then(|| format!("{name}: {:?}\n{}", ran.lines, ran.stderr))
     }));
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }

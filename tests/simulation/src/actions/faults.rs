@@ -8,6 +8,7 @@ use crate::model::{ArchiveState, Citation, DiskImage, Misdeed};
 use crate::violation::Invariant;
 use crate::world::World;
 use crate::world::nemesis::{Effect, Fault, RECOVERY_MS};
+use quorate_log::Event;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -183,7 +184,11 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
         // Officers who get no answer decide again, and an audit reports each further decision.
         w.wait_for_stores();
         w.copy_new_entries();
-        w.excuse(&["log_rolled_back"], Citation::Entries(at, first..w.logs.size(at)));
+        let is_decision = |event: &Event| matches!(event, Event::OfficerProposal(_));
+        let mut new = w.logs.entries[at].range(first..);
+        if let Some((index, _)) = new.find(|(_, seen)| is_decision(&seen.entry.event)) {
+            w.excuse(&["log_rolled_back"], Citation::Entries(at, index + 1..w.logs.size(at)));
+        }
     }
     wait_until_ready(w);
     let (codes, citation) =

@@ -257,6 +257,8 @@ pub static FEATURES: &[(&str, &[Action])] = &[
             action("power-cut", 0, faults::power_cut),
             action("clock-ahead", 0, faults::clock_ahead),
             action("damage-pages", 0, faults::damage_pages),
+            action("replace-peers", 0, nodes::replace_peers),
+            action("audit-lagging-node", 0, races::audit_lagging_node),
             action("tear-backlog", 0, races::tear_backlog),
             action("hand-over-in-read", 0, races::hand_over_in_read),
             action("stop-leader-in-read", 0, races::stop_leader_in_read),

@@ -167,6 +167,16 @@ pub fn replace(w: &mut World) -> Option<()> {
     replace_at(w, host)
 }
 
+/// Replaces all other nodes of a home while one is down, so that it knows none of its new peers.
+pub fn replace_peers(w: &mut World) -> Option<()> {
+    let mut peers = w.deployment.hosts_of(HOMES[0]);
+    let absent = peers.pop().filter(|_| peers.len() > 1)?;
+    w.during(Effect::Down(Death::Kill), vec![absent], |w| {
+        peers.into_iter().try_for_each(|host| replace_at(w, host))
+    })?;
+    wait_until_ready(w)
+}
+
 /// Restarts the node with damaged data, so that it reads its disk again, and then replaces it.
 pub fn replace_rotten(w: &mut World) -> Option<()> {
     let (host, _) = w.nemesis.rotten?;

@@ -1,5 +1,6 @@
 //! Narrow races that have shown faults of Quorate. A seed would lose them with the next change of the code.
 
+use super::operators::{admit_auditor, run_audit};
 use super::users::{create_chat, send};
 use super::waiting::{let_hours_pass, wait_until_ready};
 use crate::deployment::{CLIENT, FIRST_CUSTODIANS, SECOND_MS};
@@ -103,5 +104,22 @@ pub fn drill_before_delivery(w: &mut World) -> Option<()> {
         "a drill cannot test chat {chat}: {}",
         reply.json()["inconclusive"].get(0)?["what"]
     ));
+    Some(())
+}
+
+/// Audits while the first node of a custodian lacks the newest entries.
+pub fn audit_lagging_node(w: &mut World) -> Option<()> {
+    admit_auditor(w);
+    w.run_for(SECOND_MS);
+    let clusters = FIRST_CUSTODIANS.map(|name| w.deployment.hosts_of(name));
+    let first = clusters.iter().find(|hosts| hosts.len() > 1)?[0];
+    let others = Vec::from_iter(w.all_hosts().into_iter().filter(|host| *host != first));
+    let reply = w.during(Effect::Partition { others, is_one_way: false }, vec![first], |w| {
+        w.run_for(RECOVERY_MS);
+        create_chat(w)?;
+        w.run_for(RECOVERY_MS);
+        Some(run_audit(w, &w.homes(), "audits", String::new()))
+    })?;
+    w.check_audit(&reply, true);
     Some(())
 }

@@ -10,10 +10,11 @@ use super::waiting::{end_incidents, let_hours_pass, wait_until_ready};
 use crate::audits::NO_RECEIPT;
 use crate::deletions::statement_of;
 use crate::deployment::{CLIENT, DAY_MS, DIR, HOMES, MINUTE_MS, SECOND_MS, THRESHOLD};
-use crate::machine::now_ms;
+use crate::machine::{Death, now_ms};
 use crate::model::{ChatNo, Citation, DiskImage, LostDevice, Misdeed, Release};
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::nemesis::{Effect, RECOVERY_MS};
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::Grant;
@@ -595,6 +596,13 @@ fn request_erasure(
         cause: EraseCause::Statement(statement),
         keys: without_successors(&keys),
     };
+    // Custodians neither take nor repair a late share of a key that they were asked to erase.
+    let holders = |key: &KeyId| {
+        let has = |at: &&str| w.stored_shares(at).iter().any(|(other, _)| other == key);
+        w.custodians().into_iter().filter(has).count()
+    };
+    let incomplete = keys.iter().map(|(_, key)| *key).filter(|key| holders(key) <= THRESHOLD);
+    w.excuse(&["margin_lost"], Citation::Keys(incomplete.collect()));
     w.tell(format!("the hostile home asks to erase chat {chat} with a statement of {keystore}"));
     ask_as(w, home, &CustodianRequest::Erase(request));
     Some(())
@@ -670,6 +678,12 @@ pub fn old_home_disks(w: &mut World) -> Option<()> {
     w.turn_hostile(home)?;
     super::operators::follow_move(w, false);
     let recorded = recorded_checkpoint(w, home);
+    // The home's last requests still arrive, and belong to the period that it loses.
+    let hosts = w.deployment.hosts_of(home);
+    w.during(Effect::Down(Death::Kill), hosts, |w| {
+        w.run_for(SECOND_MS);
+        w.run_until(5 * MINUTE_MS, |w| w.faultless_ms() >= Some(RECOVERY_MS / 2));
+    });
     put_back(w, &image);
     w.model.home_mut(home).rolled_back_ms = Some(now_ms());
     w.model.forget_hidden_releases(home, 0);

@@ -51,7 +51,7 @@ pub fn block(w: &mut World) -> Option<()> {
     forbidden.extend(w.homes().into_iter().map(create_at));
     let (by, lift) = (Some(by), format!("account unblock {blocked}"));
     let restriction = Restriction { name, by, target, forbidden, lift, ..Restriction::default() };
-    let restriction = Restriction { homes: w.homes(), ..restriction };
+    let restriction = Restriction { homes: w.homes(), is_block: true, ..restriction };
     impose(w, &format!("account block {blocked}"), restriction)
 }
 
