@@ -217,7 +217,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     }
     let (mut all, mut changes) = (BTreeMap::new(), Vec::new());
     for (custodian, mut log) in read {
-        homes.excuse_custodian(&mut log.replay.found);
+        homes.excuse_custodian(&custodian, &mut log.replay);
         notes.found.absorb(log.replay.found);
         changes.extend(log.replay.governance.changes);
         changes.extend(log.replay.drills.into_values().map(|(_, change)| change));

@@ -278,6 +278,11 @@ impl World {
             self.model.drill_ms = None;
             self.model.homes.values_mut().for_each(|home| home.restore_ms = None);
         }
+        // A finding names only the first key of its entry.
+        let unexplained = findings.iter().filter(|finding| !self.is_explained(finding));
+        let cited = unexplained.filter_map(|f| self.logs.get(&f.whom, *f.entries.first()?));
+        let keys = cited.flat_map(|seen| &seen.entry.keys).map(|line| line.key.to_string());
+        self.note_entries_about(&String::from_iter(keys));
         passing.iter().for_each(|(_, what)| self.deployment.note(&format!("      {what}")));
         lasting.into_iter().for_each(|(invariant, what)| self.violate(invariant, None, what));
         // Later audits then compare with the new history.

@@ -14,9 +14,9 @@ use crate::input::{
     self, AuditInfo, AuditRequest, HOME_POLICIES, HomePolicies, KnownPolicy, Party, Period,
     PoliciesByHome, PolicyLine, TAKEDOWNS, home_file,
 };
-use crate::replay::{ReplayedLogs, old_policy, tally::DAY_MS, unfinished::find_unfinished};
+use crate::replay::{Replay, ReplayedLogs, old_policy, tally::DAY_MS, unfinished::find_unfinished};
 use crate::words::{span, time};
-use quorate_core::types::{HomeId, PolicyId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, PolicyId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -212,8 +212,18 @@ impl Homes {
     }
 
     /// Drops the findings of a custodian's log that a restore of the shares' own home explains.
-    pub(crate) fn excuse_custodian(&self, found: &mut Findings) {
-        self.losses.iter().for_each(|losses| losses.excuse_custodian(found));
+    ///
+    /// One entry can destroy shares that different restores, also of different homes, have lost.
+    pub(crate) fn excuse_custodian(&self, custodian: &CustodianId, log: &mut Replay) {
+        let mut is_explained = BTreeMap::new();
+        for share in log.destroyed_without_successor() {
+            *is_explained.entry(share.entry).or_insert(true) &=
+                self.losses.iter().any(|losses| losses.explains_destruction(custodian, share.key));
+        }
+        log.found.retain(|f| {
+            f.code != Code::DestroyedWithoutSuccessor
+                || !f.entries.iter().any(|entry| is_explained.get(entry) == Some(&true))
+        });
     }
 
     /// Returns a figure of each home of the period, or `None` if one of them is unknown.

@@ -77,7 +77,7 @@ pub(crate) fn compare(
             if due
                 && log.is_to(release, home)
                 && !seen.contains(&(*custodian, *entry))
-                && !losses.explain_receipt(custodian, release.time_ms)
+                && !losses.explain_receipt(custodian, *entry, release.time_ms)
             {
                 let what = format!(
                     "home {home} shows no receipt for shares that {custodian} released to it"

@@ -10,7 +10,7 @@ use crate::finding::{Code, Findings, disputants, names};
 use crate::replay::deletions::OVERDUE_MS;
 use crate::replay::{RegisterRecord, Replay, ReplayedLogs, tally::DAY_MS};
 use crate::words::{counted, time};
-use quorate_core::types::{CustodianId, HomeId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, KeyId, WallMs};
 use quorate_protocol::api::register::{CHECKPOINT_MS, HomeEvent, RegisterEntry, register_hash};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +25,10 @@ struct Loss {
     cause: Cause,
     /// The lost time by each custodian's clock, inclusive.
     spans: BTreeMap<CustodianId, (WallMs, WallMs)>,
+    /// The entry of the takeover that ends it, in each log that has one.
+    ///
+    /// Later entries can have the same time, because a log's time stands still after a fast clock.
+    ends: BTreeMap<CustodianId, u64>,
     receipts: u64,
     /// Log entries that destroyed shares whose new key never arrived.
     destructions: u64,
@@ -44,8 +48,8 @@ enum Cause {
 pub(crate) struct Losses {
     home: HomeId,
     all: Vec<Loss>,
-    /// Custodians' entries with a destruction that a restore explains.
-    explained: BTreeSet<(String, u64)>,
+    /// The shares whose destruction a restore explains.
+    explained: BTreeSet<(CustodianId, KeyId)>,
 }
 
 impl Losses {
@@ -86,9 +90,14 @@ impl Losses {
             }
             let restore =
                 Restore { takeover: number, time_ms: entry.time_ms, backup_ms, receipts_lost: 0 };
+            let ends = logs.iter().filter_map(|(custodian, (log, _))| {
+                let mut own = log.takeovers.iter().filter(|t| t.home == *register.home);
+                Some(((*custodian).clone(), own.find(|t| t.number == number)?.entry))
+            });
             out.all.push(Loss {
                 cause: Cause::Declared(restore),
                 spans,
+                ends: ends.collect(),
                 receipts: 0,
                 destructions: 0,
             });
@@ -128,6 +137,7 @@ impl Losses {
                 let loss = rollbacks.entry((number, hash)).or_insert_with(|| Loss {
                     cause: Cause::Rollback { number, hash, time_ms },
                     spans: BTreeMap::new(),
+                    ends: BTreeMap::new(),
                     receipts: 0,
                     destructions: 0,
                 });
@@ -142,25 +152,32 @@ impl Losses {
         for loss in self.all.iter_mut().filter(|loss| matches!(loss.cause, Cause::Declared(_))) {
             for (custodian, (log, _)) in logs {
                 let Some(&(from_ms, to_ms)) = loss.spans.get(*custodian) else { continue };
-                let mut entries = BTreeMap::new();
-                for (home, entry, stored_ms, asked_ms) in log.destroyed_without_successor() {
-                    let is_lost = (from_ms..=to_ms).contains(&stored_ms)
-                        || (from_ms..=to_ms.saturating_add(OVERDUE_MS)).contains(&asked_ms);
-                    // One entry can destroy shares of several homes.
-                    *entries.entry(entry).or_insert(true) &= is_lost && home == Some(&self.home);
+                let mut entries = BTreeSet::new();
+                for share in log.destroyed_without_successor() {
+                    let is_lost = (from_ms..=to_ms).contains(&share.stored_ms)
+                        || (from_ms..=to_ms.saturating_add(OVERDUE_MS)).contains(&share.asked_ms);
+                    if is_lost
+                        && share.home == Some(&self.home)
+                        && self.explained.insert(((*custodian).clone(), share.key))
+                    {
+                        entries.insert(share.entry);
+                    }
                 }
-                for (entry, _) in entries.into_iter().filter(|(_, is_explained)| *is_explained) {
-                    loss.destructions +=
-                        u64::from(self.explained.insert((custodian.to_string(), entry)));
-                }
+                loss.destructions += entries.len() as u64;
             }
         }
     }
 
-    /// Whether the home lost the receipt of a release at this time. If so, its finding counts it.
-    pub(crate) fn explain_receipt(&mut self, custodian: &CustodianId, time_ms: WallMs) -> bool {
+    /// Whether the home lost the receipt of this log entry. If so, its finding counts it.
+    pub(crate) fn explain_receipt(
+        &mut self,
+        custodian: &CustodianId,
+        entry: u64,
+        time_ms: WallMs,
+    ) -> bool {
         let covers = |loss: &&mut Loss| {
             loss.spans.get(custodian).is_some_and(|(from, to)| (*from..=*to).contains(&time_ms))
+                && loss.ends.get(custodian).is_none_or(|end| entry < *end)
         };
         self.all.iter_mut().find(covers).map(|loss| loss.receipts += 1).is_some()
     }
@@ -168,7 +185,7 @@ impl Losses {
     /// Adds a finding about the home for each loss, and returns those that it declared.
     pub(crate) fn report(&self, found: &mut Findings) -> Vec<Restore> {
         let mut restores = Vec::new();
-        for Loss { cause, spans, receipts, destructions } in &self.all {
+        for Loss { cause, spans, receipts, destructions, .. } in &self.all {
             let mut effects =
                 format!("{} in that time lack a receipt", counted(*receipts, "release"));
             if *destructions > 0 {
@@ -209,12 +226,9 @@ impl Losses {
         restores
     }
 
-    /// Drops the findings of a custodian's log that [`Self::report`] gives to the home.
-    pub(crate) fn excuse_custodian(&self, found: &mut Findings) {
-        found.retain(|f| {
-            let is_explained = |entry: &u64| self.explained.contains(&(f.whom.clone(), *entry));
-            f.code != Code::DestroyedWithoutSuccessor || !f.entries.iter().any(is_explained)
-        });
+    /// Whether [`Self::report`] gives the destruction of this share to the home.
+    pub(crate) fn explains_destruction(&self, custodian: &CustodianId, key: KeyId) -> bool {
+        self.explained.contains(&(custodian.clone(), key))
     }
 }
 

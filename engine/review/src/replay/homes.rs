@@ -22,12 +22,23 @@ pub(crate) struct RegisterRecord {
     pub(crate) time_ms: WallMs,
 }
 
+pub(crate) struct DestroyedShare<'a> {
+    pub(crate) key: KeyId,
+    pub(crate) home: Option<&'a HomeId>,
+    /// The entry that destroyed it.
+    pub(crate) entry: u64,
+    pub(crate) stored_ms: WallMs,
+    /// When the home asked for its erasure.
+    pub(crate) asked_ms: WallMs,
+}
+
 /// A step of a takeover that a custodian accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TakeoverRecord {
     pub(crate) home: HomeId,
     pub(crate) number: u64,
     pub(crate) is_confirmed: bool,
+    pub(crate) entry: u64,
     pub(crate) time_ms: WallMs,
 }
 
@@ -106,15 +117,12 @@ impl Replay {
         last.map(|release| release.time_ms)
     }
 
-    /// Lists the shares that were destroyed although no new key arrived, with their homes.
-    ///
-    /// Each has the entry that destroyed it, and when it was stored and when its erasure was asked.
-    pub(crate) fn destroyed_without_successor(
-        &self,
-    ) -> impl Iterator<Item = (Option<&HomeId>, u64, WallMs, WallMs)> {
-        self.shares.values().filter(|share| share.lacks_successor).filter_map(|share| {
+    /// Lists the shares that were destroyed although no share of a new key arrived.
+    pub(crate) fn destroyed_without_successor(&self) -> impl Iterator<Item = DestroyedShare<'_>> {
+        self.shares.iter().filter(|(_, share)| share.lacks_successor).filter_map(|(key, share)| {
             let asked_ms = share.due_ms?.saturating_sub(ERASE_DELAY_MS);
-            Some((self.home_of(share), share.destroyed?, share.stored_ms, asked_ms))
+            let (home, entry) = (self.home_of(share), share.destroyed?);
+            Some(DestroyedShare { key: *key, home, entry, stored_ms: share.stored_ms, asked_ms })
         })
     }
 }

@@ -345,7 +345,13 @@ impl Replay {
             }
             Event::Takeover { number, is_confirmed, .. } => {
                 let (number, is_confirmed, time_ms) = (*number, *is_confirmed, entry.time_ms);
-                let record = |home| TakeoverRecord { home, number, is_confirmed, time_ms };
+                let record = |home| TakeoverRecord {
+                    home,
+                    number,
+                    is_confirmed,
+                    entry: entry.index,
+                    time_ms,
+                };
                 self.takeovers.extend(entry.home.clone().map(record));
                 self.change(entry, changes::takeover(entry, number, is_confirmed));
             }

@@ -5,7 +5,7 @@ use crate::machine::now_ms;
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_core::types::kv::KvRead;
-use quorate_log::{Entry, Log};
+use quorate_log::{Entry, Event, Log};
 use std::collections::BTreeMap;
 
 const LOOK_EVERY_MS: u64 = 100;
@@ -33,6 +33,19 @@ impl Logs {
     pub fn size(&self, custodian: &str) -> u64 {
         let last = self.entries.get(custodian).and_then(BTreeMap::last_key_value);
         last.map_or(0, |(index, _)| index + 1)
+    }
+
+    /// Returns the highest number of a takeover of `home` before entry `index` of a log, or 0.
+    pub fn takeover_before(&self, custodian: &str, home: &str, index: u64) -> u64 {
+        let number = |Entry { event, home: of, .. }: &Entry| match event {
+            Event::Takeover { number, .. } if of.as_ref()?.as_str() == home => Some(*number),
+            _ => None,
+        };
+        self.entries[custodian]
+            .range(..index)
+            .filter_map(|(_, seen)| number(&seen.entry))
+            .max()
+            .unwrap_or(0)
     }
 
     /// Returns how far the time of a custodian's log is in the future.
@@ -78,7 +91,7 @@ impl World {
     }
 
     /// Adds the history of each key that `text` names to the transcript.
-    pub(super) fn note_entries_about(&mut self, text: &str) {
+    pub fn note_entries_about(&mut self, text: &str) {
         for (custodian, log) in &self.logs.entries {
             for SeenEntry { entry, .. } in log.values() {
                 if entry.keys.iter().any(|line| text.contains(&line.key.to_string())) {

@@ -168,7 +168,9 @@ fn a_restore_excuses_only_its_own_time() {
     assert!(audit.clean(), "{:#?}", audit.findings);
     assert_eq!((audit.findings[0].code, &*audit.findings[0].whom), (Code::HomeRestored, "ae"));
     assert_eq!(audit.homes[&home()].register.clone().unwrap().restores[0].receipts_lost, 1);
-    for h in [restored(|h| h.release(3), |_| {}), restored(|_| {}, |h| h.release(9))] {
+    // After a fast clock, many entries have the same time as the takeover.
+    let at_once = restored(|_| {}, |h| h.release(8));
+    for h in [restored(|h| h.release(3), |_| {}), at_once, restored(|_| {}, |h| h.release(9))] {
         assert_eq!(h.found(), ["release_without_receipt: ch"]);
     }
     let earlier_rollback = |h: &mut Home| {
@@ -243,6 +245,32 @@ fn a_restore_explains_a_new_key_that_never_arrived() {
     };
     assert_eq!(erased(1), [""; 0]);
     assert_eq!(erased(3), NAMES.map(|name| format!("destroyed_without_successor: {name}")));
+}
+
+#[test]
+fn two_restores_together_explain_the_shares_that_one_entry_destroys() {
+    let mut h = Home::new();
+    h.w.logs.iter_mut().for_each(|log| log.store(at(2), CHAT, &[77]));
+    h.restore(4, 1);
+    for log in &mut h.w.logs {
+        for (hour, key) in [(128, 77), (130, 3)] {
+            let erase = Event::Erase { cause: "own".into(), authority: Some(HexBytes([key; 32])) };
+            log.put(erase, at(hour), |l| {
+                l.person(ANNA, PHONE);
+                l.keys(CHAT, &[key], KeyOutcome::Scheduled);
+            });
+        }
+    }
+    let accuses = |mut h: Home| {
+        for log in &mut h.w.logs {
+            log.put(Event::Expire {}, at(154), |l| l.keys(CHAT, &[77, 3], KeyOutcome::Destroyed));
+        }
+        h.found().contains(&"destroyed_without_successor: ch".to_owned())
+    };
+    assert!(accuses(h.clone()));
+    h.log_takeover(131, 2);
+    h.enter(131, HomeEvent::Takeover { number: 2, backup_ms: Some(at(129)) });
+    assert!(!accuses(h));
 }
 
 #[test]

@@ -343,7 +343,16 @@ fn ask_for_share(
         if !matches!(reply.shares[0], ShareResult::Refused(_)) {
             let entry = reply.receipt.entry;
             w.model.releases.push(Release { custodian, key, request, entry });
-            w.model.misdeeds.extend((!w.model.is_rolled_back(home)).then(|| Misdeed {
+            // Until a custodian hears of a restore, its releases count as lost with it.
+            w.copy_new_entries();
+            let newest = w
+                .custodians()
+                .into_iter()
+                .map(|at| w.logs.takeover_before(at, home, u64::MAX))
+                .max();
+            let is_provable = !w.model.is_rolled_back(home)
+                && newest == Some(w.logs.takeover_before(custodian, home, entry));
+            w.model.misdeeds.extend(is_provable.then(|| Misdeed {
                 what: Misdeed::hidden_release(home),
                 codes: &[NO_RECEIPT],
                 citation: Citation::Entries(custodian, entry..entry + 1),
