@@ -28,9 +28,9 @@ pub(crate) fn retire_lost_epochs(
     Ok(lost)
 }
 
-/// Makes a deletion a cause of the orphans that earlier ones have retired in its lost epochs.
+/// Returns those of a deletion's epochs whose keys are all retired already.
 ///
-/// Returns these epochs. Their orphans open the content of this deletion, too.
+/// Its proof needs these keys, too. The deletion becomes a cause of the orphans among them.
 fn join_retirements(cx: &mut Context<'_>, mandate: &Mandate) -> KvResult<BTreeSet<EpochNo>> {
     let (d, mut lost) = (mandate.deletion(), BTreeSet::new());
     let mut first = d.what.ends_epochs().then_some(0);
@@ -44,14 +44,16 @@ fn join_retirements(cx: &mut Context<'_>, mandate: &Mandate) -> KvResult<BTreeSe
     let newest = table::RETIRED.between(from, until).reverse();
     for (id, mut row) in newest.rows(cx.kv, RECENT_KEYS_MAX)? {
         if let Some(epoch) = id.epoch.content()
-            && row.is_orphan
+            && (row.is_orphan || !d.what.ends_epochs())
             && d.covers(epoch)
             && !has_key(cx, &d.chat, epoch)?
         {
             lost.insert(epoch);
-            // Custodians may refuse the earlier statement, for example after a revocation.
-            rekey::add_cause(&mut row.causes, id_of(mandate));
-            table::RETIRED.put(cx.kv, id, &row)?;
+            if row.is_orphan {
+                // Custodians may refuse the earlier statement, for example after a revocation.
+                rekey::add_cause(&mut row.causes, id_of(mandate));
+                table::RETIRED.put(cx.kv, id, &row)?;
+            }
         }
     }
     Ok(lost)

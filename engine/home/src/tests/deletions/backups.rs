@@ -482,6 +482,18 @@ fn every_deletion_in_a_lost_epoch_reports_its_key_and_justifies_its_erasure() {
 }
 
 #[test]
+fn a_repeated_deletion_reports_the_key_of_an_epoch_that_has_ended() {
+    let (mut lost, mut s) = (backed_up(), backed_up());
+    let (key, id) = (s.open_key(), lost.delete(1, Own, &[1]));
+    let statements = recent_deletions(&lost.shard.kv, &mut Vec::new()).unwrap();
+    reload(&mut s);
+    for step in [RestoreStep::DropEpoch(key.chat, 0), RestoreStep::Deletions(statements)] {
+        assert_eq!(restore(&mut s, step), Reply::Done);
+    }
+    assert!(s.old_keys(&id).iter().any(|old| old.key_id == key.key_id));
+}
+
+#[test]
 fn a_chat_that_ends_with_its_accounts_loses_its_orphans() {
     let (mut s, _) = restored_after(|_| ());
     for by in [1, 2] {
