@@ -12,8 +12,8 @@ use std::time::{Duration, SystemTime};
 const POLL: Duration = Duration::from_millis(1_500);
 /// How often the warning about an expiring certificate is repeated.
 const WARN_EVERY: Duration = Duration::from_secs(6 * 3_600);
-/// Also limits how long a node keeps a certificate that it issued with a wrong clock.
-const CHECK_EVERY: Duration = Duration::from_secs(300);
+/// Also limits how long nobody can reach a node that renewed while its clock was ahead.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Renews in the background. The node's certificate sources then reload the files.
 pub fn spawn_renewer(config: &Config, trust: &Arc<TrustStore>, workers: &Workers) {
