@@ -9,6 +9,7 @@ use crate::violation::Invariant;
 use crate::world::World;
 use crate::world::commands::Reply;
 use crate::world::nemesis::RECOVERY_MS;
+use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_core::types::KeyId;
 use quorate_core::types::kv::KvRead;
 use quorate_custody::{Held, ShareRow};
@@ -149,7 +150,10 @@ impl World {
         let mut some_wait = !reply.is_done;
         for deletion in reply.json()["deletions"].as_array().into_iter().flatten() {
             let waits_for = deletion["waits_for"].to_string();
-            if waits_for.contains("cancelled by its officers") {
+            // Between the jumps of the clocks, a few short faults can outlast a statement.
+            let has_expired = waits_for.contains("refused the statement")
+                && deletion["recorded_ms"].as_u64().unwrap() + ERASURE_LIFE_MS < now_ms();
+            if has_expired || waits_for.contains("cancelled by its officers") {
                 let (chat_id, id) = (self.chat_id(chat), deletion["id"].as_str().unwrap());
                 self.as_user(user, format!("deletion retry {chat_id} {id} --yes"));
                 let of_chat = &self.model.chats[chat];
@@ -171,6 +175,9 @@ impl World {
                 *waits += 1;
                 some_wait |= *waits <= INSPECTIONS_WAITING_MAX;
                 if *waits == INSPECTIONS_WAITING_MAX + 1 {
+                    let (chat_id, id) = (self.chat_id(chat), deletion["id"].as_str().unwrap());
+                    let shown = self.as_user(user, format!("deletion show {chat_id} {id}"));
+                    self.note_entries_about(&shown.text);
                     let what = format!("a deletion in chat {chat} still waits for {waits_for}");
                     self.violate(Invariant::Deletion, Some(chat), what);
                 }

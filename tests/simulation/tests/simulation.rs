@@ -270,8 +270,6 @@ finds_planted_fault! {
     #[ignore = "slow"]
     a_deleted_chat_whose_keys_stay_is_found: DELETED_CHAT,
     #[ignore = "slow"]
-    a_release_without_a_log_entry_is_found: LOGGING,
-    #[ignore = "slow"]
     a_change_that_a_stream_misses_is_found: MISSED_CHANGE,
     #[ignore = "slow"]
     a_restore_that_never_ends_is_found: PROGRESS,
@@ -285,6 +283,14 @@ finds_planted_fault! {
     a_panic_is_found: NO_CRASH,
     #[ignore = "slow"]
     entries_that_are_dropped_before_their_upload_are_found: LOST_BUNDLE,
+}
+
+/// In random lives, an audit finds this fault first. [`HONEST_AUDIT`] tests that.
+#[test]
+#[ignore = "slow"]
+fn a_release_without_a_log_entry_is_found() {
+    simulate("--replay steps", &plan(1, LOGGING.steps), Some(LOGGING.switch))
+        .assert_violates(LOGGING.invariant);
 }
 
 #[test]
@@ -334,7 +340,8 @@ fn orders_moves_restores_and_closings_cover_a_home_that_joins_later() {
 #[ignore = "slow"]
 fn nodes_come_and_go_and_evidence_stays_valid() {
     assert_all_take_effect(
-        "send 1, report 1, add-node 1, replace-node 2, remove-node 1, verify-evidence 1",
+        "send 1, report 1, add-node 1, replace-node 2, remove-node 1, verify-evidence 1, \
+         back-up 1, restore-drill 1",
     );
 }
 

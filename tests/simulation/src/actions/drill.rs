@@ -20,6 +20,9 @@ pub fn restore_drill(w: &mut World) -> Option<()> {
     // Another backup would change the target.
     w.act_alone();
     w.run_for(MINUTE_MS / 4);
+    if w.model.incidents.contains("a change of nodes") {
+        catch_up(w, home)?;
+    }
     let created = w.at_home(home, format!("home new-drill {DIR}/{home} {DRILL_DIR}"));
     w.tell_result("an operator creates a drill's node", &created)?;
     w.deployment.start_drill();
@@ -30,6 +33,15 @@ pub fn restore_drill(w: &mut World) -> Option<()> {
     }
     w.deployment.end_drill();
     result
+}
+
+/// Gives the home's own directory the custodians' present addresses.
+fn catch_up(w: &mut World, home: &'static str) -> Option<()> {
+    let files =
+        w.custodians().into_iter().chain([home]).map(|at| format!(" {DIR}/{at}/descriptor.json"));
+    let line = format!("home catch-up {DIR}/{home}{}", String::from_iter(files));
+    let reply = w.insist(|w| w.at_home(home, &line));
+    w.require_done("a home cannot catch up with the custodians' nodes", &reply)
 }
 
 fn run(w: &mut World, chat: ChatNo) -> Option<()> {

@@ -259,6 +259,8 @@ pub static FEATURES: &[(&str, &[Action])] = &[
             action("damage-pages", 0, faults::damage_pages),
             action("replace-peers", 0, nodes::replace_peers),
             action("audit-lagging-node", 0, races::audit_lagging_node),
+            action("close-before-erasure", 0, races::close_before_erasure),
+            action("renew-with-fast-clock", 0, races::renew_with_fast_clock),
             action("tear-backlog", 0, races::tear_backlog),
             action("hand-over-in-read", 0, races::hand_over_in_read),
             action("stop-leader-in-read", 0, races::stop_leader_in_read),

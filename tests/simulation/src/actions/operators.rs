@@ -9,13 +9,14 @@ use crate::deployment::{
 };
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::{COPY_SITE, Host, empty_dir, now_ms};
-use crate::model::{Home, MoveStage, Replacement};
+use crate::model::{Citation, Home, MoveStage, Replacement};
 use crate::violation::Invariant;
 use crate::world::commands::Reply;
 use crate::world::{SETTLE_MS, World};
 use quorate_client::deployment::ClientFile;
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::charter::CHARTER_FILE;
+use quorate_log::Event;
 use std::fs;
 use std::path::Path;
 
@@ -129,6 +130,21 @@ fn delete_data(w: &mut World, host: Host) {
     empty_dir(&w.deployment.node(host).dir.join("data"));
 }
 
+/// Accepts missing shares of the keys that a lost cluster of `home` has split since `from_ms`.
+///
+/// Only that cluster could have delivered or repaired them. They open nothing that the home has.
+fn excuse_orphans(w: &mut World, home: &str, from_ms: u64) {
+    w.copy_new_entries();
+    let entries = w.logs.entries.values().flat_map(|log| log.values()).map(|seen| &seen.entry);
+    let stores = entries.filter(|entry| {
+        matches!(entry.event, Event::Store { .. })
+            && entry.time_ms >= from_ms
+            && entry.home.as_ref().is_some_and(|of| of.as_str() == home)
+    });
+    let keys = stores.flat_map(|entry| &entry.keys).map(|line| line.key).collect();
+    w.excuse(&["margin_lost", "key_lost"], Citation::Keys(keys));
+}
+
 /// Loses all disks of a home, and restores its newest backup.
 pub fn restore(w: &mut World) -> Option<()> {
     let home = w.pick_home(|home| home.is_restorable() && !home.has_other_nodes)?;
@@ -161,6 +177,7 @@ pub fn restore(w: &mut World) -> Option<()> {
         );
         return None;
     }
+    excuse_orphans(w, home, backup_ms);
     w.model.home_mut(home).restore_ms = Some(now_ms());
     w.model.doubt_restrictions(home, backup_ms);
     for chat in w.model.chats_of(home) {
@@ -227,6 +244,7 @@ pub fn restore_beside_home(w: &mut World) -> Option<()> {
     // A restore that failed may have taken over, too.
     end_incidents(w);
     take_over(w, home)?;
+    excuse_orphans(w, home, reply.began_ms);
     back_up_again(w, home);
     result
 }

@@ -1,10 +1,11 @@
 //! Narrow races that have shown faults of Quorate. A seed would lose them with the next change of the code.
 
-use super::operators::{admit_auditor, run_audit};
-use super::users::{create_chat, send};
+use super::operators::{admit_auditor, back_up_at, run_audit};
+use super::renewals::renew;
+use super::users::{create_chat, create_with, give_up_account, send};
 use super::waiting::{let_hours_pass, wait_until_ready};
-use crate::deployment::{CLIENT, FIRST_CUSTODIANS, SECOND_MS};
-use crate::machine::{Death, Host};
+use crate::deployment::{CLIENT, DAY_MS, FIRST_CUSTODIANS, HOUR_MS, SECOND_MS};
+use crate::machine::{Death, Host, now_ms};
 use crate::violation::Invariant;
 use crate::world::World;
 use crate::world::nemesis::{Effect, Fault, RECOVERY_MS};
@@ -121,5 +122,31 @@ pub fn audit_lagging_node(w: &mut World) -> Option<()> {
         Some(run_audit(w, &w.homes(), "audits", String::new()))
     })?;
     w.check_audit(&reply, true);
+    Some(())
+}
+
+/// Closes an account while a replaced key of its private chat waits for the next backup.
+pub fn close_before_erasure(w: &mut World) -> Option<()> {
+    let (home, user, chat) = (w.pick_any_home(), w.model.users.len() - 1, w.model.chats.len());
+    create_with(w, home, user, None, false)?;
+    let id = w.chat_id(chat);
+    let message = w.as_user(user, format!("message send {id} text")).field("id")?;
+    back_up_at(w, home)?;
+    w.as_user(user, format!("message delete {id} {message} --now")).field("id")?;
+    w.run_for(RECOVERY_MS);
+    let reply = w.as_user(user, "account close --yes");
+    give_up_account(w, user);
+    w.model.chats[chat].deleted_ms = Some(now_ms());
+    w.run_for(RECOVERY_MS);
+    w.tell_result(format!("{} closes the account", w.name(user)), &reply)
+}
+
+/// Lets weeks pass while a home's clocks are ahead, so that its nodes may renew with a wrong date.
+pub fn renew_with_fast_clock(w: &mut World) -> Option<()> {
+    let (home, ms) = (w.pick_any_home(), 24 * DAY_MS);
+    renew(w, ms);
+    let effect = Effect::Clock { skew_ms: 2 * HOUR_MS as i64 };
+    w.during(effect, w.deployment.hosts_of(home), |w| w.jump(ms));
+    renew(w, 0);
     Some(())
 }

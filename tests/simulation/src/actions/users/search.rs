@@ -50,6 +50,11 @@ pub fn search(w: &mut World) -> Option<()> {
         w.violate(Invariant::Search, Some(chat), what);
     }
     check_hits(w, user, chat);
+    // Random steps rarely delete and search again while the home still has this search's index.
+    if w.nemesis.is_on() && w.chance(0.5) {
+        super::delete(w);
+        check_hits(w, user, chat);
+    }
     Some(())
 }
 
