@@ -12,6 +12,8 @@ use crate::world::nemesis::{Fault, RECOVERY_MS};
 use quorate_core::types::KeyId;
 use quorate_custody::ShareRow;
 use quorate_log::{Entry, Event};
+use quorate_protocol::api::drills::ShareAnswer;
+use quorate_review::{DRILL, DrillReport, PossessionReport, home_file, possession_file};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -47,6 +49,21 @@ fn names_time_in(text: &str, period_ms: &Range<u64>) -> bool {
     let [from, until] = [period_ms.start, period_ms.end].map(quorate_review::time);
     let mut parts = (0..text.len()).filter_map(|at| text.get(at..at + from.len()));
     parts.any(|part| part.ends_with('Z') && (&*from..=&*until).contains(&part))
+}
+
+/// Whether the auditor has a complete daily drill of `home`, and got the decoy shares of `custodian` there.
+fn has_ended_tests(home: &str, custodian: &str, began_ms: u64) -> Option<bool> {
+    let read = |name: String| std::fs::read(format!("audits/{name}")).ok();
+    let drill: DrillReport =
+        serde_json::from_slice(&read(home_file(&home.parse().ok()?, DRILL))?).ok()?;
+    let possession: PossessionReport = serde_json::from_slice(&read(possession_file(0))?).ok()?;
+    let mut decoys = possession
+        .decoys
+        .iter()
+        .filter(|share| share.home.as_str() == home && share.custodian.as_str() == custodian);
+    Some(
+        began_ms <= drill.made_ms + DAY_MS && decoys.all(|share| share.answer == ShareAnswer::Good),
+    )
 }
 
 impl World {
@@ -146,12 +163,17 @@ impl World {
     }
 
     /// Whether a test could not be made because its home has lost a move, and still uses the old shares.
-    fn is_gap_of_lost_move(&self, check: &str, whom: &str, what: &str) -> bool {
-        let mut homes = self.model.homes.iter().filter(|(_, home)| home.has_lost_move);
+    fn is_gap_of_lost_move(&self, [check, whom, what]: [&str; 3], began_ms: u64) -> bool {
+        let (outdated, others): (Vec<_>, Vec<_>) =
+            self.homes().into_iter().partition(|home| self.model.homes[home].has_lost_move);
+        if outdated.is_empty() || !["drill", "possession"].contains(&check) {
+            return false;
+        }
         // After one refusal, the home waits for no other custodian. And it never ends the move.
         let names_custodian = what.contains("did not answer") || what.contains("were moving");
-        ["drill", "possession"].contains(&check)
-            && homes.any(|(name, _)| *name == whom || names_custodian)
+        outdated.contains(&whom)
+            || names_custodian
+                && others.iter().all(|home| has_ended_tests(home, whom, began_ms) == Some(true))
     }
 
     /// Notes it as a misdeed of a home with old disks if a replaced custodian has got a new share.
@@ -255,7 +277,7 @@ impl World {
         for gap in report["inconclusive"].as_array().unwrap() {
             let [check, whom, what] =
                 ["check", "whom", "what"].map(|name| gap[name].as_str().unwrap());
-            if !self.is_gap_of_lost_move(check, whom, what) {
+            if !self.is_gap_of_lost_move([check, whom, what], reply.began_ms) {
                 passing.push((
                     Invariant::HonestAudit,
                     format!("the audit cannot check {check} of {whom}: {what}"),

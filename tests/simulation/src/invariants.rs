@@ -149,12 +149,15 @@ impl World {
         let reply = self.as_user(user, format!("deletion list {}", self.chat_id(chat)));
         let mut some_wait = !reply.is_done;
         for deletion in reply.json()["deletions"].as_array().into_iter().flatten() {
+            let (chat_id, id) = (self.chat_id(chat), deletion["id"].as_str().unwrap());
             let waits_for = deletion["waits_for"].to_string();
             // Between the jumps of the clocks, a few short faults can outlast a statement.
+            let ends_ms = deletion["recorded_ms"].as_u64().unwrap() + ERASURE_LIFE_MS;
             let has_expired = waits_for.contains("refused the statement")
-                && deletion["recorded_ms"].as_u64().unwrap() + ERASURE_LIFE_MS < now_ms();
+                && ends_ms < now_ms()
+                // The home's clock may have been a day ahead.
+                && !self.logs.has_refused_erasure(id, ends_ms - DAY_MS);
             if has_expired || waits_for.contains("cancelled by its officers") {
-                let (chat_id, id) = (self.chat_id(chat), deletion["id"].as_str().unwrap());
                 self.as_user(user, format!("deletion retry {chat_id} {id} --yes"));
                 let of_chat = &self.model.chats[chat];
                 // The new statement needs the rights of the old one.
@@ -168,14 +171,13 @@ impl World {
                 continue;
             }
             if deletion["level"] != "hidden" && deletion["level"] != "pending" {
-                self.check_keys_are_destroyed(user, chat, deletion["id"].as_str().unwrap());
+                self.check_keys_are_destroyed(user, chat, id);
             } else if deletion["kept_by_others"] != true && !waits_for.contains("joined earlier") {
                 let waiting = &mut self.model.chats[chat].waiting_deletions;
                 let waits = waiting.entry(deletion["id"].to_string()).or_default();
                 *waits += 1;
                 some_wait |= *waits <= INSPECTIONS_WAITING_MAX;
                 if *waits == INSPECTIONS_WAITING_MAX + 1 {
-                    let (chat_id, id) = (self.chat_id(chat), deletion["id"].as_str().unwrap());
                     let shown = self.as_user(user, format!("deletion show {chat_id} {id}"));
                     self.note_entries_about(&shown.text);
                     let what = format!("a deletion in chat {chat} still waits for {waits_for}");

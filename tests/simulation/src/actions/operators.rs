@@ -16,6 +16,7 @@ use crate::world::{SETTLE_MS, World};
 use quorate_client::deployment::ClientFile;
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::charter::CHARTER_FILE;
+use quorate_home::rows::table;
 use quorate_log::Event;
 use std::fs;
 use std::path::Path;
@@ -132,7 +133,7 @@ fn delete_data(w: &mut World, host: Host) {
 
 /// Accepts missing shares of the keys that a lost cluster of `home` has split since `from_ms`.
 ///
-/// Only that cluster could have delivered or repaired them. They open nothing that the home has.
+/// Only that cluster could have delivered or repaired them. Keys that the home uses get no excuse.
 fn excuse_orphans(w: &mut World, home: &str, from_ms: u64) {
     w.copy_new_entries();
     let entries = w.logs.entries.values().flat_map(|log| log.values()).map(|seen| &seen.entry);
@@ -141,7 +142,14 @@ fn excuse_orphans(w: &mut World, home: &str, from_ms: u64) {
             && entry.time_ms >= from_ms
             && entry.home.as_ref().is_some_and(|of| of.as_str() == home)
     });
-    let keys = stores.flat_map(|entry| &entry.keys).map(|line| line.key).collect();
+    let mut keys = Vec::from_iter(stores.flat_map(|entry| &entry.keys).map(|line| line.key));
+    let nodes = w.deployment.nodes.iter().filter(|node| node.cluster == home);
+    let shards = nodes.filter_map(|node| node.inspect(|node| node.cluster().groups())).flatten();
+    let epochs =
+        shards.filter_map(|shard| shard.view(|kv| table::EPOCH.all().rows(kv, 100_000)).ok()?.ok());
+    for (_, epoch) in epochs.flatten().filter(|(_, row)| row.opened_ms.is_some() && !row.ended) {
+        keys.retain(|key| *key != epoch.key_id);
+    }
     w.excuse(&["margin_lost", "key_lost"], Citation::Keys(keys));
 }
 

@@ -122,7 +122,7 @@ pub fn audit_lagging_node(w: &mut World) -> Option<()> {
         Some(run_audit(w, &w.homes(), "audits", String::new()))
     })?;
     w.check_audit(&reply, true);
-    Some(())
+    reply.json_lines().any(|line| line.get("findings").is_some()).then_some(())
 }
 
 /// Closes an account while a replaced key of its private chat waits for the next backup.

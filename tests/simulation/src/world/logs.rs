@@ -5,7 +5,8 @@ use crate::machine::now_ms;
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_core::types::kv::KvRead;
-use quorate_log::{Entry, Event, Log};
+use quorate_core::types::{KeyId, StatementHash};
+use quorate_log::{Entry, Event, KeyOutcome, Log};
 use std::collections::BTreeMap;
 
 const LOOK_EVERY_MS: u64 = 100;
@@ -33,6 +34,25 @@ impl Logs {
     pub fn size(&self, custodian: &str) -> u64 {
         let last = self.entries.get(custodian).and_then(BTreeMap::last_key_value);
         last.map_or(0, |(index, _)| index + 1)
+    }
+
+    /// Whether a custodian has ever logged that it got a share of `key`.
+    pub fn has_stored(&self, custodian: &str, key: &KeyId) -> bool {
+        let log = self.entries.get(custodian).into_iter().flat_map(BTreeMap::values);
+        let mut lines = log.flat_map(|seen| &seen.entry.keys).filter(|line| line.key == *key);
+        lines.any(|line| matches!(line.outcome, KeyOutcome::Stored | KeyOutcome::Received))
+    }
+
+    /// Whether some custodian's last erasure for a statement before `until_ms` was a refusal.
+    pub fn has_refused_erasure(&self, statement: &str, until_ms: u64) -> bool {
+        let is_answer = |entry: &&Entry| {
+            entry.time_ms < until_ms
+                && matches!(entry.event, Event::Erase { authority: Some(hash), .. } if StatementHash(hash.0).to_string() == statement)
+        };
+        let logs = self.entries.values();
+        let last = logs.filter_map(|log| log.values().map(|seen| &seen.entry).rfind(is_answer));
+        let mut lines = last.flat_map(|entry| &entry.keys);
+        lines.any(|line| matches!(line.outcome, KeyOutcome::Refused | KeyOutcome::Mandate(_)))
     }
 
     /// Returns the highest number of a takeover of `home` before entry `index` of a log, or 0.

@@ -606,10 +606,9 @@ fn request_erasure(
         keys: without_successors(&keys),
     };
     // Custodians neither take nor repair a late share of a key that they were asked to erase.
-    let holders = |key: &KeyId| {
-        let has = |at: &&str| w.stored_shares(at).iter().any(|(other, _)| other == key);
-        w.custodians().into_iter().filter(has).count()
-    };
+    w.copy_new_entries();
+    let holders =
+        |key: &KeyId| w.custodians().iter().filter(|at| w.logs.has_stored(at, key)).count();
     let incomplete = keys.iter().map(|(_, key)| *key).filter(|key| holders(key) <= THRESHOLD);
     w.excuse(&["margin_lost"], Citation::Keys(incomplete.collect()));
     w.tell(format!("the hostile home asks to erase chat {chat} with a statement of {keystore}"));
