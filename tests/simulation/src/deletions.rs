@@ -60,7 +60,7 @@ impl World {
             self.custodians().into_iter().filter_map(|at| self.custodian_state(at, statements));
         let kept = Vec::from_iter(kept.filter(|hashes| !hashes.is_empty()));
         // A timer has no statement, and a statement may not have left the home.
-        if kept.len() >= THRESHOLD {
+        if kept.len() >= THRESHOLD && !self.are_keys_gone(&kept.concat()) {
             let what = format!("{name} undid a deletion: {what}");
             let keys = self.openable_keys(|_, row| row.chat == id);
             self.model.undone_deletions.insert(what.clone(), keys);
@@ -73,6 +73,16 @@ impl World {
                 due_ms,
             });
         }
+    }
+
+    /// Whether the logs name keys for these statements, and none of them can be opened any more.
+    ///
+    /// The home has then kept the content under a new key, which no log can show.
+    fn are_keys_gone(&self, statements: &[StatementHash]) -> bool {
+        let entries = self.logs.entries.values().flat_map(|log| log.values()).map(|seen| &seen.entry);
+        let own = entries.filter(|entry| statement_of(entry).is_some_and(|hash| statements.contains(&hash)));
+        let keys = Vec::from_iter(own.flat_map(|entry| &entry.keys).map(|line| line.key));
+        !keys.is_empty() && self.openable_keys(|key, _| keys.contains(key)).is_empty()
     }
 
     /// Finds out which deletions the next audit may report.
