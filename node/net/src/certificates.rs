@@ -12,7 +12,8 @@ use std::time::{Duration, SystemTime};
 const POLL: Duration = Duration::from_millis(1_500);
 /// How often the warning about an expiring certificate is repeated.
 const WARN_EVERY: Duration = Duration::from_secs(6 * 3_600);
-/// Also limits how long nobody can reach a node that renewed while its clock was ahead.
+/// How often the node checks whether to renew. A certificate that it made while its clock was ahead
+/// is not valid yet, so nobody can reach the node until the next check replaces it.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Renews in the background. The node's certificate sources then reload the files.
