@@ -7,13 +7,14 @@ use crate::limits::{COLLECTION_MS_MAX, REKEY_WAIT_MS_MAX};
 use crate::read::{self, shown_record};
 use crate::rows::rules::LogIndex;
 use crate::rows::{self, KvResult, RecordHeader, table};
+use quorate_authz::deletion::Mandate;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::table::Table;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, MessageId, StatementHash, WallMs,
 };
-use quorate_protocol::erasure::{EraseKey, EraseOutcome};
+use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -265,6 +266,28 @@ pub fn erasure(
     let (RetiredKeyId { epoch, key_id, .. }, successor) = (*id, successor(kv, id)?);
     let causes = ended_by(kv, id)?.into_iter().chain(row.causes.into_iter().rev());
     Ok(Some((EraseKey { epoch, key_id, successor }, causes.collect())))
+}
+
+/// Returns the causes to present to a custodian for a key of these deletions, the best first.
+pub fn erase_causes(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    deletions: &[DeletionId],
+) -> KvResult<Vec<EraseCause>> {
+    let mut statements = Vec::new();
+    for id in deletions {
+        statements.extend(deletion(kv, chat, id)?.map(|row| row.statement));
+    }
+    let ends_epochs = |s| Mandate::read(s).is_ok_and(|m| m.deletion().what.ends_epochs());
+    // A message's deletion promises a new key, which a chat that has ended cannot have.
+    let closing_at = if statements.iter().any(ends_epochs) { statements.len() } else { 0 };
+    let mut causes = Vec::from_iter(statements.into_iter().map(EraseCause::Statement));
+    // After its statement is gone, a destroyed key is attested under any cause. And once a chat
+    // has ended with its accounts, nobody can replace a statement that the custodian refuses.
+    if causes.is_empty() || read::chat(kv, chat)?.is_none() {
+        causes.insert(closing_at, EraseCause::AccountsClosed);
+    }
+    Ok(causes)
 }
 
 /// Whether epochs or rows of cleared or deleted chats are left.

@@ -5,12 +5,12 @@ use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
 use crate::shard::Shard;
 use futures::StreamExt;
-use quorate_authz::deletion::{Mandate, MandateRefusal};
+use quorate_authz::deletion::MandateRefusal;
 use quorate_core::types::{ChatId, CustodianId, KeyId};
 use quorate_home::Command;
 use quorate_home::command::{DeletionStep, RetiredKeyId};
 use quorate_home::deletion::later_statements::later_statements;
-use quorate_home::deletion::read::{answer, deletion, erasure, retired, retired_ids};
+use quorate_home::deletion::read::{answer, erase_causes, erasure, retired, retired_ids};
 use quorate_home::deletion::rows::{DeletionId, EraseQueue};
 use quorate_home::rows::table;
 use quorate_net::workers::Workers;
@@ -196,21 +196,7 @@ impl Eraser<'_> {
         keys: Vec<(RetiredKeyId, EraseKey)>,
     ) -> Result<Answers> {
         let Some(causes) = causes else { return self.send(chat, EraseCause::Expiry, &keys).await };
-        let mut statements = Vec::new();
-        for id in &causes {
-            statements
-                .extend(self.shard.view(|kv| deletion(kv, &chat, id))?.map(|row| row.statement));
-        }
-        let is_gone = self.shard.view(|kv| quorate_home::read::chat(kv, &chat))?.is_none();
-        let ends_epochs = |s| Mandate::read(s).is_ok_and(|m| m.deletion().what.ends_epochs());
-        // A message's deletion promises a new key, which a chat that has ended cannot have.
-        let closing_at = if statements.iter().any(ends_epochs) { statements.len() } else { 0 };
-        let mut offers = Vec::from_iter(statements.into_iter().map(EraseCause::Statement));
-        // After its statement is gone, a destroyed key is attested under any cause. And once a chat
-        // has ended with its accounts, nobody can replace a statement that the custodian refuses.
-        if offers.is_empty() || is_gone {
-            offers.insert(closing_at, EraseCause::AccountsClosed);
-        }
+        let offers = self.shard.view(|kv| erase_causes(kv, &chat, &causes))?;
         let mut best = BestAnswers::new();
         for cause in offers {
             self.present(chat, cause, &keys, &mut best).await?;
