@@ -61,7 +61,11 @@ impl LeaderOperation for ListRegister {
 }
 
 /// The entries that a custodian lacks. They are one item, because it says where to continue.
-pub struct MissingEntries;
+#[derive(Default)]
+pub struct MissingEntries {
+    /// The custodian's newest rollback after which it has said what it still has.
+    rolled_back_ms: u64,
+}
 
 impl Queue for MissingEntries {
     type Item = ();
@@ -72,11 +76,15 @@ impl Queue for MissingEntries {
         let (marks, seen) =
             to.shard.view(|kv| Ok((register::marks(kv)?, register::register_seen(kv)?)))?;
         let lacks_any = seen.get(&to.custodian).map_or(0, |seen| seen.number) < marks.urgent;
-        Ok(Page::up_to(Self::PAGE, Vec::from_iter(lacks_any.then_some(()))))
+        let may_have_lost_any =
+            to.cx.custodians.state(&to.custodian).rolled_back_ms != self.rolled_back_ms;
+        Ok(Page::up_to(Self::PAGE, Vec::from_iter((lacks_any || may_have_lost_any).then_some(()))))
     }
 
     async fn send(&mut self, to: &Recipient, _: Vec<()>) -> Result<Sent> {
+        let rolled_back_ms = to.cx.custodians.state(&to.custodian).rolled_back_ms;
         sync(&to.cx, &to.shard, &to.custodian).await?;
+        self.rolled_back_ms = rolled_back_ms;
         Ok(Sent::leaving(self.read(to, &mut ())?.items.len()))
     }
 }

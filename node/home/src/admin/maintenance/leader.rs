@@ -116,7 +116,7 @@ fn start_queues(to: &Recipient, data_keys: &Arc<DataKeys>, workers: &Workers) {
     // Only the tick starts these two: receipts should share proofs, and disclosures send the register.
     to.deliver(workers, "prove-receipts", (&[], 0), proofs::UnprovenReceipts);
     if to.shard.number == 0 {
-        to.deliver(workers, "send-register", (&[], 0), register::MissingEntries);
+        to.deliver(workers, "send-register", (&[], 0), register::MissingEntries::default());
     }
     deletion::start_queues(to, workers);
     moves::start_queue(to, data_keys, workers);
