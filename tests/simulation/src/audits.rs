@@ -45,6 +45,14 @@ pub struct Finding {
     pub what: String,
 }
 
+impl Finding {
+    /// Returns the custodian and the index of the first log entry that it cites.
+    fn first_entry(&self) -> Option<(&str, u64)> {
+        let named = || self.what.split_once("from entry ")?.1.split(' ').next()?.parse().ok();
+        Some((self.whom.rsplit(' ').next()?, self.entries.first().copied().or_else(named)?))
+    }
+}
+
 fn names_time_in(text: &str, period_ms: &Range<u64>) -> bool {
     let [from, until] = [period_ms.start, period_ms.end].map(quorate_review::time);
     let mut parts = (0..text.len()).filter_map(|at| text.get(at..at + from.len()));
@@ -141,8 +149,8 @@ impl World {
 
     /// Whether the one custodian that recorded a checkpoint did so in a period that its home has lost.
     fn disputes_lost_checkpoint(&self, finding: &Finding) -> Option<bool> {
-        let (home, custodian) = finding.whom.split_once(" or ")?;
-        let index = finding.what.split_once("from entry ")?.1.split(' ').next()?.parse().ok()?;
+        let ((home, _), (custodian, index)) =
+            (finding.whom.split_once(" or ")?, finding.first_entry()?);
         let seen_ms = self.logs.get(custodian, index)?.seen_ms;
         let mut lost = self.model.homes.get(home)?.lost_uptimes_ms.iter();
         Some(lost.any(|period| (period.start..period.end + RECOVERY_MS).contains(&seen_ms)))
@@ -262,7 +270,14 @@ impl World {
         let (mut lasting, mut passing) = (Vec::new(), Vec::new());
         for finding in findings.iter().filter(|finding| !self.is_explained(finding)) {
             let Finding { code, whom, entries, what, .. } = finding;
-            let what = format!("the audit says {code} about {whom} {entries:?}: {what}");
+            let mut what = format!("the audit says {code} about {whom} {entries:?}: {what}");
+            if [NO_RECEIPT, "register_disputed"].contains(&code.as_str())
+                && finding
+                    .first_entry()
+                    .is_some_and(|at| self.model.postdated_entries.contains(&at))
+            {
+                what += "; that entry is dated after the takeover that lost it";
+            }
             let lacks_witnesses =
                 code == "log_not_believed" && what.contains("cosignatures do not meet");
             // A custodian goes by its log's time when it gives up waiting for cosignatures.

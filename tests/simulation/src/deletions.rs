@@ -79,8 +79,10 @@ impl World {
     ///
     /// The home has then kept the content under a new key, which no log can show.
     fn are_keys_gone(&self, statements: &[StatementHash]) -> bool {
-        let entries = self.logs.entries.values().flat_map(|log| log.values()).map(|seen| &seen.entry);
-        let own = entries.filter(|entry| statement_of(entry).is_some_and(|hash| statements.contains(&hash)));
+        let entries =
+            self.logs.entries.values().flat_map(|log| log.values()).map(|seen| &seen.entry);
+        let own = entries
+            .filter(|entry| statement_of(entry).is_some_and(|hash| statements.contains(&hash)));
         let keys = Vec::from_iter(own.flat_map(|entry| &entry.keys).map(|line| line.key));
         !keys.is_empty() && self.openable_keys(|key, _| keys.contains(key)).is_empty()
     }

@@ -2,7 +2,7 @@
 //!
 //! A restore loses the receipts and the register's entries since its backup. Custodians' logs
 //! still have both, and also the takeover that ends the lost time. Entries that are lost at any
-//! other time show a rollback. One custodian can invent a record, so that takes two of them.
+//! other time show a rollback. One custodian can invent a record or its time, so that takes two.
 
 use super::PROOF_MS_MAX;
 use super::register::{Register, Restore};
@@ -110,7 +110,7 @@ impl Losses {
     }
 
     fn find_rollbacks(&mut self, lost: &LostRecords<'_>, found: &mut Findings) {
-        let witnesses = witnesses(lost, |record| Some(record.hash));
+        let witnesses = witnesses(lost, |lost| (!lost.is_declared).then_some(lost.record.hash));
         let is_confirmed = |lost: &&LostRecord<'_>| witnesses[&lost.record.hash].len() > 1;
         let mut rollbacks = BTreeMap::new();
         for (custodian, records) in lost {
@@ -119,7 +119,7 @@ impl Losses {
                 let Some(last) = run.iter().copied().rfind(is_confirmed) else {
                     let (first, count) = (run[0].record, counted(run.len(), "checkpoint"));
                     let what = format!(
-                        "the home's register lacks {count} that only {custodian} recorded, from entry {} of its log on",
+                        "the home's register lacks {count} that {custodian} recorded, from entry {} of its log on; no other log shows a rollback",
                         first.entry
                     );
                     let hashes = Vec::from_iter(run.iter().map(|lost| lost.record.hash));
@@ -356,10 +356,10 @@ fn excuse(
 }
 
 /// Returns the custodians that have lost records with each hash.
-fn witnesses(lost: &LostRecords<'_>, hash: impl Fn(&RegisterRecord) -> Option<Hash>) -> Witnesses {
+fn witnesses(lost: &LostRecords<'_>, hash: impl Fn(&LostRecord<'_>) -> Option<Hash>) -> Witnesses {
     let mut out = Witnesses::new();
     for (custodian, records) in lost {
-        for hash in records.iter().filter_map(|lost| hash(lost.record)) {
+        for hash in records.iter().filter_map(&hash) {
             out.entry(hash).or_default().insert((*custodian).clone());
         }
     }
@@ -392,15 +392,18 @@ fn find_undeclared_takeovers(
 
 /// Finds the disclosures that custodians recorded, unless the home has entered them again.
 fn find_lost_disclosures(register: &Register<'_>, lost: &LostRecords<'_>, found: &mut Findings) {
-    let mut witnesses = witnesses(lost, |record| record.disclosure);
+    let undeclared = witnesses(lost, |lost| lost.record.disclosure.filter(|_| !lost.is_declared));
+    let mut witnesses = witnesses(lost, |lost| lost.record.disclosure);
     for (_, disclosed) in register.disclosures() {
         witnesses.remove(&register_hash(disclosed).0);
     }
     for (custodian, records) in lost {
-        for LostRecord { record, is_declared, .. } in records.iter().rev() {
-            let Some(by) = record.disclosure.and_then(|hash| witnesses.remove(&hash)) else {
+        for LostRecord { record, .. } in records.iter().rev() {
+            let Some((hash, by)) = record.disclosure.and_then(|hash| witnesses.remove_entry(&hash))
+            else {
                 continue;
             };
+            let is_declared = undeclared.get(&hash).is_none_or(|by| by.len() < 2);
             let (code, whom) = match (by.len() > 1, is_declared) {
                 (true, true) => (Code::DisclosureLost, register.home.to_string()),
                 (true, false) => (Code::RegisterWithdrawn, register.home.to_string()),

@@ -153,6 +153,16 @@ fn excuse_orphans(w: &mut World, home: &str, from_ms: u64) {
     w.excuse(&["margin_lost", "key_lost"], Citation::Keys(keys));
 }
 
+/// Notes which entries about `home` are dated in the future, just after its takeover.
+fn note_postdated_entries(w: &mut World, home: &str) {
+    for (custodian, log) in &w.logs.entries {
+        let ahead =
+            log.values().rev().map(|seen| &seen.entry).take_while(|entry| entry.time_ms > now_ms());
+        let own = ahead.filter(|entry| entry.home.as_ref().is_some_and(|of| of.as_str() == home));
+        w.model.postdated_entries.extend(own.map(|entry| (*custodian, entry.index)));
+    }
+}
+
 /// Loses all disks of a home, and restores its newest backup.
 pub fn restore(w: &mut World) -> Option<()> {
     let home = w.pick_home(|home| home.is_restorable() && !home.has_other_nodes)?;
@@ -186,6 +196,7 @@ pub fn restore(w: &mut World) -> Option<()> {
         return None;
     }
     excuse_orphans(w, home, backup_ms);
+    note_postdated_entries(w, home);
     w.model.home_mut(home).restore_ms = Some(now_ms());
     w.model.doubt_restrictions(home, backup_ms);
     for chat in w.model.chats_of(home) {
@@ -253,6 +264,7 @@ pub fn restore_beside_home(w: &mut World) -> Option<()> {
     end_incidents(w);
     take_over(w, home)?;
     excuse_orphans(w, home, reply.began_ms);
+    note_postdated_entries(w, home);
     back_up_again(w, home);
     result
 }

@@ -322,6 +322,24 @@ fn one_custodian_cannot_have_the_home_blamed() {
 }
 
 #[test]
+fn one_custodians_time_does_not_turn_a_restore_into_a_rollback() {
+    for late in 0..NAMES.len() {
+        let mut h = Home::new();
+        h.enter(2, disclosure(1));
+        let lost = h.entries[1].clone();
+        h.restore(3, 1);
+        let disclosure = lost.event.disclosed().map(|metadata| HexBytes(register_hash(metadata).0));
+        let event = Event::HomeCheckpoint { number: 2, hash: HexBytes(lost.hash().0), disclosure };
+        h.w.logs[late].put(event, at(5), |l| l.entry.home = Some(home()));
+        h.enter(6, checkpoint());
+        assert_eq!(
+            h.found(),
+            ["disclosure_lost: ae".into(), format!("register_disputed: ae or {}", NAMES[late])]
+        );
+    }
+}
+
+#[test]
 fn a_checkpoint_shows_a_gap_in_backups_and_fixes_the_takedowns() {
     let mut h = Home::new();
     let gaps = |h: &Home| {
