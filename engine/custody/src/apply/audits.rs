@@ -5,7 +5,7 @@ mod archive;
 use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{AuditSigned, Audits, CheckPossession, Prune, RegisterTip};
-use crate::state::audits::{self, PRUNE_ENTRIES_MAX};
+use crate::state::log::audits::{self, PRUNE_ENTRIES_MAX};
 use crate::state::rows::{AuditedRow, PrunedRow};
 use crate::state::{tables, view};
 use quorate_authz::auditor::Auditor;

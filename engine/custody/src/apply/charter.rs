@@ -8,10 +8,10 @@ use super::{Draft, Run};
 use crate::command::trust::CUSTODIANS_MAX;
 use crate::state::charter::charter;
 use crate::state::homes::key_counts;
-use crate::state::losses::declared_lost;
+use crate::state::log::losses::declared_lost;
+use crate::state::log::waiting::waiting;
 use crate::state::moves::homes_that_left;
 use crate::state::rows::{CharterRow, MoveApproval, Withdrawals};
-use crate::state::waiting::waiting;
 use crate::state::{tables, view};
 use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::{

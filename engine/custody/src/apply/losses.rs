@@ -6,7 +6,7 @@ use super::trust::require;
 use crate::command::reply::Effect;
 use crate::command::trust::PeerLosses;
 use crate::state::charter::charter;
-use crate::state::losses::DECLARATIONS_MAX;
+use crate::state::log::losses::DECLARATIONS_MAX;
 use crate::state::rows::{LossDeclaration, LossReport, Withdrawals};
 use crate::state::tables;
 use quorate_authz::officers::{ApprovedCustodian, MOVE_MS};

@@ -1,14 +1,14 @@
 //! Delays approved permissions until other custodians have cosigned their log entry.
 //!
-//! [`waiting`](mod@crate::state::waiting) lists which actions wait, and why.
+//! [`waiting`](mod@crate::state::log::waiting) lists which actions wait, and why.
 
 use super::decisions::{ActionResult, conclude, impossible};
 use super::officers::freeze_scope;
 use super::{Draft, Run};
 use crate::command::reply::Effect;
+use crate::state::log::waiting::{WAITING_MAX, WaitsFor, outdates, waiting, waits_for};
+use crate::state::log::witness::lost;
 use crate::state::rows::WaitingRow;
-use crate::state::waiting::{WAITING_MAX, WaitsFor, outdates, waiting, waits_for};
-use crate::state::witness::lost;
 use crate::state::{tables, view};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::officers::{

@@ -4,9 +4,11 @@ use super::{Draft, Run};
 use crate::command::reply::{Applied, Effect};
 use crate::command::{Command, Cosigned, LoseCheckpoint, Stamped, Witness};
 use crate::state::erasure::frozen_periods;
+use crate::state::log::witness::{
+    COSIGNED_AGAIN_MS, LOST_MAX, cosigned, has_root, lost, witnessed,
+};
 use crate::state::rows::{CosignedBy, CosignedRow, LostRow, WitnessedRow};
 use crate::state::tables;
-use crate::state::witness::{COSIGNED_AGAIN_MS, LOST_MAX, cosigned, has_root, lost, witnessed};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CheckpointRef, LogRoot, WallMs};
 use quorate_log::publish::{Checkpoint, Note, SeenCheckpoint, WitnessRefusal, decide_checkpoint};

@@ -1,8 +1,8 @@
 //! Queries about accounts: their statements on all branches, and closings.
 
-use crate::state::audits::fields_kept_from;
 use crate::state::chains::{self, STATEMENTS_BYTES_MAX};
 use crate::state::homes::required_home;
+use crate::state::log::audits::fields_kept_from;
 use crate::state::retention::{Age, Dated};
 use crate::state::rows::{ClosingKey, LinkRow};
 use crate::state::{tables, view};

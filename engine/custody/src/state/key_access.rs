@@ -2,10 +2,10 @@
 //!
 //! The reasons are in `docs/decisions/0022-officers-approve-key-access.md`.
 
+use crate::state::log::waiting::has_stored_shares;
 use crate::state::rows::VersionState;
 use crate::state::tables;
 use crate::state::view::key_version;
-use crate::state::waiting::has_stored_shares;
 use quorate_authz::officers::KeyHash;
 use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::kv::{KvError, KvRead};

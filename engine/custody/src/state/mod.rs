@@ -2,8 +2,6 @@
 
 pub(crate) mod accounts;
 pub(crate) mod allowances;
-pub(crate) mod archive;
-pub(crate) mod audits;
 pub(crate) mod chains;
 pub(crate) mod charter;
 pub(crate) mod epochs;
@@ -11,7 +9,7 @@ pub(crate) mod erasure;
 pub(crate) mod homes;
 pub(crate) mod inventory;
 pub(crate) mod key_access;
-pub(crate) mod losses;
+pub(crate) mod log;
 pub(crate) mod memberships;
 pub(crate) mod moves;
 pub(crate) mod releases;
@@ -21,5 +19,3 @@ pub(crate) mod standings;
 pub(crate) mod storage;
 pub mod tables;
 pub(crate) mod view;
-pub(crate) mod waiting;
-pub(crate) mod witness;

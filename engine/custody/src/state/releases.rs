@@ -5,7 +5,7 @@
 //! disclosed fields. Each home has its own list, because an entry's number tells when it was written.
 
 use crate::state::allowances::account_allowance;
-use crate::state::audits::fields_kept_from;
+use crate::state::log::audits::fields_kept_from;
 use crate::state::retention::{Age, Expires};
 use crate::state::rows::LastRelease;
 use crate::state::tables;

@@ -7,8 +7,8 @@
 //! its log entries once they are archived or pruned. Any other removed row stays counted.
 
 use crate::command::{Command, Stamped};
-use crate::state::audits::kept_from;
 use crate::state::homes::{first_foreign_key, taken_over_ms};
+use crate::state::log::audits::kept_from;
 use crate::state::rows::StorageRow;
 use crate::state::view::{self, Held};
 use crate::state::{chains, epochs, tables};

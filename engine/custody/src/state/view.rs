@@ -4,12 +4,12 @@ use super::rows::{EpochKey, HomeChat};
 use crate::command::{FREEZES_MAX, VOTERS_MAX};
 use crate::state::chains::chat_home;
 use crate::state::epochs;
+use crate::state::log::waiting::order_status;
+use crate::state::log::witness::lost;
 use crate::state::rows::{
     FreezeKind, FreezeRow, PolicyRow, ShareRow, Tombstone, VersionRow, VersionState,
 };
 use crate::state::tables;
-use crate::state::waiting::order_status;
-use crate::state::witness::lost;
 use quorate_authz::auditor::{AUDITORS_MAX, Auditor};
 use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::{

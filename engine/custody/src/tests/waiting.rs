@@ -151,7 +151,7 @@ fn a_rollback_cancels_waiting_permissions() {
     let lost =
         crate::command::LoseCheckpoint { witness: custodian("is"), size: 999, root: [7; 32] };
     assert_eq!(b.effect(Command::LoseCheckpoint(lost)), Effect::Done);
-    assert!(crate::state::waiting::waiting(&b.kv).unwrap().is_empty());
+    assert!(crate::state::log::waiting::waiting(&b.kv).unwrap().is_empty());
 }
 
 #[test]

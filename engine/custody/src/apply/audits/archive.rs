@@ -3,11 +3,11 @@
 use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{ArchiveStep, SetArchive};
-use crate::state::archive::{
+use crate::state::log::archive::{
     archive, archive_refusal, bundle_declared_lost, due_for_archiving, due_for_restoring,
     is_seen_by_enough,
 };
-use crate::state::audits::{fields_kept_from, kept_from};
+use crate::state::log::audits::{fields_kept_from, kept_from};
 use crate::state::rows::ArchiveRow;
 use crate::state::tables;
 use quorate_core::types::WallMs;

@@ -7,7 +7,7 @@
 
 use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::state::audits::{due_sweep, entry_time, fields_kept_from};
+use crate::state::log::audits::{due_sweep, entry_time, fields_kept_from};
 use crate::state::retention::{Age, Expiry, Named, Retention};
 use crate::state::rows::SweepRow;
 use crate::state::tables;

@@ -5,10 +5,10 @@ pub(crate) mod inherited_freezes;
 
 use crate::state::erasure::pending::pending;
 use crate::state::erasure::remaining::precedes_erasure;
+use crate::state::log::waiting::{WaitsFor, waiting, waits_for};
 use crate::state::rows::{MoveApproval, ShareRow, TombstoneCause};
 use crate::state::tables;
 use crate::state::view::{self, Held};
-use crate::state::waiting::{WaitsFor, waiting, waits_for};
 use quorate_authz::officers::Action;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};

@@ -3,8 +3,8 @@
 //! Pruning removes entries and their disclosed fields. Their hashes stay, so all roots and proofs
 //! remain valid, and a saved copy of an entry can still be verified.
 
-use super::rows::{AuditedRow, PrunedRow, SweepRow};
 use crate::command::Prune;
+use crate::state::rows::{AuditedRow, PrunedRow, SweepRow};
 use crate::state::tables;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{HomeId, WallMs};

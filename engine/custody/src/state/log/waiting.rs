@@ -22,11 +22,11 @@
 //! when they take effect, against the officers, quorum and floor of that moment. An entry
 //! `permission_effective` records the result.
 
-use super::rows::WaitingRow;
 use crate::state::chains::custodians;
-use crate::state::losses::lost_witnesses;
+use crate::state::log::losses::lost_witnesses;
+use crate::state::log::witness::cosigned;
+use crate::state::rows::WaitingRow;
 use crate::state::tables;
-use crate::state::witness::cosigned;
 use quorate_authz::chain::ChainId;
 use quorate_authz::officers::{Action, Roster, revokes};
 use quorate_authz::orders::{OrderState, OrderStatus};

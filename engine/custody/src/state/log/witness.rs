@@ -1,7 +1,7 @@
 //! Checkpoints: those of peer custodians that this one cosigned, and its own cosigned ones.
 
-use super::rows::{CosignedRow, LostRow, WitnessedRow};
-use crate::state::audits::{entry_time, kept_from};
+use crate::state::log::audits::{entry_time, kept_from};
+use crate::state::rows::{CosignedRow, LostRow, WitnessedRow};
 use crate::state::tables;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, WallMs};

@@ -1,12 +1,12 @@
 //! Decides which bundles of the log go to the archive, come back, or lose their files.
 
-use crate::state::audits::{entry_time, fields_kept_from, kept_from};
 use crate::state::chains::custodians;
-use crate::state::losses::lost_witnesses;
+use crate::state::log::audits::{entry_time, fields_kept_from, kept_from};
+use crate::state::log::losses::lost_witnesses;
+use crate::state::log::witness::{cosigned, lost};
 use crate::state::rows::ArchiveRow;
 use crate::state::tables;
 use crate::state::view::voters;
-use crate::state::witness::{cosigned, lost};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{NodeId, WallMs};
 use quorate_log::archive::{BUNDLE_ENTRIES, BUNDLES, BundleFiles, LOST_BUNDLES, bundle_range};

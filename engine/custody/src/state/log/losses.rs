@@ -4,9 +4,9 @@
 //! that it declares lost. It has an effect only if custodians that satisfy the policy in effect
 //! agree. Together they could decrypt everything, so the rule trusts them with nothing new.
 
-use super::charter::charter;
-use super::rows::Withdrawals;
 use crate::command::trust::{CUSTODIANS_MAX, PeerLosses};
+use crate::state::charter::charter;
+use crate::state::rows::Withdrawals;
 use crate::state::{chains, tables};
 use quorate_authz::officers::{Action, ApprovedCustodian, MOVE_MS};
 use quorate_core::policy::Policy;
