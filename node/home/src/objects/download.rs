@@ -2,7 +2,7 @@
 
 use crate::access::AuthorizedCaller;
 use crate::data_keys::DataKeys;
-use crate::error::{Result, not_found};
+use crate::error::{OperationError, Result, not_found};
 use crate::objects::description::{self, Description};
 use crate::objects::replicas::{self, ChunkCheck};
 use crate::objects::{Objects, damaged, no_object};
@@ -61,11 +61,17 @@ pub async fn list(
 ) -> Result<ObjectList> {
     let rows = shard.view(|kv| read::objects(kv, chat, after.as_ref(), limit))?;
     let epochs = rows.iter().map(|(_, row)| (row.header.key_id, row.header.epoch)).collect();
-    let leases = BTreeMap::from_iter(data_keys.keys(*chat, epochs, who).await);
+    let mut leases = BTreeMap::new();
+    for (key_id, lease) in data_keys.keys(*chat, epochs, who).await {
+        // Only a final error leaves a description out. The home retries others, such as a change of leader.
+        if !matches!(lease, Err(OperationError::Home(_))) {
+            leases.insert(key_id, lease?);
+        }
+    }
     let next = rows.last().filter(|_| rows.len() == limit).map(|(blob, _)| blob.to_string());
     let objects = rows.iter().map(|(blob, row)| {
         let of = ObjectRef { chat: *chat, blob: *blob };
-        let lease = leases.get(&row.header.key_id).and_then(|lease| lease.as_ref().ok());
+        let lease = leases.get(&row.header.key_id);
         to_api(
             &of,
             row,
