@@ -77,7 +77,11 @@ pub fn next_checkpoint(
     let have = match seen {
         None => 0,
         Some(seen) if contains(kv, &seen)? => seen.number,
-        Some(_) => table::REGISTER_SEEN.get(kv, custodian)?.map_or(0, |known| known.number),
+        Some(lost) => {
+            // If its last record is older than the known one, the custodian was rolled back too.
+            let known = table::REGISTER_SEEN.get(kv, custodian)?;
+            known.filter(|known| known.entry < lost.entry).map_or(0, |known| known.number)
+        }
     };
     let (number, disclosure) = match table::DISCLOSURE.all().after(have).first(kv)? {
         Some((number, hash)) => (number, Some(hash.0)),

@@ -268,7 +268,7 @@ pub fn erasure(
     Ok(Some((EraseKey { epoch, key_id, successor }, causes.collect())))
 }
 
-/// Returns the causes to present to a custodian for a key of these deletions, the best first.
+/// Returns the causes to present for a key of these deletions, the best first.
 pub fn erase_causes(
     kv: &dyn KvRead,
     chat: &ChatId,

@@ -78,6 +78,8 @@ fn a_custodian_gets_each_disclosure_and_the_newest_entry_also_after_a_restore() 
         assert_eq!(register_seen(&shard.kv).unwrap()[&id("ch")].number, 2);
     }
     assert_eq!(next(&shard, Some(lost)), Some((3, true)));
+    let rolled_back = RegisterSeen { entry: 0, ..lost };
+    assert_eq!(next(&shard, Some(rolled_back)), Some((1, true)));
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl LeaderOperation for ListRegister {
 /// The entries that a custodian lacks. They are one item, because it says where to continue.
 #[derive(Default)]
 pub struct MissingEntries {
-    /// The custodian's newest rollback after which it has said what it still has.
+    /// The time of the custodian's last rollback that this queue has handled.
     rolled_back_ms: u64,
 }
 
@@ -83,19 +83,23 @@ impl Queue for MissingEntries {
 
     async fn send(&mut self, to: &Recipient, _: Vec<()>) -> Result<Sent> {
         let rolled_back_ms = to.cx.custodians.state(&to.custodian).rolled_back_ms;
-        sync(&to.cx, &to.shard, &to.custodian).await?;
-        self.rolled_back_ms = rolled_back_ms;
+        if sync(&to.cx, &to.shard, &to.custodian).await? {
+            self.rolled_back_ms = rolled_back_ms;
+        }
         Ok(Sent::leaving(self.read(to, &mut ())?.items.len()))
     }
 }
 
 /// Sends each disclosure that the custodian lacks, and then the newest entry.
-async fn sync(cx: &Context, shard: &Shard, custodian: &CustodianId) -> Result<()> {
-    let mut seen = ask(cx, custodian, None).await?;
+///
+/// Returns false if entries may be left for another round.
+async fn sync(cx: &Context, shard: &Shard, custodian: &CustodianId) -> Result<bool> {
+    let (mut seen, mut has_all) = (ask(cx, custodian, None).await?, false);
     for _ in 0..ENTRIES_PER_ROUND_MAX {
         // A deposed leader would take a newer entry for a lost one, and replace it by an older one.
         shard.read_index().await?;
         let Some(next) = shard.view(|kv| register::next_checkpoint(kv, custodian, seen))? else {
+            has_all = true;
             break;
         };
         let now = ask(cx, custodian, Some(next)).await?;
@@ -110,7 +114,7 @@ async fn sync(cx: &Context, shard: &Shard, custodian: &CustodianId) -> Result<()
     if let Some(seen) = seen {
         shard.propose(Command::Register(RegisterStep::Witnessed(custodian.clone(), seen))).await?;
     }
-    Ok(())
+    Ok(has_all)
 }
 
 async fn ask(
