@@ -2,7 +2,7 @@
 //!
 //! A restore loses the receipts and the register's entries since its backup. Custodians' logs
 //! still have both, and also the takeover that ends the lost time. Entries that are lost at any
-//! other time show a rollback. One custodian can invent a record or its time, so that takes two.
+//! other time show a rollback. That takes two custodians, because one can invent a record or its time.
 
 use super::PROOF_MS_MAX;
 use super::register::{Register, Restore};
@@ -81,23 +81,26 @@ impl Losses {
             let spans = lost_spans(register, (declared, number), (entry.number, from_ms), logs);
             declared = number;
             let Some(spans) = spans else { continue };
+            let ends = logs.iter().filter_map(|(custodian, (log, _))| {
+                let mut own = log.takeovers.iter().filter(|t| t.home == *register.home);
+                Some(((*custodian).clone(), own.find(|t| t.number == number)?.entry))
+            });
+            let ends = BTreeMap::from_iter(ends);
             for (custodian, records) in &mut lost {
                 let (Some(span), Some((log, _))) = (spans.get(*custodian), logs.get(custodian))
                 else {
                     continue;
                 };
-                excuse(register, entry, (log, *span), records);
+                let end = ends.get(*custodian).copied().unwrap_or(u64::MAX);
+                let earlier = records.partition_point(|lost| lost.record.entry < end);
+                excuse(register, entry, (log, *span), &mut records[..earlier]);
             }
             let restore =
                 Restore { takeover: number, time_ms: entry.time_ms, backup_ms, receipts_lost: 0 };
-            let ends = logs.iter().filter_map(|(custodian, (log, _))| {
-                let mut own = log.takeovers.iter().filter(|t| t.home == *register.home);
-                Some(((*custodian).clone(), own.find(|t| t.number == number)?.entry))
-            });
             out.all.push(Loss {
                 cause: Cause::Declared(restore),
                 spans,
-                ends: ends.collect(),
+                ends,
                 receipts: 0,
                 destructions: 0,
             });
@@ -119,7 +122,7 @@ impl Losses {
                 let Some(last) = run.iter().copied().rfind(is_confirmed) else {
                     let (first, count) = (run[0].record, counted(run.len(), "checkpoint"));
                     let what = format!(
-                        "the home's register lacks {count} that {custodian} recorded, from entry {} of its log on; no other log shows a rollback",
+                        "the home's register lacks {count} that {custodian} recorded, from entry {} of its log on; no other log confirms that as a rollback",
                         first.entry
                     );
                     let hashes = Vec::from_iter(run.iter().map(|lost| lost.record.hash));

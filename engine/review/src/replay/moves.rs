@@ -86,7 +86,12 @@ pub(crate) fn compare(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut Findi
     for (custodian, (log, _)) in logs {
         for (entry, by, at, batch) in &log.confirmations {
             let Some((other, size)) = logs.get(by) else { continue };
-            if (other.from..*size).contains(at) && other.stored_batches.get(at) != Some(batch) {
+            // The other custodian answers for the entries that it lost, with `log_rolled_back`.
+            let is_lost = other.governance.rollbacks.iter().any(|r| (r.kept..r.size).contains(at));
+            if !is_lost
+                && (other.from..*size).contains(at)
+                && other.stored_batches.get(at) != Some(batch)
+            {
                 let what = format!(
                     "old shares were destroyed, but entry {at} of {by} does not store the new ones"
                 );

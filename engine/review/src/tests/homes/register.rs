@@ -340,6 +340,15 @@ fn one_custodians_time_does_not_turn_a_restore_into_a_rollback() {
 }
 
 #[test]
+fn a_restore_excuses_no_later_entry_with_the_time_of_its_takeover() {
+    let mut h = Home::new();
+    h.restore(3, 1);
+    h.enter(3, checkpoint());
+    h.entries.pop();
+    assert_eq!(h.found(), ["home_rolled_back: ae"]);
+}
+
+#[test]
 fn a_checkpoint_shows_a_gap_in_backups_and_fixes_the_takedowns() {
     let mut h = Home::new();
     let gaps = |h: &Home| {
