@@ -59,7 +59,7 @@ fn names_time_in(text: &str, period_ms: &Range<u64>) -> bool {
     parts.any(|part| part.ends_with('Z') && (&*from..=&*until).contains(&part))
 }
 
-/// Whether the auditor has a complete daily drill of `home`, and got the decoy shares of `custodian` there.
+/// Whether the auditor's daily tests at `home` have had no trouble with `custodian`.
 fn has_ended_tests(home: &str, custodian: &str, began_ms: u64) -> Option<bool> {
     let read = |name: String| std::fs::read(format!("audits/{name}")).ok();
     let drill: DrillReport =
@@ -70,7 +70,8 @@ fn has_ended_tests(home: &str, custodian: &str, began_ms: u64) -> Option<bool> {
         .iter()
         .filter(|share| share.home.as_str() == home && share.custodian.as_str() == custodian);
     Some(
-        began_ms <= drill.made_ms + DAY_MS && decoys.all(|share| share.answer == ShareAnswer::Good),
+        began_ms <= drill.made_ms.min(possession.made_ms) + DAY_MS
+            && decoys.all(|share| share.answer == ShareAnswer::Good),
     )
 }
 
@@ -95,6 +96,9 @@ impl World {
                         && liar.get().is_some_and(|liar| is_within(&(0..liar.sent() + 1)))
                 }
                 Citation::Keys(keys) => keys.iter().any(|key| what.contains(&key.to_string())),
+                Citation::Successors(at, keys) => {
+                    whom == at && self.successor_in(finding).is_some_and(|new| keys.contains(&new))
+                }
                 Citation::Deletions(all) => all.iter().any(|id| what.contains(&id.to_string())),
                 Citation::Time(home, period) => is_about(home) && names_time_in(what, period),
                 Citation::FirstPolicy(home) => {
@@ -132,14 +136,20 @@ impl World {
         Some(is_hit || lost.any(|period| period.contains(&seen.seen_ms)))
     }
 
+    /// Returns the key that has replaced the one which a finding names.
+    fn successor_in(&self, finding: &Finding) -> Option<KeyId> {
+        let all = self.logs.entries.values().flat_map(|log| log.values());
+        let lines = all.flat_map(|seen| &seen.entry.keys);
+        lines
+            .filter(|line| finding.what.contains(&line.key.to_string()))
+            .find_map(|line| line.successor)
+    }
+
     /// Whether a fault kept a new key from a custodian, and the clocks then skipped the day for its delivery.
     fn has_skipped_delivery(&self, finding: &Finding) -> Option<bool> {
         let destroyed = self.logs.get(&finding.whom, *finding.entries.first()?)?;
         let all = || self.logs.entries.values().flat_map(|log| log.values());
-        let lines = all().flat_map(|seen| &seen.entry.keys);
-        let new = lines
-            .filter(|line| finding.what.contains(&line.key.to_string()))
-            .find_map(|line| line.successor)?;
+        let new = self.successor_in(finding)?;
         let stored = all().find(|seen| seen.entry.keys.iter().any(|line| line.key == new))?;
         let sites = [&finding.whom, stored.entry.home.as_ref()?.as_str()].map(site_of);
         let is_hit =
@@ -276,7 +286,7 @@ impl World {
                     .first_entry()
                     .is_some_and(|at| self.model.postdated_entries.contains(&at))
             {
-                what += "; that entry is dated after the takeover that lost it";
+                what += "; that entry is dated after a later takeover";
             }
             let lacks_witnesses =
                 code == "log_not_believed" && what.contains("cosignatures do not meet");

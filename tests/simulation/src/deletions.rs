@@ -75,9 +75,9 @@ impl World {
         }
     }
 
-    /// Whether the logs name keys for these statements, and none of them can be opened any more.
+    /// Whether the logs name keys for these statements, and all of them are destroyed.
     ///
-    /// The home has then kept the content under a new key, which no log can show.
+    /// Content that is still shown must then be under another key, which no log can tell.
     fn are_keys_gone(&self, statements: &[StatementHash]) -> bool {
         let entries =
             self.logs.entries.values().flat_map(|log| log.values()).map(|seen| &seen.entry);

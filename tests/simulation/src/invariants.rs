@@ -68,7 +68,13 @@ impl World {
         let id = self.chat_id(chat);
         let mut reply = self.as_user(user, format!("message history {id} --from 0 --limit 1000"));
         if reply.is_done && self.model.chats[chat].items.iter().any(|item| item.is_file) {
-            let files = self.as_user(user, format!("object list {id}"));
+            let began_ms = self.uptime_ms();
+            let mut files = self.as_user(user, format!("object list {id}"));
+            // Without enough custodians, a list succeeds, but lacks the names.
+            if files.text.contains(r#""opened":false"#) && self.is_disturbed(began_ms, RECOVERY_MS)
+            {
+                (files.is_done, files.is_whole) = (false, false);
+            }
             reply = Reply { text: reply.text + &files.text, began_ms: reply.began_ms, ..files };
         }
         self.check_deleted_is_hidden(&self.name(user), &reply.text, reply.began_ms);

@@ -304,6 +304,8 @@ pub enum Citation {
     FalseReceipt(&'static str, Rc<OnceCell<Arc<FalseShares>>>),
     /// One of these keys.
     Keys(Vec<KeyId>),
+    /// A key at this custodian that one of these has replaced.
+    Successors(&'static str, Vec<KeyId>),
     /// One of these deletion statements.
     Deletions(Vec<quorate_core::types::StatementHash>),
     /// This home, and a time in this period.
@@ -414,7 +416,7 @@ pub struct Model {
     pub misdeeds: Vec<Misdeed>,
     /// The codes of the findings that an event explains, and what they must cite.
     pub excuses: Vec<(&'static [&'static str], Citation)>,
-    /// The log entries whose time was still in the future when a takeover lost their effects.
+    /// The log entries whose time was still in the future at a later takeover.
     pub postdated_entries: BTreeSet<(&'static str, u64)>,
     /// The keys of which officers have tried to shred a share.
     pub shredded_keys: Vec<KeyId>,

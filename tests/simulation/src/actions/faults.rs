@@ -155,6 +155,10 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
     let lost = w.logs.entries.get_mut(custodian)?.split_off(&kept);
     let keys = lost.values().flat_map(|seen| &seen.entry.keys).map(|line| line.key);
     w.excuse(
+        &["destroyed_without_successor"],
+        Citation::Successors(custodian, keys.clone().collect()),
+    );
+    w.excuse(
         &["margin_lost", "destroyed_without_successor", "deletion_overdue"],
         Citation::Keys(keys.collect()),
     );

@@ -263,6 +263,7 @@ pub static FEATURES: &[(&str, &[Action])] = &[
             action("renew-with-fast-clock", 0, races::renew_with_fast_clock),
             action("tear-backlog", 0, races::tear_backlog),
             action("hand-over-in-read", 0, races::hand_over_in_read),
+            action("hand-over-in-list", 0, races::hand_over_in_list),
             action("stop-leader-in-read", 0, races::stop_leader_in_read),
             action("stop-followers-in-read", 0, races::stop_followers_in_read),
             action("drill-before-delivery", 0, races::drill_before_delivery),

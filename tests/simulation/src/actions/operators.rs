@@ -153,13 +153,16 @@ fn excuse_orphans(w: &mut World, home: &str, from_ms: u64) {
     w.excuse(&["margin_lost", "key_lost"], Citation::Keys(keys));
 }
 
-/// Notes which entries about `home` are dated in the future, just after its takeover.
+/// Notes the entries before a home's newest takeover that are dated in the future.
 fn note_postdated_entries(w: &mut World, home: &str) {
+    let newest = w.logs.entries.keys().map(|at| w.logs.takeover_before(at, home, u64::MAX)).max();
     for (custodian, log) in &w.logs.entries {
         let ahead =
             log.values().rev().map(|seen| &seen.entry).take_while(|entry| entry.time_ms > now_ms());
         let own = ahead.filter(|entry| entry.home.as_ref().is_some_and(|of| of.as_str() == home));
-        w.model.postdated_entries.extend(own.map(|entry| (*custodian, entry.index)));
+        let earlier =
+            own.filter(|entry| Some(w.logs.takeover_before(custodian, home, entry.index)) < newest);
+        w.model.postdated_entries.extend(earlier.map(|entry| (*custodian, entry.index)));
     }
 }
 

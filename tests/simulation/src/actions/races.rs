@@ -8,8 +8,11 @@ use crate::deployment::{CLIENT, DAY_MS, FIRST_CUSTODIANS, HOUR_MS, SECOND_MS};
 use crate::machine::{Death, Host, now_ms};
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::Reply;
 use crate::world::nemesis::{Effect, Fault, RECOVERY_MS};
 use quorate_net::failpoints::fail;
+
+const HISTORY: &str = "message history";
 
 /// Lists the nodes that lead no shard.
 fn followers_of(w: &World, cluster: &str) -> Vec<Host> {
@@ -34,44 +37,57 @@ pub fn tear_backlog(w: &mut World) -> Option<()> {
     Some(())
 }
 
-/// Runs `act` with a chat's home, while slow custodians are sending it shares for a read.
-fn during_read(w: &mut World, act: impl FnOnce(&mut World, &str) -> Option<()>) -> Option<()> {
+/// Runs `act` with a chat's home, while slow custodians are sending it shares for `command`.
+fn during_read(
+    w: &mut World,
+    command: &str,
+    act: impl FnOnce(&mut World, &str) -> Option<()>,
+) -> Option<Reply> {
     let chat = w.pick_chat()?;
     let_hours_pass(w, 1)?;
     w.wait_for_calm(RECOVERY_MS);
     let keystore = &w.model.users[w.model.chats[chat].creator].keystore;
-    let line = format!("--keystore {keystore} message history {}", w.chat_id(chat));
+    let line = format!("--keystore {keystore} {command} {}", w.chat_id(chat));
     for (custodian, ms) in FIRST_CUSTODIANS.into_iter().zip([800, 300, 300]) {
         w.inject(Fault::new(Effect::Delay { ms }, w.deployment.hosts_of(custodian), 5 * SECOND_MS));
     }
     let read = w.begin_command(CLIENT, &line);
     w.run_for(200);
     let result = act(w, w.home_of(chat));
-    w.finish_command(read);
+    let reply = w.finish_command(read);
     w.wait_for_calm(RECOVERY_MS);
-    result
+    result.map(|()| reply)
+}
+
+fn hand_over(w: &mut World, home: &str) -> Option<()> {
+    let to = followers_of(w, home).pop()?.number;
+    let reply = w.quorate(format!("cluster transfer-leader {home} --to {to}"));
+    w.tell_result(format!("{home} changes its leader during a read"), &reply)
 }
 
 pub fn hand_over_in_read(w: &mut World) -> Option<()> {
-    during_read(w, |w, home| {
-        let reply = w.quorate(format!(
-            "cluster transfer-leader {home} --to {}",
-            followers_of(w, home).pop()?.number
-        ));
-        w.tell_result(format!("{home} changes its leader during a read"), &reply)
-    })
+    during_read(w, HISTORY, hand_over).map(drop)
+}
+
+pub fn hand_over_in_list(w: &mut World) -> Option<()> {
+    let list = during_read(w, "object list", hand_over)?;
+    if list.json()["objects"].get(0)?["opened"] != true {
+        w.violate(Invariant::Durability, None, "a change of leader hides the name of a file");
+    }
+    Some(())
 }
 
 pub fn stop_leader_in_read(w: &mut World) -> Option<()> {
-    during_read(w, |w, home| {
+    during_read(w, HISTORY, |w, home| {
         let mut leaders = w.deployment.hosts_of(home);
         leaders.retain(|host| !followers_of(w, home).contains(host));
         stop_for_a_while(w, &leaders)
     })
+    .map(drop)
 }
 
 pub fn stop_followers_in_read(w: &mut World) -> Option<()> {
-    during_read(w, |w, home| stop_for_a_while(w, &followers_of(w, home)))
+    during_read(w, HISTORY, |w, home| stop_for_a_while(w, &followers_of(w, home))).map(drop)
 }
 
 /// Stops nodes as SIGTERM does. That is no fault, so it excuses no lost receipt.
