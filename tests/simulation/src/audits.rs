@@ -60,7 +60,7 @@ fn names_time_in(text: &str, period_ms: &Range<u64>) -> bool {
 }
 
 /// Whether the auditor's daily tests at `home` have had no trouble with `custodian`.
-fn has_ended_tests(home: &str, custodian: &str, began_ms: u64) -> Option<bool> {
+fn had_no_trouble(home: &str, custodian: &str, began_ms: u64) -> Option<bool> {
     let read = |name: String| std::fs::read(format!("audits/{name}")).ok();
     let drill: DrillReport =
         serde_json::from_slice(&read(home_file(&home.parse().ok()?, DRILL))?).ok()?;
@@ -86,7 +86,7 @@ impl World {
         let request_of =
             |index: &u64| Some(self.logs.get(whom, *index)?.entry.event.release()?.request);
         let is_within = |range: &Range<u64>| entries.iter().any(|index| range.contains(index));
-        let is_about = |home: &str| whom.split(" or ").any(|name| name == home);
+        let is_about = |party: &str| whom.split(" or ").any(|name| name == party);
         codes.contains(&code.as_str())
             && match citation {
                 Citation::Request(id) => entries.iter().any(|index| request_of(index) == Some(*id)),
@@ -100,7 +100,7 @@ impl World {
                     whom == at && self.successor_in(finding).is_some_and(|new| keys.contains(&new))
                 }
                 Citation::Deletions(all) => all.iter().any(|id| what.contains(&id.to_string())),
-                Citation::Time(home, period) => is_about(home) && names_time_in(what, period),
+                Citation::Time(party, period) => is_about(party) && names_time_in(what, period),
                 Citation::FirstPolicy(home) => {
                     let policy = self.model.charters.revisions[0].policy().policy.id();
                     is_about(home) && what.contains(&policy.to_string()[..16])
@@ -191,7 +191,7 @@ impl World {
         let names_custodian = what.contains("did not answer") || what.contains("were moving");
         outdated.contains(&whom)
             || names_custodian
-                && others.iter().all(|home| has_ended_tests(home, whom, began_ms) == Some(true))
+                && others.iter().all(|home| had_no_trouble(home, whom, began_ms) == Some(true))
     }
 
     /// Notes it as a misdeed of a home with old disks if a replaced custodian has got a new share.

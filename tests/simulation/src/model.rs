@@ -308,7 +308,7 @@ pub enum Citation {
     Successors(&'static str, Vec<KeyId>),
     /// One of these deletion statements.
     Deletions(Vec<quorate_core::types::StatementHash>),
-    /// This home, and a time in this period.
+    /// This party, and a time in this period.
     Time(&'static str, Range<u64>),
     /// This home, and the policy that the replacement of a custodian has ended.
     FirstPolicy(&'static str),

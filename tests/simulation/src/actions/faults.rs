@@ -172,6 +172,11 @@ pub fn old_custodian_disks(w: &mut World) -> Option<()> {
         ],
         Citation::Entries(custodian, kept..had),
     );
+    // Its old shares are back, until somebody refreshes them. That finding names no key.
+    if lost.values().any(|seen| matches!(seen.entry.event, Event::MoveRetire { .. })) {
+        let period = image.taken_ms - SECOND_MS..now_ms();
+        w.excuse(&["deletion_overdue"], Citation::Time(custodian, period));
+    }
     w.excuse(&["log_rewritten"], Citation::Checkpoint(custodian, kept + 1..had + 1));
     w.run_for(MINUTE_MS / 2);
     for at in [custodian].into_iter().chain(w.custodians().into_iter().filter(|c| *c != custodian))
