@@ -323,7 +323,7 @@ fn one_custodian_cannot_have_the_home_blamed() {
 
 #[test]
 fn one_custodians_time_does_not_turn_a_restore_into_a_rollback() {
-    for late in 0..NAMES.len() {
+    for (late, name) in NAMES.iter().enumerate() {
         let mut h = Home::new();
         h.enter(2, disclosure(1));
         let lost = h.entries[1].clone();
@@ -334,7 +334,7 @@ fn one_custodians_time_does_not_turn_a_restore_into_a_rollback() {
         h.enter(6, checkpoint());
         assert_eq!(
             h.found(),
-            ["disclosure_lost: ae".into(), format!("register_disputed: ae or {}", NAMES[late])]
+            ["disclosure_lost: ae".into(), format!("register_disputed: ae or {name}")]
         );
     }
 }
