@@ -128,6 +128,8 @@ pub(crate) fn read(
     let decoys: BTreeMap<_, _> = decoys.map(|d| ((&d.custodian, d.key), d)).collect();
     // By custodian: the affected shares or their number, and the key and entry of the first.
     let (mut lost, mut liars) = (BTreeMap::new(), BTreeMap::new());
+    let custodians = about.present(request.parties).into_iter().filter(|party| !party.home);
+    let lacks_a_log = logs.len() < custodians.count();
     let mut signed_ms: Option<WallMs> = None;
     let answers = reports.iter().flat_map(|p| &p.answers);
     for answer in answers.filter(|answer| !about.ended.contains(&answer.custodian)) {
@@ -185,6 +187,11 @@ pub(crate) fn read(
                     let what = "it asked for decoy shares that a move has replaced, so it cannot verify the custodians' answers";
                     let next = "ask the home's operator whether the home went back to old disks, and repeat the test with new decoys";
                     notes.inconclusive(Check::Possession, d.home.as_str(), what, next);
+                }
+                Some(d) if lacks_a_log && may_have_replaced(d, logs) => {
+                    let what = "cannot verify its answers, because a missing log may show that the decoy shares have moved";
+                    let next = "repeat the audit when all custodians serve their logs";
+                    notes.inconclusive(Check::Possession, whom.as_str(), what, next);
                 }
                 Some(d) => {
                     liars.entry((whom, &d.home)).or_insert((0u64, share.key, answer.entry)).0 += 1
@@ -273,6 +280,13 @@ fn is_outdated(decoy: &DecoyShare, logs: &ReplayedLogs<'_>) -> bool {
     logged
         .zip(moved)
         .is_some_and(|(share, (moved, _))| decoy.generation < share.generations.0.min(moved))
+}
+
+/// Whether the custodian's own log is missing, or says that a move replaced the share.
+fn may_have_replaced(decoy: &DecoyShare, logs: &ReplayedLogs<'_>) -> bool {
+    logs.get(&decoy.custodian).is_none_or(|(log, _)| {
+        log.shares.get(&decoy.key).is_some_and(|share| decoy.generation < share.generations.0)
+    })
 }
 
 impl Answers {

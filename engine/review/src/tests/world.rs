@@ -564,7 +564,20 @@ impl World {
         }
     }
 
+    /// Runs an audit. If it accuses nobody, checks that it also does not when logs are missing.
     pub(super) fn audit_of(&self, files: &dyn Files) -> Result<Audit, String> {
+        let audit = self.examine(files)?;
+        if !audit.findings.iter().any(Finding::counts) {
+            let [a, b, c] = NAMES;
+            for names in [&[a][..], &[b], &[c], &[a, b], &[a, c], &[b, c]] {
+                let found = self.examine(&WithoutLogs(files, names))?.findings;
+                assert!(!found.iter().any(Finding::counts), "without {names:?}: {found:#?}");
+            }
+        }
+        Ok(audit)
+    }
+
+    fn examine(&self, files: &dyn Files) -> Result<Audit, String> {
         examine(&AuditRequest {
             files,
             parties: &self.parties,
@@ -580,5 +593,15 @@ impl World {
         let found = self.audit().findings;
         let found = found.iter().filter(|f| f.counts()).map(|f| f.code.name());
         found.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+}
+
+/// Hides the logs of these custodians, as if they had been down during the audit.
+struct WithoutLogs<'a>(&'a dyn Files, &'a [&'a str]);
+
+impl Files for WithoutLogs<'_> {
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
+        let is_hidden = self.1.iter().any(|of| name.starts_with(&log_file(&custodian(of), "")));
+        if is_hidden { Ok(None) } else { self.0.read(name) }
     }
 }
