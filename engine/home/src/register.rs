@@ -20,7 +20,7 @@ use quorate_core::types::{CustodianId, NodeId, StatementHash, WallMs};
 use quorate_protocol::api::register::{
     CHECKPOINT_MS, HomeEvent, RegisterEntry, RegisterPage, register_hash,
 };
-use quorate_protocol::peer::{RegisterCheckpoint, RegisterSeen};
+use quorate_protocol::peer::{RegisterCheckpoint, RegisterReply, RegisterSeen};
 use std::collections::BTreeMap;
 
 pub const ENTRIES_READ_MAX: usize = 256;
@@ -68,20 +68,19 @@ pub fn contains(kv: &dyn KvRead, seen: &RegisterSeen) -> KvResult<bool> {
     Ok(entry(kv, seen.number)?.is_some_and(|entry| entry.hash().0 == seen.hash))
 }
 
-/// Returns what a custodian must record after `seen`: the next disclosure, or else the newest entry.
+/// Returns what a custodian must record next: a disclosure, or the newest entry.
 pub fn next_checkpoint(
     kv: &dyn KvRead,
     custodian: &CustodianId,
-    seen: Option<RegisterSeen>,
+    RegisterReply { seen, was_rolled_back }: RegisterReply,
 ) -> KvResult<Option<RegisterCheckpoint>> {
     let have = match seen {
-        None => 0,
         Some(seen) if contains(kv, &seen)? => seen.number,
-        Some(lost) => {
-            // If its last record is older than the known one, the custodian was rolled back too.
-            let known = table::REGISTER_SEEN.get(kv, custodian)?;
-            known.filter(|known| known.entry < lost.entry).map_or(0, |known| known.number)
+        // The home has lost that entry, but the custodian still has what it confirmed before.
+        Some(_) if !was_rolled_back => {
+            table::REGISTER_SEEN.get(kv, custodian)?.map_or(0, |known| known.number)
         }
+        _ => 0,
     };
     let (number, disclosure) = match table::DISCLOSURE.all().after(have).first(kv)? {
         Some((number, hash)) => (number, Some(hash.0)),

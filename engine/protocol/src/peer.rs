@@ -108,7 +108,7 @@ crate::requests! {
     /// Records an entry of the home's register.
     ///
     /// The reply is the newest register entry that this custodian recorded, if any.
-    Register(request: RegisterRequest) => Register(Option<RegisterSeen>),
+    Register(request: RegisterRequest) => Register(RegisterReply),
     /// Destroys shares after a deletion. One outcome per key, in order.
     Erase(request: EraseRequest) => Erased(Vec<EraseOutcome>),
     /// Asks for the closed accounts in order of closing, without the first `skip`.
@@ -573,6 +573,13 @@ pub struct RegisterRequest {
     pub deployment: DeploymentId,
     /// The next entry that the custodian needs, if the home knows which one that is.
     pub tip: Option<RegisterCheckpoint>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegisterReply {
+    pub seen: Option<RegisterSeen>,
+    /// Whether the custodian has ever been rolled back, and may lack entries that it confirmed.
+    pub was_rolled_back: bool,
 }
 
 /// The newest entry of a home's register that a custodian recorded.

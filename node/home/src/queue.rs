@@ -90,6 +90,11 @@ pub trait Queue: Send + 'static {
         Ok(standing_changed)
     }
 
+    /// Called before the next read if the custodian may have lost what it confirmed.
+    ///
+    /// A new leader does not know which rollbacks were handled, so it handles the last one again.
+    fn rolled_back(&mut self) {}
+
     /// Called when the whole queue was sent and nothing is left.
     fn finished(&mut self) {}
 }
@@ -109,6 +114,7 @@ impl Recipient {
             to: self.clone(),
             queue,
             standing: None,
+            rolled_back_ms: 0,
             pass: Pass::default(),
             pause_ms: 0,
         });
@@ -130,14 +136,20 @@ struct Driver<Q: Queue> {
     to: Recipient,
     queue: Q,
     standing: Option<CustodianStanding>,
+    /// The time of the last rollback that the queue was told of, or 0.
+    rolled_back_ms: u64,
     pass: Pass<Q::Cursor>,
     pause_ms: u64,
 }
 
 impl<Q: Queue> Worker for Driver<Q> {
     async fn work(&mut self, step: &Step) -> WorkResult {
-        let (began, standing) =
-            (self.to.cx.clock.mono(), Some(self.to.cx.standing(&self.to.custodian)));
+        let (began, standing) = (self.to.cx.clock.mono(), self.to.cx.standing(&self.to.custodian));
+        if self.rolled_back_ms != standing.rolled_back_ms {
+            self.rolled_back_ms = standing.rolled_back_ms;
+            self.queue.rolled_back();
+        }
+        let standing = Some(standing);
         if self.queue.restarts(&self.to, standing != self.standing)? {
             (self.standing, self.pass, self.pause_ms) = (standing, Pass::default(), 0);
         } else if self.pass.repeat_at.is_some_and(|at| at <= began) {

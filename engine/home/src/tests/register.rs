@@ -7,7 +7,7 @@ use crate::rows::Incarnation;
 use quorate_authz::officers::DocumentHash;
 use quorate_log::HexBytes;
 use quorate_protocol::api::register::*;
-use quorate_protocol::peer::RegisterSeen;
+use quorate_protocol::peer::{RegisterReply, RegisterSeen};
 
 fn disclosure(accounts: u64) -> HomeEvent {
     let metadata = DisclosedMetadata {
@@ -63,7 +63,8 @@ fn a_custodian_gets_each_disclosure_and_the_newest_entry_also_after_a_restore() 
         enter(&mut shard, event);
     }
     let next = |shard: &Shard, seen: Option<RegisterSeen>| {
-        let next = next_checkpoint(&shard.kv, &id("ch"), seen).unwrap()?;
+        let reply = RegisterReply { seen, was_rolled_back: false };
+        let next = next_checkpoint(&shard.kv, &id("ch"), reply).unwrap()?;
         assert_eq!(next.previous, seen.map_or([0; 32], |seen| seen.hash));
         Some((next.number, next.disclosure.is_some()))
     };
@@ -78,8 +79,8 @@ fn a_custodian_gets_each_disclosure_and_the_newest_entry_also_after_a_restore() 
         assert_eq!(register_seen(&shard.kv).unwrap()[&id("ch")].number, 2);
     }
     assert_eq!(next(&shard, Some(lost)), Some((3, true)));
-    let rolled_back = RegisterSeen { entry: 0, ..lost };
-    assert_eq!(next(&shard, Some(rolled_back)), Some((1, true)));
+    let reply = RegisterReply { seen: Some(lost), was_rolled_back: true };
+    assert_eq!(next_checkpoint(&shard.kv, &id("ch"), reply).unwrap().unwrap().number, 1);
 }
 
 #[test]

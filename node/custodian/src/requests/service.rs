@@ -42,7 +42,7 @@ use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::order_chats::SealedChats;
 use quorate_protocol::peer::{
     AbandonOutcome, AbandonRequest, CustodianCall, CustodianReply, CustodianRequest, FEED_HOLD_MS,
-    Feed, OrderAccountsReply, RegisterRequest, RegisterSeen, ReleaseReply, ReleaseRequest,
+    Feed, OrderAccountsReply, RegisterReply, RegisterRequest, ReleaseReply, ReleaseRequest,
     SealSession, SealingKeyStatement, ShareResult, StoreOutcome, StoreRequest,
 };
 use quorate_protocol::request::Replied;
@@ -532,11 +532,16 @@ impl HomeService {
         proposer: &Proposer,
         who: &AuthorisedPeer,
         r: RegisterRequest,
-    ) -> RequestResult<Option<RegisterSeen>> {
-        let read = || self.replica.view(|kv| quorate_custody::register_row(kv, &r.home));
+    ) -> RequestResult<RegisterReply> {
+        let read = || {
+            self.replica.view(|kv| {
+                let seen = quorate_custody::register_row(kv, &r.home)?;
+                Ok(RegisterReply { seen, was_rolled_back: quorate_custody::lost(kv)?.is_some() })
+            })
+        };
         self.replica.consensus.read_index().await?;
         let known = read()?;
-        let next = r.tip.filter(|tip| tip.previous == known.map_or([0; 32], |k| k.hash));
+        let next = r.tip.filter(|tip| tip.previous == known.seen.map_or([0; 32], |k| k.hash));
         let Some(tip) = next else {
             return Ok(known);
         };

@@ -78,7 +78,7 @@ pub struct HomeConfig {
 pub struct CustodianStanding {
     answers: bool,
     freezes: Vec<FreezeScope>,
-    rolled_back_ms: u64,
+    pub rolled_back_ms: u64,
 }
 
 pub struct Context {

@@ -75,12 +75,12 @@ pub(super) struct Eraser<'a> {
 struct RetiredKeys {
     /// With `None`, all keys after each rollback: an old disk may hold any of them again.
     stage: Option<EraseQueue>,
-    /// The rollback that the current pass is about, and the last one whose pass has finished.
-    rolled_back_ms: (u64, u64),
+    /// Set by a rollback of the custodian, until a whole pass has finished.
+    is_rolled_back: bool,
 }
 
 pub fn start(to: &Recipient, workers: &Workers) {
-    let keys = |stage| RetiredKeys { stage, rolled_back_ms: (0, 0) };
+    let keys = |stage| RetiredKeys { stage, is_rolled_back: false };
     let (erasable, kept) = (&[table::ERASE_QUEUE.id, table::RETIRED.id], &[table::ERASE_QUEUE.id]);
     to.deliver(workers, "erase-keys", (erasable, 0), keys(Some(EraseQueue::Unanswered)));
     to.deliver(workers, "erase-kept-keys", (kept, KEPT_MS), keys(Some(EraseQueue::Kept)));
@@ -101,10 +101,7 @@ impl Queue for RetiredKeys {
     }
 
     fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Page<RetiredKeyId>> {
-        if after.is_none() {
-            self.rolled_back_ms.0 = to.cx.custodians.state(&to.custodian).rolled_back_ms;
-        }
-        if self.stage.is_none() && self.rolled_back_ms.0 == self.rolled_back_ms.1 {
+        if self.stage.is_none() && !self.is_rolled_back {
             return Ok(Page::last(Vec::new()));
         }
         let of = self.stage.map(|stage| (stage, &to.custodian));
@@ -127,8 +124,12 @@ impl Queue for RetiredKeys {
         Ok(Sent { left: if may_stay || error.is_some() { ids.len() } else { 0 }, error })
     }
 
+    fn rolled_back(&mut self) {
+        self.is_rolled_back = true;
+    }
+
     fn finished(&mut self) {
-        self.rolled_back_ms.1 = self.rolled_back_ms.0;
+        self.is_rolled_back = false;
     }
 }
 

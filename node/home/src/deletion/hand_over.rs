@@ -30,8 +30,6 @@ type ReadStatements = fn(&dyn KvRead, &mut Vec<u8>) -> KvResult<Vec<Envelope>>;
 /// A custodian refuses a statement while it lacks the newest members or devices.
 struct Statements {
     source: ReadStatements,
-    /// The custodian's latest rollback. After a new one, it gets all statements again.
-    rolled_back_ms: u64,
     /// The last row of the shard's table that was read, and the number of statements up to it.
     read: (Vec<u8>, u64),
     /// Those that the custodian has not stored, by number, each with the time it was read.
@@ -42,7 +40,6 @@ pub fn start(to: &Recipient, workers: &Workers) {
     let changes = (&[table::RECENT_DELETION.id][..], DELAY_MS);
     let queue = |source: ReadStatements| Statements {
         source,
-        rolled_back_ms: 0,
         read: (Vec::new(), 0),
         unstored: BTreeMap::new(),
     };
@@ -60,12 +57,12 @@ impl Queue for Statements {
         (1_000, 3_600_000)
     }
 
+    fn rolled_back(&mut self) {
+        self.read.0.clear();
+    }
+
     fn read(&mut self, to: &Recipient, from: &mut u64) -> Result<Page<u64>> {
-        let Self { source, rolled_back_ms, read: (row, count), unstored } = self;
-        let latest_ms = to.cx.custodians.state(&to.custodian).rolled_back_ms;
-        if std::mem::replace(rolled_back_ms, latest_ms) != latest_ms {
-            row.clear();
-        }
+        let Self { source, read: (row, count), unstored } = self;
         while unstored.range(*from..).nth(Self::PAGE - 1).is_none() {
             let mut next = row.clone();
             for statement in to.shard.view(|kv| source(kv, &mut next))? {

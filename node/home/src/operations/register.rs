@@ -10,7 +10,7 @@ use quorate_home::command::{RegisterStep, Reply};
 use quorate_home::{Command, register};
 use quorate_platform::join_few;
 use quorate_protocol::api::register::{HomeEvent, RegisterPage};
-use quorate_protocol::peer::{RegisterCheckpoint, RegisterRequest, RegisterSeen, to_custodian};
+use quorate_protocol::peer::{RegisterCheckpoint, RegisterReply, RegisterRequest, to_custodian};
 use serde::{Deserialize, Serialize};
 
 /// Timeout for one custodian's answer.
@@ -63,8 +63,8 @@ impl LeaderOperation for ListRegister {
 /// The entries that a custodian lacks. They are one item, because it says where to continue.
 #[derive(Default)]
 pub struct MissingEntries {
-    /// The time of the custodian's last rollback that this queue has handled.
-    rolled_back_ms: u64,
+    /// Set by a rollback of the custodian, until it has all entries again.
+    may_have_lost_any: bool,
 }
 
 impl Queue for MissingEntries {
@@ -76,17 +76,19 @@ impl Queue for MissingEntries {
         let (marks, seen) =
             to.shard.view(|kv| Ok((register::marks(kv)?, register::register_seen(kv)?)))?;
         let lacks_any = seen.get(&to.custodian).map_or(0, |seen| seen.number) < marks.urgent;
-        let may_have_lost_any =
-            to.cx.custodians.state(&to.custodian).rolled_back_ms != self.rolled_back_ms;
-        Ok(Page::up_to(Self::PAGE, Vec::from_iter((lacks_any || may_have_lost_any).then_some(()))))
+        let is_due = lacks_any || self.may_have_lost_any;
+        Ok(Page::up_to(Self::PAGE, Vec::from_iter(is_due.then_some(()))))
     }
 
     async fn send(&mut self, to: &Recipient, _: Vec<()>) -> Result<Sent> {
-        let rolled_back_ms = to.cx.custodians.state(&to.custodian).rolled_back_ms;
         if sync(&to.cx, &to.shard, &to.custodian).await? {
-            self.rolled_back_ms = rolled_back_ms;
+            self.may_have_lost_any = false;
         }
         Ok(Sent::leaving(self.read(to, &mut ())?.items.len()))
+    }
+
+    fn rolled_back(&mut self) {
+        self.may_have_lost_any = true;
     }
 }
 
@@ -94,24 +96,24 @@ impl Queue for MissingEntries {
 ///
 /// Returns false if entries may be left for another round.
 async fn sync(cx: &Context, shard: &Shard, custodian: &CustodianId) -> Result<bool> {
-    let (mut seen, mut has_all) = (ask(cx, custodian, None).await?, false);
+    let (mut reply, mut has_all) = (ask(cx, custodian, None).await?, false);
     for _ in 0..ENTRIES_PER_ROUND_MAX {
         // A deposed leader would take a newer entry for a lost one, and replace it by an older one.
         shard.read_index().await?;
-        let Some(next) = shard.view(|kv| register::next_checkpoint(kv, custodian, seen))? else {
+        let Some(next) = shard.view(|kv| register::next_checkpoint(kv, custodian, reply))? else {
             has_all = true;
             break;
         };
         let now = ask(cx, custodian, Some(next)).await?;
-        if now == seen {
+        if now.seen == reply.seen {
             return Err(not_done(format!(
                 "it did not record entry {} of the register",
                 next.number
             )));
         }
-        seen = now;
+        reply = now;
     }
-    if let Some(seen) = seen {
+    if let Some(seen) = reply.seen {
         shard.propose(Command::Register(RegisterStep::Witnessed(custodian.clone(), seen))).await?;
     }
     Ok(has_all)
@@ -121,7 +123,7 @@ async fn ask(
     cx: &Context,
     custodian: &CustodianId,
     tip: Option<RegisterCheckpoint>,
-) -> Result<Option<RegisterSeen>> {
+) -> Result<RegisterReply> {
     let request = to_custodian::Register(RegisterRequest {
         home: cx.config.home.clone(),
         deployment: cx.config.deployment,

@@ -89,7 +89,7 @@ pub struct Object {
     pub epoch: u32,
     /// Unix milliseconds of its completion.
     pub at_ms: u64,
-    /// Whether the grant allowed decrypting name and media type. Can be false only in lists.
+    /// Whether name and media type were decrypted. In a list, a missing grant or quorum prevents it.
     pub opened: bool,
     /// File name, if the uploader gave one.
     pub name: Option<String>,
