@@ -286,7 +286,7 @@ impl World {
                     .first_entry()
                     .is_some_and(|at| self.model.postdated_entries.contains(&at))
             {
-                what += "; that entry is dated after a later takeover";
+                what += "; that entry is from before a restore, but dated after it";
             }
             let lacks_witnesses =
                 code == "log_not_believed" && what.contains("cosignatures do not meet");
@@ -302,7 +302,10 @@ impl World {
         for gap in report["inconclusive"].as_array().unwrap() {
             let [check, whom, what] =
                 ["check", "whom", "what"].map(|name| gap[name].as_str().unwrap());
-            if !self.is_gap_of_lost_move([check, whom, what], reply.began_ms) {
+            let mut failed = self.model.failed_executions.iter();
+            let has_no_result = check == "order_results"
+                && failed.any(|(home, order)| *home == whom && what.contains(order));
+            if !has_no_result && !self.is_gap_of_lost_move([check, whom, what], reply.began_ms) {
                 passing.push((
                     Invariant::HonestAudit,
                     format!("the audit cannot check {check} of {whom}: {what}"),

@@ -252,6 +252,7 @@ pub struct Replacement {
 
 #[derive(Clone)]
 pub struct Order {
+    pub id: String,
     pub file: String,
     pub chats: Vec<ChatNo>,
     /// Whether the officers of enough custodians may have approved it.
@@ -394,6 +395,8 @@ pub struct Model {
     pub restrictions: Vec<Restriction>,
     /// The directories that `order execute` wrote.
     pub order_results: Vec<String>,
+    /// The home and the order's id of each execution that failed. It may have opened some keys.
+    pub failed_executions: Vec<(&'static str, String)>,
     pub replacement: Option<Replacement>,
     /// The one custodian that may have lost shares. A second one would lose data by design.
     pub damaged_custodian: Option<&'static str>,

@@ -116,6 +116,7 @@ pub fn open_order(w: &mut World) -> Option<()> {
         }
     }
     w.model.orders.push(Order {
+        id,
         file,
         chats,
         may_be_approved: approvers >= THRESHOLD,
@@ -152,7 +153,10 @@ pub fn execute_order(w: &mut World) -> Option<()> {
             w.violate(Invariant::Disclosure, None, what);
         }
         let result = w.tell_result(format!("{home} executes {}", order.file), &reply);
-        w.model.order_results.extend(result.map(|()| dir.clone()));
+        match result {
+            Some(()) => w.model.order_results.push(dir.clone()),
+            None => w.model.failed_executions.push((home, order.id.clone())),
+        }
         let out = format!("{dir}.json");
         dirs.push(dir);
         let opened =
