@@ -9,7 +9,9 @@ use super::users::{pick_item, read, read_all_files};
 use super::waiting::{end_incidents, let_hours_pass, wait_until_ready};
 use crate::audits::NO_RECEIPT;
 use crate::deletions::statement_of;
-use crate::deployment::{CLIENT, DAY_MS, DIR, HOMES, MINUTE_MS, SECOND_MS, THRESHOLD};
+use crate::deployment::{
+    CLIENT, DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, SECOND_MS, THRESHOLD,
+};
 use crate::machine::{Death, now_ms};
 use crate::model::{ChatNo, Citation, DiskImage, LostDevice, Misdeed, Release};
 use crate::violation::Invariant;
@@ -610,7 +612,18 @@ fn request_erasure(
     let holders =
         |key: &KeyId| w.custodians().iter().filter(|at| w.logs.has_stored(at, key)).count();
     let incomplete = keys.iter().map(|(_, key)| *key).filter(|key| holders(key) <= THRESHOLD);
-    w.excuse(&["margin_lost"], Citation::Keys(incomplete.collect()));
+    let incomplete = Vec::from_iter(incomplete);
+    for at in FIRST_CUSTODIANS {
+        let lacks_one = incomplete.iter().any(|key| !w.logs.has_stored(at, key));
+        // It is the one custodian that may lose shares. After a replacement, none loses any.
+        if lacks_one
+            && w.model.replacement.is_none()
+            && *w.model.damaged_custodian.get_or_insert(at) != at
+        {
+            lose_keys(w, chat);
+        }
+    }
+    w.excuse(&["margin_lost"], Citation::Keys(incomplete));
     w.tell(format!("the hostile home asks to erase chat {chat} with a statement of {keystore}"));
     ask_as(w, home, &CustodianRequest::Erase(request));
     Some(())
