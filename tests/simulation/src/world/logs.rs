@@ -110,11 +110,15 @@ impl World {
         }
     }
 
-    /// Adds the history of each key that `text` names to the transcript.
+    /// Adds the history of the keys or registers that `text` names to the transcript.
     pub fn note_entries_about(&mut self, text: &str) {
         for (custodian, log) in &self.logs.entries {
             for SeenEntry { entry, .. } in log.values() {
-                if entry.keys.iter().any(|line| text.contains(&line.key.to_string())) {
+                let is_of_register =
+                    matches!(entry.event, Event::HomeCheckpoint { .. } | Event::Takeover { .. });
+                if is_of_register && text.contains("register")
+                    || entry.keys.iter().any(|line| text.contains(&line.key.to_string()))
+                {
                     let (time, json) =
                         (quorate_review::time(entry.time_ms), entry.to_json().unwrap());
                     self.deployment.note(&format!(
