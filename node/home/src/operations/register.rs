@@ -76,7 +76,8 @@ impl Queue for MissingEntries {
         let (marks, seen) =
             to.shard.view(|kv| Ok((register::marks(kv)?, register::register_seen(kv)?)))?;
         let lacks_any = seen.get(&to.custodian).map_or(0, |seen| seen.number) < marks.urgent;
-        let is_due = lacks_any || self.may_have_lost_any;
+        // New nodes that wait for a restore must send nothing, because it replaces their register.
+        let is_due = lacks_any || (self.may_have_lost_any && marks.urgent > 0);
         Ok(Page::up_to(Self::PAGE, Vec::from_iter(is_due.then_some(()))))
     }
 
