@@ -292,11 +292,14 @@ impl World {
                 code == "log_not_believed" && what.contains("cosignatures do not meet");
             // A custodian goes by its log's time when it gives up waiting for cosignatures.
             let is_ahead = code == "log_outdated" && self.logs.ahead_ms_of(whom) > 0;
-            let list = if lacks_witnesses || is_ahead || PASSING.contains(&code.as_str()) {
-                &mut passing
-            } else {
-                &mut lasting
-            };
+            // While a custodian is down, only its witnesses' logs show its rollback.
+            let lacks_log = code == "log_rolled_back" && what.contains("do not say what was lost");
+            let list =
+                if lacks_witnesses || lacks_log || is_ahead || PASSING.contains(&code.as_str()) {
+                    &mut passing
+                } else {
+                    &mut lasting
+                };
             list.push((Invariant::HonestAudit, what));
         }
         for gap in report["inconclusive"].as_array().unwrap() {
