@@ -191,6 +191,8 @@ fn nothing_acknowledged_is_lost_while_space_is_returned() {
             assert!(round >= before_cut, "round {before_cut} was durable, but {round} is there");
             let rows = view.rows_after(None, 1000).unwrap();
             assert!(rows.into_iter().eq(rows_of(round)), "round {round} is damaged");
+            // Torn pages and holes that no commit needs are no damage.
+            while !store.scrub().unwrap() {}
         }
     }
 }

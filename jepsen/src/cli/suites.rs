@@ -24,7 +24,7 @@ const NIGHTLY: &[Line] = &[
     ("register", &["kill", "pause", "partition", "power"], "small", 300),
     ("register", &["partition", "slow", "lossy", "pause"], "clustered", 300),
     ("set", &["power", "disk-full", "kill"], "small", 300),
-    ("set", &["fsync", "partition", "bitflip"], "small", 300),
+    ("set", &["fsync", "partition", "damaged-page", "bitflip"], "small", 300),
     ("append", &["freeze", "partition-custodians", "partition-jurisdiction"], "wide", 300),
     ("append", &["freeze-all", "policy", "rolling", "rotate", "theft", "liar"], "small", 300),
     ("log", &["split-view", "kill", "rollback-custodian", "partition-authorities"], "tiny", 300),

@@ -132,6 +132,8 @@ nemeses! {
         "all I/O fails on the disk of a running home node";
     "bitflip" ["loop"] disk::Damage::new(disk::Corruption::Bit),
         "one bit of one home node's data flips while it is stopped; once a run";
+    "damaged-page" ["loop"] disk::DamagedPage,
+        "one bit flips in a page with rows of a home node, which must stop and is replaced";
     "truncate" ["loop"] disk::Damage::new(disk::Corruption::End),
         "one file of a stopped home node is truncated; once a run";
     "rollback" ["loop", "fsfreeze"] images::Rollback::default(),

@@ -3,6 +3,7 @@
 use super::{Expect, Injection, Nemesis, Random, Victims, expectation, home_node};
 use crate::cluster::{Cluster, IMAGE_MIB, health};
 use crate::machine::image::flip;
+use crate::machine::poll;
 use anyhow::Context;
 use rand::RngExt;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -197,6 +198,69 @@ impl Nemesis for Damage {
         }
         cluster.start_ended(nodes)
     }
+}
+
+/// Flips a bit in a page that holds rows. The node must stop, even if nobody reads them.
+pub struct DamagedPage;
+
+const PAGE_BYTES: usize = 4096;
+/// Time for a node to stop cleanly, or to scrub its whole disk.
+const STOP_MAX: Duration = Duration::from_secs(60);
+const EXIT_DISK_FAILED: i32 = 70;
+
+impl Nemesis for DamagedPage {
+    fn choose(&mut self, cluster: &Cluster, rng: &mut Random) -> Result<Vec<usize>, String> {
+        super::operators::Replace.choose(cluster, rng)
+    }
+
+    fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], rng: &mut Random) -> Injection {
+        let at = nodes[0];
+        // A clean stop moves all rows into the file.
+        cluster.stop_node(at, STOP_MAX)?;
+        let file = cluster.nodes[at].dir().join("data/group-0/state.redb");
+        let bytes = std::fs::read(&file).context("read the node's state.redb")?;
+        let page = leaf_with_rows(&bytes, rng).context("state.redb has no page with rows")?;
+        flip(&file, (page * PAGE_BYTES + rng.random_range(0..PAGE_BYTES)) as u64, 0)?;
+        cluster.nodes[at].damaged = true;
+        cluster.start_node(at)?;
+        Ok(format!("page {page} of {}", file.display()).into())
+    }
+
+    fn recover(&mut self, cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
+        let node = &mut cluster.nodes[nodes[0]];
+        if !node.damaged {
+            return cluster.start_ended(nodes);
+        }
+        poll(STOP_MAX, 100, || !node.running());
+        let code = node.process.as_mut().and_then(|process| process.ended()?.code());
+        anyhow::ensure!(
+            code == Some(EXIT_DISK_FAILED),
+            "{} did not report its damaged page",
+            node.name
+        );
+        cluster.replace(nodes[0])
+    }
+}
+
+/// Returns the number of a random leaf of the table `rows`, in a redb file of less than 4 GiB.
+///
+/// `docs/design.md` in redb's repository specifies the layout.
+fn leaf_with_rows(file: &[u8], rng: &mut Random) -> Option<usize> {
+    const BRANCH: usize = 2;
+    let number = |page: usize, at: usize, len: usize| {
+        let bytes = file.get(page * PAGE_BYTES + at..)?.get(..len)?;
+        Some(bytes.iter().rev().fold(0, |n, byte| n << 8 | usize::from(*byte)))
+    };
+    let link = |page, at| number(page, at, 8).map(|id| 1 + ((id & 0xf_ffff) << (id >> 59)));
+    let newest_commit = 64 + 128 * (number(0, 9, 1)? & 1);
+    // This leaf lists the tables `meta` and `rows`. The second begins where the first ends.
+    let tables = link(0, newest_commit + 8)?;
+    let mut page = link(tables, number(tables, 12, 4)? + 10)?;
+    while number(page, 0, 1)? == BRANCH {
+        let children = number(page, 2, 2)? + 1;
+        page = link(page, 8 + 16 * children + 8 * rng.random_range(0..children))?;
+    }
+    Some(page)
 }
 
 /// Truncates a file at `from`, and returns the removed bytes.

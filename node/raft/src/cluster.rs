@@ -324,6 +324,8 @@ impl Cluster {
         for member in groups.read().values() {
             crate::reclaim::start(&options.name, member, &workers);
         }
+        let members = groups.read().values().map(Arc::downgrade).collect();
+        crate::scrub::start(&options.name, members, &workers);
         for group in cluster.groups() {
             let (router, options) = (cluster.0.router.clone(), cluster.0.options.raft.clone());
             let level_raised = router.processes.level.raised.wakeup(0);

@@ -17,6 +17,7 @@ mod planted;
 mod processes;
 mod reclaim;
 pub mod recover;
+mod scrub;
 pub mod space;
 pub mod storage;
 pub mod store;

@@ -268,9 +268,14 @@ impl StateReader {
         Ok(usage)
     }
 
+    /// See [`Store::scrub`]. Call it on a blocking thread.
+    pub(crate) fn scrub(&self) -> Result<bool, StoreError> {
+        self.0.store.scrub()
+    }
+
     /// Reports a [`Store::failure`] to the fatal handler. Returns whether there was one.
     pub(crate) fn report_failure(&self) -> bool {
-        self.0.store.failure().map(self.0.fatal("writing the state")).is_some()
+        self.0.store.failure().map(self.0.fatal("using the state")).is_some()
     }
 
     /// Returns the store's disk space, as it was last measured.

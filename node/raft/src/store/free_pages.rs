@@ -12,6 +12,9 @@ pub(super) const PAGE_BYTES: u64 = 4096;
 
 const MAGIC: &[u8] = b"redb\x1a\x0a\xa9\x0d\x0a";
 const FORMAT: u8 = 3;
+const HEADER_BYTES: usize = 320;
+/// The offset of the transaction id in each of the header's two commit slots.
+const TRANSACTION_AT: usize = 104;
 /// Flags in the header.
 const SECOND_SLOT: u8 = 1;
 const RECOVERY_REQUIRED: u8 = 2;
@@ -60,6 +63,8 @@ pub(super) struct Allocation {
     /// Needed neither by that commit, nor by a reader of an earlier one.
     pub(super) free: PageSet,
     pub(super) used_pages: u64,
+    /// The page after the last one that the allocator knows.
+    pub(super) end_page: u64,
 }
 
 fn number(bytes: &[u8], at: usize, len: usize) -> Option<u64> {
@@ -70,8 +75,23 @@ fn offset(bytes: &[u8], at: usize) -> Option<usize> {
     number(bytes, at, 4).map(|n| n as usize)
 }
 
+fn selected_slot(header: &[u8; HEADER_BYTES]) -> &[u8] {
+    &header[if header[MAGIC.len()] & SECOND_SLOT == 0 { 64 } else { 192 }..]
+}
+
+/// Returns the low 32 bits of the transaction id that a restart would begin with.
+pub(super) fn selected_commit(file: &File) -> std::io::Result<u32> {
+    let mut header = [0; HEADER_BYTES];
+    file.read_exact_at(&mut header, 0)?;
+    Ok(number(selected_slot(&header), TRANSACTION_AT, 4).unwrap_or(0) as u32)
+}
+
+/// Checks the pages that were read at an offset.
+type IsIntact<'a> = &'a dyn Fn(u64, &[u8]) -> bool;
+
 struct TreeReader<'a> {
     file: &'a File,
+    is_intact: IsIntact<'a>,
     region_pages: u64,
     /// The first page of each node that was located.
     located: Vec<u64>,
@@ -99,6 +119,7 @@ impl TreeReader<'_> {
         }
         let (mut node, mut rows) = (vec![0; (PAGE_BYTES << order) as usize], Vec::new());
         self.file.read_exact_at(&mut node, page * PAGE_BYTES).ok()?;
+        (self.is_intact)(page * PAGE_BYTES, &node).then_some(())?;
         let count = number(&node, 2, 2)? as usize;
         match node[0] {
             // Checksums of the children, then their page numbers.
@@ -131,12 +152,16 @@ impl TreeReader<'_> {
 }
 
 impl Allocation {
+    pub(super) fn is_used(&self, page: u64) -> bool {
+        page < self.end_page && !self.free.contains(page)
+    }
+
     /// Returns `None` if the file is unreadable, or not as expected. No commit may be running.
-    pub(super) fn read(file: &File) -> Option<Self> {
-        let mut header = [0; 320];
+    pub(super) fn read(file: &File, is_intact: IsIntact<'_>) -> Option<Self> {
+        let mut header = [0; HEADER_BYTES];
         file.read_exact_at(&mut header, 0).ok()?;
         let flags = header[MAGIC.len()];
-        let slot = &header[if flags & SECOND_SLOT == 0 { 64 } else { 192 }..];
+        let slot = selected_slot(&header);
         // Only after a two-phase commit does a recovery never return to the commit before.
         // Any further flag may mean that the commit is not on disk yet.
         let is_expected = header.starts_with(MAGIC)
@@ -147,7 +172,7 @@ impl Allocation {
             return None;
         }
         let region_pages = number(&header, 20, 4)?;
-        let mut trees = TreeReader { file, region_pages, located: Vec::new() };
+        let mut trees = TreeReader { file, is_intact, region_pages, located: Vec::new() };
         let (_user_root, system_root) = (trees.locate(slot, 8)?, trees.locate(slot, 40)?);
         let tables = trees.rows(system_root, None, 0)?;
         let (_, table) = tables.iter().find(|(name, _)| name == ALLOCATOR_TABLE)?;
@@ -160,7 +185,7 @@ impl Allocation {
                 _ => {}
             }
         }
-        let is_current = transaction? == number(slot, 104, 8)?;
+        let is_current = transaction? == number(slot, TRANSACTION_AT, 8)?;
         (is_current && !trees.located.iter().any(|page| all.free.contains(*page))).then_some(all)
     }
 
@@ -187,6 +212,7 @@ impl Allocation {
             }
         }
         self.used_pages += used;
+        self.end_page = self.end_page.max(first_page + pages);
         Some(())
     }
 }

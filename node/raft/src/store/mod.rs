@@ -6,11 +6,12 @@
 //!
 //! | store | keeps | for |
 //! |---|---|---|
-//! | redb | one file, copy-on-write, crash-safe | the default |
+//! | redb | one file and its checksums, copy-on-write, crash-safe | the default |
 //! | sled | a directory; wiped and rebuilt after an unclean stop | comparison |
 //! | memory | nothing; rebuilt from snapshot and log | tests, trying out |
 //! | crash | what a power cut would leave | tests |
 
+mod checksums;
 #[cfg(test)]
 pub mod crash;
 mod filters;
@@ -165,8 +166,9 @@ pub trait Store: Send + Sync + 'static {
     /// After an error, the state on disk is unknown and the node must stop.
     fn commit(&self, changes: Changes, durable: bool) -> Result<(), StoreError>;
 
-    /// Returns the error after which the store accepts no more writes, such as that of a
-    /// background write. The node must then stop. Does not block.
+    /// Returns the error after which the node must stop. Does not block.
+    ///
+    /// A background write has failed, or a read has met damage.
     fn failure(&self) -> Option<StoreError> {
         None
     }
@@ -180,6 +182,14 @@ pub trait Store: Send + Sync + 'static {
     /// for new rows.
     fn reclaim(&self, _is_urgent: bool) -> Result<Usage, StoreError> {
         Ok(Usage::default())
+    }
+
+    /// Checks the next 4 MiB on the disk. Returns whether that has finished a pass.
+    ///
+    /// # Errors
+    /// If a needed page is damaged. [`Store::failure`] then says so, too.
+    fn scrub(&self) -> Result<bool, StoreError> {
+        Ok(true)
     }
 
     /// Flushes before a clean stop, so that the next start need not replay the log.

@@ -12,6 +12,7 @@
 //!
 //! `docs/dependencies.md` has the power cut tests that led to this choice.
 
+use super::checksums::{self, BLOCK_PAGES, Checksums, DiskReader};
 use super::filters::{Fence, Fences, KeyFilter, hash};
 use super::free_pages::{Allocation, PAGE_BYTES, PageSet};
 use super::layers::{Rows, Span, merged};
@@ -22,10 +23,13 @@ use super::{Changes, RowSource, Store, StoreError, Usage, View, allocated_bytes,
 use crate::space::Space;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead, Row, RowVisitor};
+use quorate_deployment::pki::files::{rename_durably, sync_parent};
 use quorate_platform::panics;
 use redb::backends::FileBackend;
 use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
+use rustix::fs::{Advice, fadvise};
 use std::fs::File;
+use std::io;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -65,8 +69,17 @@ pub struct RedbStore {
     mover: Mutex<Option<JoinHandle<()>>>,
     /// Held while free pages are returned, which relies on all of [`Backend::written`].
     reclaiming: Mutex<()>,
+    scrubbing: Mutex<Option<ScrubPass>>,
     /// If false, the list of free pages serves only to measure the [`Usage`].
     pub(super) punch_holes: bool,
+}
+
+/// A pass of [`Store::scrub`] through the file.
+struct ScrubPass {
+    reader: DiskReader,
+    next_block: u64,
+    /// It can be outdated, so it only selects the mismatches that get a second look.
+    allocation: Allocation,
 }
 
 struct Backend {
@@ -74,6 +87,7 @@ struct Backend {
     /// A second handle to the database's file.
     file: File,
     written: WrittenPages,
+    checksums: Arc<Checksums>,
     path: PathBuf,
     /// The size of a write buffer while the disk has enough free space.
     buffer_bytes: usize,
@@ -159,8 +173,18 @@ fn catch_read<T>(read: impl FnOnce() -> Result<T, KvError>) -> Result<T, KvError
     panics::catch(read).map_err(|_| kv("a read of state.redb panicked; the file may be damaged"))?
 }
 
+/// Returns options with which redb checks its own checksums of all pages when it opens `path`.
+fn verifying(path: &Path) -> redb::Builder {
+    // The page cache can have an intact copy of a damaged page. If this fails, the open says why.
+    let _ = File::open(path).map(|file| fadvise(file, 0, None, Advice::DontNeed));
+    let mut builder = Database::builder();
+    builder.set_cache_size(REPAIR_CACHE_BYTES).set_check_integrity_on_open(true);
+    builder
+}
+
 impl RedbStore {
     pub fn open(path: &Path, cache_bytes: usize) -> Result<Self, StoreError> {
+        let sums = checksums::path_for(path);
         // A power cut while redb lays out a new file leaves one that it cannot
         // open again, so a new one gets its name only once it is complete.
         if !path.exists() {
@@ -168,15 +192,24 @@ impl RedbStore {
             if new.exists() {
                 std::fs::remove_file(&new).map_err(backend(path, "creating"))?;
             }
+            File::create(&sums)
+                .and_then(|_| sync_parent(&sums))
+                .map_err(backend(&sums, "creating"))?;
             drop(Backend::open(&new, cache_bytes)?);
-            quorate_deployment::pki::files::rename_durably(&new, path)
-                .map_err(backend(path, "creating"))?;
+            rename_durably(&new, path).map_err(backend(path, "creating"))?;
+        } else if !sums.exists() {
+            tracing::warn!(file = %sums.display(), "checksums are missing; verifying the whole store");
+            catch_damage(path, || {
+                verifying(path).open(path).map(drop).map_err(backend(path, "verifying"))
+            })?;
+            checksums::rebuild(path).map_err(backend(&sums, "writing"))?;
         }
         let shared = Arc::new(catch_damage(path, || Backend::open(path, cache_bytes))?);
         Ok(Self {
             shared,
             mover: Mutex::default(),
             reclaiming: Mutex::default(),
+            scrubbing: Mutex::default(),
             punch_holes: false,
         })
     }
@@ -245,12 +278,20 @@ impl Backend {
             file.map_err(backend(path, "opening"))
         };
         let written = WrittenPages::default();
-        let file = FileBackend::new(open()?);
+        let sums = File::options().read(true).write(true).open(checksums::path_for(path));
+        let checksums =
+            Arc::new(Checksums::new(sums.map_err(backend(path, "opening its checksums"))?));
+        checksums.verify_commit(&open()?).map_err(backend(path, "opening"))?;
+        let file = TrackedFile {
+            file: FileBackend::new(open()?),
+            written: written.clone(),
+            checksums: checksums.clone(),
+        };
         let disk = Space::of(path);
         let (buffer_bytes, page_cache_bytes) = divide_cache(cache_bytes, disk);
         let db = Database::builder()
             .set_cache_size(page_cache_bytes)
-            .create_with_backend(TrackedFile(file, written.clone()))
+            .create_with_backend(file)
             .map_err(backend(path, "opening"))?;
         check_format(&db, path)?;
         let tree = Arc::new(Tree::of(&db, path)?);
@@ -258,6 +299,7 @@ impl Backend {
             db,
             file: open()?,
             written,
+            checksums,
             path: path.to_owned(),
             buffer_bytes,
             recent_bytes_max: AtomicUsize::new(fit_buffer(buffer_bytes, disk)),
@@ -298,6 +340,45 @@ impl Backend {
         writing.clone()
     }
 
+    /// Runs `look` with the allocator's state at the last durable commit, while no commit runs.
+    fn with_allocation<T>(&self, look: impl FnOnce(Allocation) -> T) -> Result<T, StoreError> {
+        let writing = self.writing.lock();
+        writing.clone()?;
+        let unknown = || self.err("listing free pages")("unreadable, or in an unknown format");
+        let is_intact = |offset, pages: &[u8]| self.checksums.verify(offset, pages).is_ok();
+        Allocation::read(&self.file, &is_intact).map(look).ok_or_else(unknown)
+    }
+
+    /// Returns an error for damage that a scrub has found, and makes the node stop.
+    fn damaged(&self, cause: &io::Error) -> StoreError {
+        self.checksums.note_damage(cause);
+        self.err("reading")(cause)
+    }
+
+    /// Checks the next block of a pass.
+    fn scrub(&self, pass: &mut ScrubPass) -> Result<(), StoreError> {
+        let first_mismatch = |pass: &ScrubPass| {
+            let pages = pass.reader.mismatches(pass.next_block).map_err(|e| self.damaged(&e))?;
+            Ok::<_, StoreError>(pages.into_iter().find(|page| pass.allocation.is_used(*page)))
+        };
+        if first_mismatch(pass)?.is_some() {
+            // The page may have been freed or rewritten meanwhile. And a crash can tear a page that
+            // only an older commit needed, which two more commits list as free.
+            self.flush(true)?;
+            self.flush(true)?;
+            let confirmed = self.with_allocation(|allocation| {
+                let _no_writes = self.written.lock();
+                pass.allocation = allocation;
+                first_mismatch(pass)
+            });
+            if let Some(page) = confirmed?? {
+                return Err(self.damaged(&checksums::mismatch(page)));
+            }
+        }
+        pass.next_block += 1;
+        Ok(())
+    }
+
     fn put(&self, changes: &WriteBuffer, durable: bool) -> Result<(), StoreError> {
         self.moved_bytes.fetch_add(changes.bytes, Ordering::Relaxed);
         self.write(durable, |txn| {
@@ -321,7 +402,11 @@ impl Backend {
         // Avoids scanning the whole file when it is opened after a crash.
         txn.set_quick_repair(durable);
         f(&txn)?;
-        txn.commit().map_err(self.err("committing"))
+        txn.commit().map_err(self.err("committing"))?;
+        if durable {
+            self.checksums.note_commit(&self.file).map_err(self.err("committing"))?;
+        }
+        Ok(())
     }
 
     fn put_meta(&self, txn: &redb::WriteTransaction, value: &[u8]) -> Result<(), StoreError> {
@@ -358,11 +443,11 @@ fn check_format(db: &Database, path: &Path) -> Result<(), StoreError> {
     txn.commit().map_err(backend(path, "opening"))
 }
 
-/// Opens a file that is not in use, without changing it.
+/// Verifies and opens a file that is not in use, without changing it.
 ///
 /// A file that was not closed cleanly is repaired in a temporary copy.
 pub fn read_only(path: &Path) -> Result<Arc<dyn View>, StoreError> {
-    let db = match redb::ReadOnlyDatabase::open(path) {
+    let db = match verifying(path).open_read_only(path) {
         Ok(db) => db,
         Err(_) => open_repaired_copy(path)?,
     };
@@ -379,7 +464,7 @@ fn open_repaired_copy(path: &Path) -> Result<redb::ReadOnlyDatabase, StoreError>
     let open = || {
         // Permissions are copied, too.
         std::fs::copy(path, &copy).map_err(backend(path, "copying to repair"))?;
-        drop(Backend::open(&copy, REPAIR_CACHE_BYTES)?);
+        drop(verifying(&copy).open(&copy).map_err(backend(path, "verifying"))?);
         redb::ReadOnlyDatabase::open(&copy).map_err(backend(path, "opening for reading"))
     };
     let opened = open();
@@ -444,7 +529,25 @@ impl Store for RedbStore {
     }
 
     fn failure(&self) -> Option<StoreError> {
-        self.shared.writing.try_lock()?.clone().err()
+        let damage = self.shared.checksums.damage().map(self.shared.err("reading"));
+        damage.or_else(|| self.shared.writing.try_lock()?.clone().err())
+    }
+
+    fn scrub(&self) -> Result<bool, StoreError> {
+        let (shared, mut scrubbing) = (&self.shared, self.scrubbing.lock());
+        let mut pass = match scrubbing.take() {
+            Some(pass) => pass,
+            None => {
+                // This rewrites the header, which has no checksum here, and the list of free pages.
+                shared.flush(true)?;
+                let reader = DiskReader::open(&shared.path).map_err(shared.err("scrubbing"))?;
+                ScrubPass { reader, next_block: 0, allocation: shared.with_allocation(|all| all)? }
+            }
+        };
+        shared.scrub(&mut pass)?;
+        let is_finished = pass.next_block * BLOCK_PAGES >= pass.allocation.end_page;
+        *scrubbing = (!is_finished).then_some(pass);
+        Ok(is_finished)
     }
 
     fn reclaim(&self, is_urgent: bool) -> Result<Usage, StoreError> {
@@ -459,13 +562,7 @@ impl Store for RedbStore {
         self.commit(Changes::default(), true)?;
         let written_bytes = std::mem::take::<PageSet>(&mut shared.written.lock()).bytes();
         shared.flush(true)?;
-        let allocation = {
-            let writing = shared.writing.lock();
-            writing.clone()?;
-            let unknown =
-                || shared.err("listing free pages")("unreadable, or in an unknown format");
-            Allocation::read(&shared.file).ok_or_else(unknown)?
-        };
+        let allocation = shared.with_allocation(|allocation| allocation)?;
         let (before, live_bytes) = (self.stored_bytes(), allocation.used_pages * PAGE_BYTES);
         let is_quiet = shared.moved_bytes.swap(0, Ordering::Relaxed) < QUIET_BYTES_MAX;
         let spare = match (is_urgent, is_quiet) {
@@ -680,14 +777,13 @@ mod tests {
         let mut pages = file.chunks_mut(PAGE_BYTES as usize);
         pages.find(|page| page.windows(500).any(|row| row == [100; 500])).unwrap().fill(0);
         std::fs::write(&path, file).unwrap();
-        let view = store.view().unwrap();
-        assert!(view.get(&[1, 100]).is_err() && view.rows_after(None, 200).is_err());
 
         store.commit(change(&[100, 250], RECENT_BYTES_MIN), false).unwrap();
         join(store.mover.lock().take());
         let next_move = store.commit(Changes::default(), true);
         assert!(store.view().unwrap().get(&[1, 250]).unwrap().is_some());
         assert!(next_move.is_err() && store.failure().unwrap().to_string().contains("s.redb"));
+        assert!(store.view().unwrap().rows_after(None, 200).is_err());
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! A page may become a hole if a durable commit lists it as free, and redb has not written it since
 //! that commit began. redb never reads a free page, and always writes whole pages.
 
+use super::checksums::Checksums;
 use super::free_pages::{PAGE_BYTES, PageSet};
 use parking_lot::Mutex;
 use redb::backends::FileBackend;
@@ -46,14 +47,19 @@ pub(super) fn punch(file: &File, free: &PageSet, written: &WrittenPages) -> io::
     Ok(())
 }
 
-/// redb's own access to its file, which also notes each page before it is written.
+/// redb's access to its file. It notes each page that is written, and checks each that is read.
 #[derive(Debug)]
-pub(super) struct TrackedFile(pub(super) FileBackend, pub(super) WrittenPages);
+pub(super) struct TrackedFile {
+    pub(super) file: FileBackend,
+    /// It stays locked until a page and its checksum are both written.
+    pub(super) written: WrittenPages,
+    pub(super) checksums: Arc<Checksums>,
+}
 
 macro_rules! delegate_locks {
     ($($name:ident -> $out:ty),*) => {$(
         fn $name(&self, start: Bound<u64>, end: Bound<u64>) -> Result<$out, BackendError> {
-            self.0.$name(start, end)
+            self.file.$name(start, end)
         }
     )*};
 }
@@ -61,28 +67,33 @@ macro_rules! delegate_locks {
 impl StorageBackend for TrackedFile {
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let end = offset + data.len() as u64;
-        self.1.lock().insert(offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES));
-        self.0.write(offset, data)
+        let mut written = self.written.lock();
+        written.insert(offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES));
+        self.file.write(offset, data)?;
+        Ok(self.checksums.write(offset, data)?)
     }
 
     fn len(&self) -> Result<u64, BackendError> {
-        self.0.len()
+        self.file.len()
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
-        self.0.read(offset, out)
+        let read =
+            self.file.read(offset, out).and_then(|()| Ok(self.checksums.verify(offset, out)?));
+        read.inspect_err(|e| self.checksums.note_damage(e))
     }
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        self.0.sync_data()
+        self.file.sync_data()?;
+        Ok(self.checksums.sync()?)
     }
 
     fn close(&self) -> Result<(), BackendError> {
-        self.0.close()
+        self.file.close()
     }
 
     delegate_locks!(
@@ -106,7 +117,9 @@ mod tests {
         let (file, written) = (tempfile::tempfile().unwrap(), WrittenPages::default());
         file.write_all_at(&[1; 6 * PAGE], 0).unwrap();
         let backend = FileBackend::new(file.try_clone().unwrap());
-        TrackedFile(backend, written.clone()).write(2 * PAGE_BYTES, &[2; 2 * PAGE]).unwrap();
+        let checksums = Arc::new(Checksums::new(tempfile::tempfile().unwrap()));
+        let tracked = TrackedFile { file: backend, written: written.clone(), checksums };
+        tracked.write(2 * PAGE_BYTES, &[2; 2 * PAGE]).unwrap();
         let mut free = PageSet::default();
         free.insert(1..5);
         free.insert(9..12);

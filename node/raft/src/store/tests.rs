@@ -25,11 +25,13 @@ impl Home for OnDisk {
     }
     fn killed(&self, store: Arc<dyn Store>) -> Arc<dyn Store> {
         // Dropping a redb database flushes it, so simulate a kill with a copy made before the drop.
-        let (now, then) = (self.1.path().join("state.redb"), self.1.path().join("killed"));
-        let copied = std::fs::copy(&now, &then);
+        let paths = ["state.redb", "state.sums"].map(|name| self.1.path().join(name));
+        let copies = paths.each_ref().map(std::fs::read);
         drop(store);
-        if copied.is_ok() {
-            std::fs::rename(&then, &now).unwrap();
+        for (path, copy) in paths.iter().zip(copies) {
+            if let Ok(bytes) = copy {
+                std::fs::write(path, bytes).unwrap();
+            }
         }
         self.open()
     }
@@ -287,6 +289,7 @@ fn removed_rows_return_their_space_while_others_are_read_and_written() {
             let reclaimer = scope.spawn(|| (0..8).try_for_each(|_| store.reclaim(true).map(drop)));
             for n in (0..).take_while(|n| *n < 4 || !reclaimer.is_finished()) {
                 commit(mixed_rows(3 + (n % 3) as u8, 0..60, n % 2 == 0), false);
+                store.scrub().unwrap();
             }
             reclaimer.join().unwrap().unwrap();
         });
@@ -371,22 +374,22 @@ fn free_pages_are_listed_only_for_a_current_allocator_in_a_known_format() {
         txn.commit().unwrap();
     };
     commit(1, false);
-    assert!(free_pages::Allocation::read(&file).is_none());
+    assert!(free_pages::Allocation::read(&file, &|_, _| true).is_none());
     commit(2_000, true);
     commit(0, true);
-    let used = free_pages::Allocation::read(&file).unwrap().used_pages;
+    let used = free_pages::Allocation::read(&file, &|_, _| true).unwrap().used_pages;
     let counted = db.begin_write().unwrap().stats().unwrap().allocated_pages();
     // After a commit, redb frees the allocator's previous copy.
     assert!((counted..counted + 100).contains(&used), "{used} {counted}");
     let mut flags = [0];
     file.read_exact_at(&mut flags, 9).unwrap();
     file.write_all_at(&[flags[0] | 8], 9).unwrap();
-    assert!(free_pages::Allocation::read(&file).is_none());
+    assert!(free_pages::Allocation::read(&file, &|_, _| true).is_none());
     file.write_all_at(&flags, 9).unwrap();
     for slot in [64, 192] {
         file.write_all_at(&[4], slot).unwrap();
     }
-    assert!(free_pages::Allocation::read(&file).is_none());
+    assert!(free_pages::Allocation::read(&file, &|_, _| true).is_none());
 }
 
 #[test]
@@ -401,6 +404,7 @@ fn a_newer_redb_format_is_refused() {
         txn.open_table(table).unwrap().insert("format", &[9u8][..]).unwrap();
         txn.commit().unwrap();
     }
+    checksums::rebuild(&path).unwrap();
     let e = redb::RedbStore::open(&path, CACHE_BYTES).err().unwrap();
     assert!(matches!(e, StoreError::Newer { version: 9, .. }), "{e}");
 }
@@ -424,4 +428,104 @@ fn sled_without_a_clean_stop_is_wiped() {
     drop(store);
     assert_eq!(read_all(&*open()).0.0.len(), 1, "stopped cleanly: kept");
     assert!(read_all(&*open()).0.0.is_empty(), "the mark counts once");
+}
+
+fn scrub_all(store: &dyn Store) -> Result<(), StoreError> {
+    while !store.scrub()? {}
+    Ok(())
+}
+
+fn flip_bit(path: &Path, at: u64) {
+    use std::os::unix::fs::FileExt;
+    let (file, mut byte) =
+        (std::fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
+    file.read_exact_at(&mut byte, at).and_then(|()| file.write_all_at(&[byte[0] ^ 1], at)).unwrap();
+}
+
+/// The bits are in a page's number of rows, in a leaf's keys or a branch's children, and in a value.
+#[test]
+fn no_flipped_bit_changes_or_hides_a_row() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("state.redb");
+    let all = Vec::from_iter((0..40u8).map(|n| (vec![1, n], vec![n; 400])));
+    let rows = all.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
+    redb::RedbStore::open(&path, 0).unwrap().commit(Changes { rows, meta: None }, true).unwrap();
+    let files = [path.clone(), checksums::path_for(&path)]
+        .map(|path| (std::fs::read(&path).unwrap(), path));
+    let mut failures = 0;
+    for page in (4096..files[0].0.len() as u64).step_by(4096) {
+        for at in [2, 80, 130, 1_000] {
+            files.iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+            // Debug builds of redb read every page when they open a file, so the damage comes later.
+            let store = redb::RedbStore::open(&path, 0).unwrap();
+            flip_bit(&path, page + at);
+            let view = store.view().unwrap();
+            let got = all.iter().try_for_each(|(key, value)| {
+                view.get(key).map(|found| assert_eq!(found.as_ref(), Some(value)))
+            });
+            let listed = view.rows_after(None, 99).map(|rows| assert!(rows == all));
+            assert_eq!(got.and(listed).is_err(), store.failure().is_some());
+            failures += usize::from(store.failure().is_some());
+        }
+    }
+    assert!(failures >= 16, "{failures}");
+}
+
+#[test]
+fn a_scrub_finds_damage_behind_the_cache_and_only_intact_rows_get_new_checksums() {
+    for (name, is_intact) in [("state.redb", false), ("state.sums", true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || super::open(StoreKind::Redb, dir.path(), 64 << 20, true);
+        let store = open().unwrap();
+        store.commit(mixed_rows(1, 0..400, true), true).unwrap();
+        let last = [(vec![2], Some(vec![222; 60_000]))].into_iter().collect();
+        store.commit(Changes { rows: last, meta: None }, true).unwrap();
+        store.commit(mixed_rows(1, 0..300, false), true).unwrap();
+        assert!(store.reclaim(true).unwrap().returned_bytes > 0);
+        let expected = read_all(&*store);
+        scrub_all(&*store).unwrap();
+
+        let file = std::fs::read(dir.path().join("state.redb")).unwrap();
+        let page = file.chunks(4096).position(|page| page == [222; 4096]).unwrap() as u64;
+        assert!(page > checksums::BLOCK_PAGES);
+        flip_bit(&dir.path().join(name), page * if is_intact { 4 } else { 4096 });
+        assert!(read_all(&*store) == expected && scrub_all(&*store).is_err());
+        let failure = store.failure().unwrap().to_string();
+        assert!(failure.contains("state.redb") && failure.contains(&format!("page {page} ")));
+        drop(store);
+
+        assert_eq!(redb::read_only(&dir.path().join("state.redb")).is_ok(), is_intact);
+        std::fs::remove_file(dir.path().join("state.sums")).unwrap();
+        let reopened =
+            open().map(|store| scrub_all(&*store).is_ok() && read_all(&*store) == expected);
+        assert_eq!(reopened.ok(), is_intact.then_some(true));
+    }
+}
+
+#[test]
+fn a_scrub_finds_that_a_file_has_lost_its_end() {
+    for name in ["state.redb", "state.sums"] {
+        let home = OnDisk(StoreKind::Redb, tempfile::tempdir().unwrap());
+        let store = home.open();
+        store.commit(mixed_rows(1, 0..400, true), true).unwrap();
+        assert!(!store.scrub().unwrap());
+        let file = std::fs::File::options().write(true).open(home.1.path().join(name)).unwrap();
+        file.set_len(if name == "state.redb" { 5 << 20 } else { 5 << 10 }).unwrap();
+        assert!(scrub_all(&*store).is_err() && store.failure().is_some(), "{name}");
+    }
+}
+
+#[test]
+fn a_header_that_selects_an_older_commit_is_refused() {
+    let home = OnDisk(StoreKind::Redb, tempfile::tempdir().unwrap());
+    let (store, crashed) = (home.open(), tempfile::tempdir().unwrap());
+    (1..=2).for_each(|table| store.commit(mixed_rows(table, 0..4, true), true).unwrap());
+    for name in ["state.redb", "state.sums"] {
+        std::fs::copy(home.1.path().join(name), crashed.path().join(name)).unwrap();
+    }
+    let path = crashed.path().join("state.redb");
+    for is_intact in [false, true] {
+        flip_bit(&path, 9);
+        assert_eq!(redb::RedbStore::open(&path, CACHE_BYTES).is_ok(), is_intact);
+    }
 }

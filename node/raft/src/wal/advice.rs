@@ -32,9 +32,11 @@ pub fn disk_advice(reason: &str, voters: usize) -> String {
     } else if is(&[Errno::NOENT, Errno::NOTDIR]) && reason.contains("cannot take its lock") {
         "data_dir does not lead to a directory. Mount its volume or correct the path"
     } else {
+        let section =
+            if reason.contains("state.sums") { "a page is damaged" } else { "a disk fails" };
         return format!(
             "the disk failed, or the data on it is damaged. Keep the data directory, and check the \
-             device and its free space. {} (docs/operations/nodes.md, a disk fails)",
+             device and its free space. {} (docs/operations/nodes.md, {section})",
             after_damage(voters)
         );
     };
@@ -45,7 +47,8 @@ fn after_damage(voters: usize) -> &'static str {
     match voters {
         1 => {
             "This is the only node of its cluster, so no other copy exists: copy the directory to a \
-             healthy disk and start the node there, or restore a backup"
+             healthy disk and start the node there. If the damage stays, a home needs `quorate home \
+             restore`, and a custodian's shares must move to another one"
         }
         2 => {
             "The other node has no majority alone: start this one from a copy on a healthy disk, or \
@@ -53,7 +56,8 @@ fn after_damage(voters: usize) -> &'static str {
         }
         _ => {
             "Only if `quorate cluster show` names another node as the leader of every group, \
-             replace the node. Otherwise start it from a copy on a healthy disk"
+             refill a new node from the others with `quorate cluster replace-node`. Otherwise start \
+             this one from a copy on a healthy disk"
         }
     }
 }

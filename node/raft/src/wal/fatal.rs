@@ -1,4 +1,4 @@
-//! Stops the process when a durable write fails, a raft group ends, or the node runs twice.
+//! Stops the process when its storage fails, a raft group ends, or the node runs twice.
 //!
 //! A failed fsync is never retried: the kernel may drop the dirty pages and report success the next
 //! time ("fsyncgate", 2018).
@@ -87,7 +87,7 @@ impl Fatal {
 impl Default for Fatal {
     /// Exits with [`EXIT_DISK_FAILED`].
     fn default() -> Self {
-        Self::exit(EXIT_DISK_FAILED, "a durable write failed", disk_advice)
+        Self::exit(EXIT_DISK_FAILED, "the storage failed", disk_advice)
     }
 }
 

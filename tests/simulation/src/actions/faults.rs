@@ -78,7 +78,6 @@ pub fn damage_pages(w: &mut World) -> Option<()> {
         std::fs::write(path, bytes).unwrap();
     }
     w.nemesis.rotten = Some((host, false));
-    w.nemesis.is_rot_in_page = true;
     w.tell(format!("pages of {} change", w.deployment.node(host)));
     w.deployment.start(host);
     wait_until_ready(w)

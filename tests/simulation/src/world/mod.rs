@@ -317,8 +317,8 @@ impl World {
     pub fn violate(&mut self, invariant: Invariant, chat: Option<ChatNo>, what: impl Display) {
         let mut incidents =
             chat.map_or(&self.model.incidents, |chat| &self.model.chats[chat].incidents).clone();
-        if self.nemesis.rotten.is_some() && self.nemesis.is_rot_in_page {
-            incidents.insert("a page of redb rotted");
+        if self.nemesis.rotten.is_some() {
+            incidents.insert("a node's data rotted");
         }
         let mut what = what.to_string();
         if !incidents.is_empty() {

@@ -3,6 +3,7 @@
 pub(crate) mod bad_disks;
 mod clocks_and_partitions;
 pub(crate) mod crashes;
+mod damage;
 pub(crate) mod disk_space;
 pub(crate) mod failpoints;
 pub(crate) mod faults;

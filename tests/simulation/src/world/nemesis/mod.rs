@@ -133,8 +133,6 @@ pub struct Nemesis {
     past: Vec<Fault>,
     /// The node with damaged data, until an operator replaces it, and whether it has stopped.
     pub rotten: Option<(Host, bool)>,
-    /// Whether that damage is in the state store.
-    pub is_rot_in_page: bool,
     /// The faults of the present step that struck while a command ran.
     pub hits: Vec<FaultKind>,
 }
@@ -143,18 +141,7 @@ impl Nemesis {
     pub fn new() -> Self {
         let (rates, strikes_ms, in_sync, active, studied, past, rotten, hits) = Default::default();
         let rng = ChaCha8Rng::seed_from_u64(0);
-        Self {
-            rates,
-            rng,
-            strikes_ms,
-            in_sync,
-            active,
-            studied,
-            past,
-            rotten,
-            is_rot_in_page: false,
-            hits,
-        }
+        Self { rates, rng, strikes_ms, in_sync, active, studied, past, rotten, hits }
     }
 
     /// Whether random faults can strike.
@@ -334,7 +321,6 @@ impl World {
         let modified = file.metadata().unwrap().modified().unwrap();
         file.write_all_at(&[byte ^ 1], at).and_then(|()| file.set_modified(modified)).unwrap();
         self.nemesis.rotten = Some((host, false));
-        self.nemesis.is_rot_in_page = path.ends_with("state.redb");
         self.tell(format!("byte {at} of {} has changed", path.display()));
     }
 
