@@ -21,6 +21,8 @@ pub struct S3State {
     pub write_delay: Duration,
     /// A file that is refused, as one in an archive tier is.
     pub unreadable: Option<String>,
+    /// Listings omit the files with this text in their names.
+    pub unlisted: Option<String>,
     /// These replace all files once `requests` has this length.
     pub later_files: Option<(usize, BTreeMap<String, Vec<u8>>)>,
 }
@@ -136,7 +138,9 @@ impl S3State {
     fn list(&self, bucket: &str, query: &str) -> String {
         let prefix = query.split('&').find_map(|pair| pair.strip_prefix("prefix="));
         let prefix = format!("{bucket}/{}", prefix.unwrap_or_default().replace("%2F", "/"));
-        let files = self.files.iter().filter(|(name, _)| name.starts_with(&prefix));
+        let is_listed = |name: &str| self.unlisted.as_ref().is_none_or(|text| !name.contains(text));
+        let files =
+            self.files.iter().filter(|(name, _)| name.starts_with(&prefix) && is_listed(name));
         let items = String::from_iter(files.map(|(name, file)| {
             format!(
                 "<Contents><Key>{}</Key><Size>{}</Size>\

@@ -13,6 +13,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::types::{
     AccountId, BlobId, ChatId, DeploymentId, EpochNo, KeyId, MessageId, StatementHash, WallMs,
+    codec,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::RefOr;
@@ -56,9 +57,24 @@ pub struct SignedFile {
     pub payload: Binary,
     pub certificate: Binary,
     pub signature: Binary,
+    /// Zeros. See [`Self::encode_padded`].
+    pub padding: Binary,
 }
 
+/// A [`SignedFile`] is longer than its payload by a multiple of this.
+const PADDED_BYTES: usize = 2_048;
+
 impl SignedFile {
+    /// Encodes the file so that its size shows a truncation, whatever its certificate's size.
+    pub fn encode_padded(mut self) -> Binary {
+        // From this length on, more padding does not make the field's own length longer.
+        const PADDING_BYTES_MIN: usize = 251;
+        self.padding.0 = vec![0; PADDING_BYTES_MIN];
+        let added = codec::encode(BACKUP_VERSION, &self).len() - self.payload.0.len();
+        self.padding.0 = vec![0; PADDING_BYTES_MIN + added.next_multiple_of(PADDED_BYTES) - added];
+        Binary(codec::encode(BACKUP_VERSION, &self))
+    }
+
     /// Returns the bytes to sign. A manifest has no `chunk`.
     pub fn signed_bytes(&self, deployment: &DeploymentId, chunk: Option<ChunkName>) -> Vec<u8> {
         let hash: PartHash = blake3::hash(&self.payload.0).into();
@@ -116,7 +132,26 @@ pub struct PartInfo {
     /// It is empty for a part with changes, which a restore must not skip.
     pub records: Vec<(ChatId, u64)>,
     /// The chunks that its rows name.
-    pub chunks: Vec<ChunkName>,
+    pub chunks: Vec<ChunkInfo>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChunkInfo {
+    pub name: ChunkName,
+    /// Its sealed length, or `None` if its object is already deleted.
+    pub bytes: Option<u64>,
+}
+
+impl ChunkInfo {
+    /// Whether its [`SignedFile`] can have this size.
+    pub fn fits_file(&self, file_bytes: u64) -> bool {
+        match self.bytes {
+            Some(bytes) => {
+                file_bytes > bytes && (file_bytes - bytes).is_multiple_of(PADDED_BYTES as u64)
+            }
+            None => file_bytes > 0,
+        }
+    }
 }
 
 /// One version of one chunk of an object.

@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use quorate_deployment::pki::files::sync;
 use quorate_platform::spawn_blocking;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -38,7 +39,7 @@ fn write(root: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.persist(path)?;
     // A concurrent write may have created these directories without having synced them yet.
     let mut dirs = parent(path).ancestors().take_while(|dir| dir.starts_with(existing));
-    dirs.try_for_each(|dir| File::open(dir)?.sync_all())
+    dirs.try_for_each(sync)
 }
 
 fn read(path: &Path, max_bytes: u64) -> io::Result<Bytes> {
@@ -98,8 +99,7 @@ impl Backend for Directory {
 
     async fn delete(&self, name: &str) -> io::Result<()> {
         let path = self.0.join(name);
-        let delete =
-            move || fs::remove_file(&path).and_then(|()| File::open(parent(&path))?.sync_all());
+        let delete = move || fs::remove_file(&path).and_then(|()| sync(parent(&path)));
         spawn_blocking(delete).await?
     }
 

@@ -35,6 +35,9 @@ pub enum BucketError {
     Failed { verb: &'static str, url: String, why: String },
     #[error("cannot write {url}: {why}")]
     Full { url: String, why: String },
+    /// The storage lacks a feature, so a repetition cannot help.
+    #[error("cannot use {url}: {why}")]
+    Unsuitable { url: String, why: String },
     /// The disk answers, but cannot read this file.
     #[error("cannot read {url}: {why}")]
     Damaged { url: String, why: String },
@@ -162,6 +165,9 @@ impl Bucket {
             ErrorKind::FileTooLarge => BucketError::TooLarge { url },
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
                 BucketError::Full { url, why: e.to_string() }
+            }
+            ErrorKind::Unsupported => {
+                BucketError::Unsuitable { url: self.to_string(), why: e.to_string() }
             }
             _ => BucketError::Failed { verb, url, why: e.to_string() },
         }

@@ -6,7 +6,7 @@ use quorate_core::sharing::reshare::Checksum;
 use quorate_core::types::codec::{decode, encode};
 use quorate_core::types::{BlobId, ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId};
 use quorate_protocol::backup::{
-    BACKUP_VERSION, ChunkName, IndexPage, Manifest, PartInfo, SignedFile,
+    BACKUP_VERSION, ChunkInfo, ChunkName, IndexPage, Manifest, PartInfo, SignedFile,
 };
 use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{DealRequest, KeyRef, ReshareReply, ReshareRequest};
@@ -131,6 +131,7 @@ pub(crate) fn backup_manifest() -> Target {
         payload: Binary(encode(BACKUP_VERSION, &manifest)),
         certificate: Binary(vec![2; 16]),
         signature: Binary(vec![3; 16]),
+        padding: Binary(vec![0; 4]),
     };
     Target { iterations: ITERATIONS, ..target(vec![encode(BACKUP_VERSION, &file)], check) }
 }
@@ -142,7 +143,7 @@ pub(crate) fn backup_index() -> Target {
         bytes: 4_096,
         last_key: Binary(vec![4; 41]),
         records: vec![(CHAT, 5)],
-        chunks: vec![chunk],
+        chunks: vec![ChunkInfo { name: chunk, bytes: Some(100) }],
     }];
     let corpus = vec![encode(BACKUP_VERSION, &page)];
     Target { iterations: ITERATIONS, ..target(corpus, round_trips::<IndexPage>) }

@@ -3,12 +3,14 @@
 //! A row's own key and size decide whether a part ends after it. So a change affects only the part
 //! around it, and the next backup reuses all others. Index pages end in the same way.
 
+use crate::objects::ObjectRef;
 use crate::rows::rules::Backup;
 use crate::rows::{KvResult, table};
+use quorate_core::crypto::blob::sealed_chunk_len;
 use quorate_core::types::kv::{KvRead, Row};
 use quorate_core::types::{ChatId, codec};
 use quorate_protocol::backup::{
-    BACKUP_VERSION, ChunkName, IndexPage, PartInfo, PartRows, REMOVED_ROW,
+    BACKUP_VERSION, ChunkInfo, ChunkName, IndexPage, PartInfo, PartRows, REMOVED_ROW,
 };
 use quorate_protocol::binary::Binary;
 
@@ -55,6 +57,15 @@ pub fn part(kv: &dyn KvRead, after: &[u8]) -> KvResult<Vec<u8>> {
     Ok(codec::encode(BACKUP_VERSION, &rows_after(kv, after)?))
 }
 
+/// Returns the length of a sealed chunk, unless its object or upload is gone.
+fn sealed_bytes(kv: &dyn KvRead, of: ObjectRef, index: u32) -> KvResult<Option<u64>> {
+    let header = match table::OBJECT.get(kv, of)? {
+        Some(object) => Some(object.header),
+        None => table::UPLOAD.get(kv, of)?.map(|upload| upload.header),
+    };
+    Ok(header.and_then(|header| Some(sealed_chunk_len(header.layout.chunk_len(index)?) as u64)))
+}
+
 /// Describes the next parts after the key `after`.
 pub fn index(kv: &dyn KvRead, after: &[u8]) -> KvResult<IndexPage> {
     let (mut page, mut items) = (IndexPage::new(), 0);
@@ -72,7 +83,8 @@ pub fn index(kv: &dyn KvRead, after: &[u8]) -> KvResult<IndexPage> {
             } else if table::CHUNK.holds(key) {
                 let (of, index) = table::CHUNK.decode_key(key)?;
                 let tag = table::CHUNK.decode_row(value)?;
-                chunks.push(ChunkName { chat: of.chat, blob: of.blob, index, tag });
+                let name = ChunkName { chat: of.chat, blob: of.blob, index, tag };
+                chunks.push(ChunkInfo { name, bytes: sealed_bytes(kv, of, index)? });
             }
         }
         items += records.len() + chunks.len();

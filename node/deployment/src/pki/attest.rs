@@ -123,6 +123,7 @@ pub fn open_backup_file(
     file: &Binary,
 ) -> Option<Binary> {
     let file: SignedFile = codec::decode("signed file", BACKUP_VERSION, &file.0).ok()?;
+    file.padding.0.iter().all(|byte| *byte == 0).then_some(())?;
     let (bytes, made_ms) = (file.signed_bytes(&home.deployment, chunk), file.made_ms);
     let attestation = Attestation { certificate: file.certificate.0, signature: file.signature.0 };
     let former = former.iter().filter(|former| former.fingerprint() == home.fingerprint());

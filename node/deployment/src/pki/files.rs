@@ -103,8 +103,18 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Syncs a file or directory.
+///
+/// # Errors
+/// [`io::ErrorKind::Unsupported`] if its file system cannot sync directories, like some SMB shares.
 pub fn sync(path: &Path) -> io::Result<()> {
-    fs::File::open(path)?.sync_all()
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    fs::File::open(path)?.sync_all().map_err(|e| match e.kind() {
+        InvalidInput | Unsupported if path.is_dir() => io::Error::new(
+            Unsupported,
+            "its file system cannot sync directories, so a crash could lose files",
+        ),
+        _ => e,
+    })
 }
 
 /// Makes the creation, renaming or removal of `path` durable.

@@ -174,6 +174,61 @@ fn a_restore_continues_with_the_deletions_of_a_chat_where_its_last_request_ended
 }
 
 #[test]
+fn an_incomplete_listing_neither_ruins_a_backup_nor_hides_the_newest() {
+    let (world, s3) = (World::start(&topology(1, [1; 3], "")), FaultyS3::start());
+    let (chat, sh) = (own_chat(&world), Shell::of(&world));
+    s3.env().into_iter().for_each(|(name, value)| _ = sh.set(name, value));
+    sh.set("TARGET", "s3://locked/backups");
+    let back_up = || {
+        world.send(&chat, &["later".into()]);
+        sh.execute("quorate --json home backup $TARGET | jq -j '.backup // empty'").out
+    };
+    let mut backups = vec![back_up(), back_up()];
+    for unlisted in [backups[0].clone(), "manifests".into(), "data".into()] {
+        s3.state().unlisted = Some(unlisted);
+        backups.push(back_up());
+        assert_ends(&sh.execute("quorate home backup prune $TARGET --keep-days 7"), 0, "Removed 0");
+    }
+    s3.state().unlisted = backups.last().cloned();
+    for backup in &backups {
+        let verify = format!("quorate home backup verify $TARGET --backup {backup}");
+        assert_ends(&sh.execute(&verify), 0, "is intact");
+    }
+    assert_ends(&sh.execute("quorate home backup verify $TARGET"), 0, &backups[4]);
+
+    s3.state().files.retain(|name, _| !name.ends_with("catalog"));
+    assert_ends(&sh.execute("quorate home backup $TARGET"), 3, "neither its listing nor");
+}
+
+#[test]
+fn a_backup_writes_a_truncated_chunk_again() {
+    let world = World::start(&topology(1, [1; 3], ""));
+    let (chat, sh) = (own_chat(&world), Shell::of(&world));
+    put_object(&world, &chat, &"photo ".repeat(20_000));
+    sh.execute("quorate home backup disk");
+    let size = |path: &PathBuf| path.metadata().unwrap().len();
+    let chunk = files_in(&world.dir().join("disk")).into_iter().max_by_key(size).unwrap();
+    for (length, repaired) in [(size(&chunk), 0), (size(&chunk) - 1, 1), (4_096, 1), (0, 1)] {
+        fs::File::options().write(true).open(&chunk).unwrap().set_len(length).unwrap();
+        assert_ends(&sh.execute("quorate home backup disk"), 0, &format!(" {repaired} repaired"));
+        assert_ends(&sh.execute("quorate home backup verify disk"), 0, "is intact");
+    }
+}
+
+#[test]
+fn a_target_that_cannot_sync_directories_is_refused_with_the_reason() {
+    const LIKE_SMB: &str = "#include <errno.h>\n#include <sys/stat.h>\n\
+        int fsync(int fd) { struct stat s; fstat(fd, &s); errno = EINVAL; return -S_ISDIR(s.st_mode); }";
+    let world = World::start(&topology(1, [1; 3], ""));
+    own_chat(&world);
+    fs::write(world.dir().join("smb.c"), LIKE_SMB).unwrap();
+    let line = "cc -shared -fPIC -o smb.so smb.c && LD_PRELOAD=./smb.so quorate home backup share";
+    let ran = Shell::of(&world).execute(line);
+    assert_ends(&ran, 1, "cannot sync directories");
+    assert_ends(&ran, 1, "choose a target");
+}
+
+#[test]
 fn verify_gives_no_verdict_on_a_backup_that_is_pruned_meanwhile() {
     let (world, s3) = (World::start(&topology(1, [1; 3], "")), FaultyS3::start());
     let (chat, sh) = (own_chat(&world), Shell::of(&world));

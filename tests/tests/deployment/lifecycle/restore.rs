@@ -266,7 +266,8 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     assert_eq!(json!([resumed["files_repaired"], resumed["backups_removed"]]), json!([1, 1]));
     assert!(resumed["bytes_written"].as_u64() < Some(2 * 270_000), "{resumed}");
     let used = ["files_written", "files_reused"].map(|n| resumed[n].as_u64().unwrap() as usize);
-    assert!(files_in(&dir).len() <= used[0] + used[1], "files of the removed backup are left");
+    let files = files_in(&dir).into_iter().filter(|path| !path.ends_with("catalog"));
+    assert!(files.count() <= used[0] + used[1], "files of the removed backup are left");
 
     // The first deletion becomes unreadable. The others still wait when the home is lost.
     let [destroyed, waiting, edited] = [(); 3].map(|()| own_chat(&world));

@@ -52,13 +52,19 @@ pub async fn first_missing_of(
         let Some(index) = files.part(page).await? else { return Ok(Some(files.data_name(page))) };
         for info in decode::<IndexPage>(&index.0)? {
             let name = files.data_name(&info.hash);
-            let copies =
-                copies_of(&info).iter().map(|copy| (name.clone() + copy, Some(info.bytes)));
+            let has_size = |size| size == info.bytes;
+            let copies = copies_of(&info)
+                .iter()
+                .map(|copy| (name.clone() + copy, &has_size as SizeCheck<'_>));
             if !has_any(files, listing, &Vec::from_iter(copies)).await? {
                 return Ok(Some(name));
             }
-            for name in info.chunks.iter().map(|chunk| files.data_name(&chunk_hash(chunk))) {
-                let either = [(name.clone(), None), (name.clone() + ABSENT, Some(0))];
+            for chunk in &info.chunks {
+                let name = files.data_name(&chunk_hash(&chunk.name));
+                let either: [(_, SizeCheck<'_>); 2] = [
+                    (name.clone(), &|size| chunk.fits_file(size)),
+                    (name.clone() + ABSENT, &|size| size == 0),
+                ];
                 if !has_any(files, listing, &either).await? {
                     return Ok(Some(name));
                 }
@@ -80,21 +86,20 @@ pub async fn first_damaged(files: &BackupFiles, manifest: &Manifest) -> Result<O
     Ok(None)
 }
 
-/// Whether one of the files exists with its size. Without a size, it must not be empty.
+type SizeCheck<'a> = &'a (dyn Fn(u64) -> bool + Sync);
+
+/// Whether one of the files exists with the right size.
 async fn has_any(
     files: &BackupFiles,
     listing: &Listing,
-    any: &[(String, Option<u64>)],
+    any: &[(String, SizeCheck<'_>)],
 ) -> Result<bool> {
-    let fits = |size, wanted: &Option<u64>| {
-        if wanted.is_some() { size == *wanted } else { size > Some(0) }
-    };
-    if any.iter().any(|(name, wanted)| fits(listing.get(name), wanted)) {
+    if any.iter().any(|(name, fits)| listing.get(name).is_some_and(fits)) {
         return Ok(true);
     }
     // A listing can be late.
-    for (name, wanted) in any {
-        if fits(files.size(name).await?, wanted) {
+    for (name, fits) in any {
+        if files.size(name).await?.is_some_and(fits) {
             return Ok(true);
         }
     }
@@ -239,7 +244,7 @@ impl Verifier {
         for info in self.files.index(hash).await? {
             self.hashed(&info.hash, copies_of(&info)).await?;
             progress.advance(1, 0);
-            let chunks = stream::iter(info.chunks).map(|chunk| self.chunk(chunk, progress));
+            let chunks = stream::iter(info.chunks).map(|chunk| self.chunk(chunk.name, progress));
             chunks.buffer_unordered(IN_FLIGHT_MAX).try_collect::<()>().await?;
         }
         Ok(())

@@ -35,6 +35,10 @@ pub fn unavailable(e: BucketError) -> Failure {
         let next = "add space, or remove older backups with `quorate home backup prune TARGET --keep-days DAYS`";
         return Failure::new(Exit::Failed, ErrorCode::BackupTargetFull, e, next);
     }
+    if let BucketError::Unsuitable { .. } = e {
+        let next = "choose a target on a local disk, on NFS or in S3; you can copy it to this file system afterwards";
+        return Failure::new(Exit::Failed, "backup_target", e, next);
+    }
     let next = "remove the cause, and run the command again; it resumes";
     Failure::new(Exit::Unavailable, "backup_target", e, next)
 }
@@ -107,7 +111,20 @@ impl BackupFiles {
         format!("{}/data/{:02x}/{}", self.folder, hash[0], hex::encode(hash))
     }
 
-    /// Lists the times of the backups.
+    fn catalog_name(&self) -> String {
+        format!("{}/catalog", self.folder)
+    }
+
+    /// Stores the times of the backups, for [`Self::backups`]. Some need not exist.
+    pub async fn write_catalog(&self, times: &BTreeSet<WallMs>) -> Result<()> {
+        let lines = String::from_iter(times.iter().map(|at_ms| format!("{at_ms}\n")));
+        self.bucket.put(&self.catalog_name(), lines.into()).await.map_err(unavailable)
+    }
+
+    /// Returns the times of the backups that a listing or the catalog names.
+    ///
+    /// A listing alone can be incomplete. Pruning would then remove files that a backup needs, and
+    /// a restore would take an older backup for the newest.
     pub async fn backups(&self) -> Result<BTreeSet<WallMs>> {
         let (mut files, mut times) =
             (self.bucket.list(&format!("{}/manifests", self.folder)), BTreeSet::new());
@@ -119,6 +136,20 @@ impl BackupFiles {
                     "remove old ones",
                 ));
             }
+        }
+        let catalog = self.read(&self.catalog_name()).await?;
+        let lines = String::from_utf8_lossy(&catalog.0);
+        let named = BTreeSet::from_iter(lines.lines().filter_map(|line| line.parse().ok()));
+        for at_ms in &named - &times {
+            if self.has_manifest(at_ms).await? {
+                times.insert(at_ms);
+            }
+        }
+        if let Some(at_ms) = named.last().filter(|at_ms| Some(*at_ms) > times.last()) {
+            remark(format!(
+                "warning: backup {at_ms} was begun, but is not in {}; it has not finished, or this copy is incomplete",
+                self.bucket
+            ));
         }
         Ok(times)
     }
@@ -135,13 +166,6 @@ impl BackupFiles {
             }
         }
         Ok(false)
-    }
-
-    pub async fn delete_manifest(&self, at_ms: WallMs) -> Result<()> {
-        for copy in COPIES {
-            self.bucket.delete(&(self.manifest_name(at_ms) + copy)).await.map_err(unavailable)?;
-        }
-        Ok(())
     }
 
     /// Reads a file. A missing, oversized or unreadable one reads as empty, which fails every check.

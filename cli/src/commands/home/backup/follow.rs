@@ -197,7 +197,7 @@ impl<'a> Follower<'a> {
             && run.spared.lock().await.is_none()
             && let Some(at_ms) = self.recent.pop_front()
         {
-            if let Err(e) = run.target.delete_manifest(at_ms).await {
+            if let Err(e) = run.delete_manifest(at_ms).await {
                 remark(format!("warning: cannot remove backup {at_ms}: {}", e.what));
             }
         }

@@ -192,7 +192,7 @@ async fn load_part(
         None if !skips_lost => return Err(incomplete(&target.data_name(&info.hash))),
         file => file.ok_or(info.records),
     };
-    let chunks = stream::iter(info.chunks).map(|chunk| async move {
+    let chunks = stream::iter(info.chunks).map(|chunk| chunk.name).map(|chunk| async move {
         let name = target.data_name(&chunk_hash(&chunk));
         let store = RestoreRequest::Chunk(chunk, target.read(&name).await?, target.former.clone());
         progress.advance(1, 0);

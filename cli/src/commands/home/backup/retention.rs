@@ -108,7 +108,7 @@ pub async fn prune(
     }
     for at_ms in &expired {
         run.ask::<()>(SnapshotRequest::IsNewest).await?;
-        target.delete_manifest(*at_ms).await?;
+        run.delete_manifest(*at_ms).await?;
     }
     let passes = 1 + (newest.parts + newest.chunks) / FILES_PER_PASS;
     for pass in 0..passes {
@@ -169,7 +169,8 @@ async fn mark(
             continue;
         }
         for info in target.index(&page).await? {
-            used.extend(info.chunks.iter().map(chunk_hash).chain([info.hash]).filter(is_in_pass));
+            let chunks = info.chunks.iter().map(|chunk| chunk_hash(&chunk.name));
+            used.extend(chunks.chain([info.hash]).filter(is_in_pass));
         }
     }
     Ok(())

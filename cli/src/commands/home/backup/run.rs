@@ -1,6 +1,6 @@
 //! One run of a command that changes the target. A home permits one at a time.
 
-use super::files::{COPIES, Result};
+use super::files::{COPIES, Result, unavailable};
 use super::target::Target;
 use crate::output::time;
 use parking_lot::Mutex;
@@ -20,6 +20,8 @@ pub struct Run<'a> {
     pub is_target_unproven: bool,
     /// The home's newest complete backup, if it is in this target.
     newest_ms: Mutex<Option<WallMs>>,
+    /// The times for the next catalog.
+    backups: Mutex<BTreeSet<WallMs>>,
     /// While files are pruned: those that were written meanwhile. It is locked during a removal.
     pub spared: tokio::sync::Mutex<Option<BTreeSet<String>>>,
 }
@@ -42,6 +44,7 @@ async fn require_backup(target: &Target, newest_ms: Option<WallMs>) -> Result<()
 impl<'a> Run<'a> {
     /// Checks the target, and only then ends any other run.
     pub async fn begin(target: &'a Target, purpose: BackupPurpose, is_new: bool) -> Result<Self> {
+        let mut newest_ms: Option<WallMs> = target.ask(BackupRequest::Newest).await?;
         let backups = target.backups().await?;
         let previous = match backups.last() {
             Some(at_ms) => match target.manifest(*at_ms).await {
@@ -51,7 +54,6 @@ impl<'a> Run<'a> {
             },
             None => None,
         };
-        let mut newest_ms: Option<WallMs> = target.ask(BackupRequest::Newest).await?;
         if previous.is_none() && newest_ms.is_none() && !is_new && !backups.is_empty() {
             let what = format!(
                 "the newest backup in {} is damaged or from another CA, and this home has made none",
@@ -68,12 +70,21 @@ impl<'a> Run<'a> {
             return Err(Failure::usage(what, "run the command without --new-target"));
         }
         require_backup(target, newest_ms).await?;
+        if let Some(at_ms) = newest_ms.filter(|at_ms| !backups.contains(at_ms)) {
+            let what = format!(
+                "{} has backup {at_ms}, but neither its listing nor its catalog shows that, so pruning could ruin backups",
+                target.bucket
+            );
+            let next = "run the command again when the server lists all files";
+            return Err(Failure::new(Exit::Unavailable, "backup_target", what, next));
+        }
         let first_ms = previous.as_ref().map(|manifest| manifest.first_ms);
         Ok(Self {
             target,
             empty: target.ask(BackupRequest::Begin { first_ms, purpose }).await?,
             is_target_unproven: is_new || previous.is_none(),
             newest_ms: Mutex::new(newest_ms),
+            backups: Mutex::new(backups),
             spared: Default::default(),
         })
     }
@@ -93,10 +104,23 @@ impl<'a> Run<'a> {
         self.target.write(name, file).await
     }
 
+    pub async fn delete_manifest(&self, at_ms: WallMs) -> Result<()> {
+        for copy in COPIES {
+            let name = self.target.manifest_name(at_ms) + copy;
+            self.target.bucket.delete(&name).await.map_err(unavailable)?;
+        }
+        self.backups.lock().remove(&at_ms);
+        Ok(())
+    }
+
     /// Writes the manifest, and tells the home that the backup is complete. Returns its size.
     pub async fn publish(&self, manifest: &Manifest) -> Result<u64> {
         let (target, at_ms) = (self.target, manifest.at_ms);
         let file: Binary = self.ask(SnapshotRequest::Sign(manifest.clone())).await?;
+        // The catalog comes first, so that a crash leaves no backup that it lacks.
+        self.backups.lock().insert(at_ms);
+        let backups = self.backups.lock().clone();
+        target.write_catalog(&backups).await?;
         for copy in COPIES {
             target.write(&(target.manifest_name(at_ms) + copy), &file).await?;
         }

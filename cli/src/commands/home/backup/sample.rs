@@ -48,7 +48,7 @@ pub async fn read_back(
             }
             for offset in offsets {
                 if let Some(chunk) = info.chunks.get(offset) {
-                    sample.check_chunk(target, *chunk).await?;
+                    sample.check_chunk(target, chunk.name).await?;
                 } else if let Some(row) = rows.get(offset) {
                     sample.check_record(target, manifest.at_ms, row, member).await?;
                 }

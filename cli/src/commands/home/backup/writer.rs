@@ -12,7 +12,7 @@ use quorate_client::client::ClientError;
 use quorate_client::exit::Failure;
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
-    BackupRequest, ChunkName, IndexPage, Manifest, PartHash, PartInfo, SnapshotRequest,
+    BackupRequest, ChunkInfo, IndexPage, Manifest, PartHash, PartInfo, SnapshotRequest,
     SnapshotRows,
 };
 use quorate_protocol::binary::Binary;
@@ -147,24 +147,31 @@ impl Writer<'_> {
         Ok(())
     }
 
-    async fn chunk(&self, chunk: ChunkName) -> Result<()> {
-        let target = self.run.target;
+    async fn chunk(&self, info: ChunkInfo) -> Result<()> {
+        let (target, chunk) = (self.run.target, info.name);
         let name = target.data_name(&chunk_hash(&chunk));
         let size = self.listing.size(target, &name).await?;
-        let is_good = size > Some(0)
+        let is_good = size.is_some_and(|bytes| info.fits_file(bytes))
             && (!self.verify_all || target.verified(&name, Some(chunk)).await?.is_some());
         self.count(size.is_some(), is_good);
         let marker = name.clone() + ABSENT;
         if is_good {
             return self.remove_marker(&marker).await;
         }
+        let lost = || {
+            let object = format!("{} in chat {}", chunk.blob, chunk.chat);
+            self.counts.lock().incomplete_objects.insert(object);
+            None
+        };
         let file = match target.send(BackupRequest::Chunk(chunk)).await {
-            Err(ClientError::Problem(problem)) if problem.code == ErrorCode::NotFound => {
-                let object = format!("{} in chat {}", chunk.blob, chunk.chat);
-                self.counts.lock().incomplete_objects.insert(object);
-                None
-            }
-            reply => serde_json::from_value(reply?).map_err(Failure::bad_answer)?,
+            Err(ClientError::Problem(problem)) if problem.code == ErrorCode::NotFound => lost(),
+            reply => match serde_json::from_value::<Option<Binary>>(reply?)
+                .map_err(Failure::bad_answer)?
+            {
+                // The server of the home's bucket must not stop all backups by changing one chunk.
+                Some(file) if !info.fits_file(file.0.len() as u64) => lost(),
+                file => file,
+            },
         };
         match file {
             Some(file) => self.write(&name, &file).await?,
