@@ -1,7 +1,7 @@
 //! Exports everything about an account into a directory, and verifies such a directory.
 //!
-//! A file gets its name only when it is complete. A chat's `chat.json` is written last, so another
-//! run keeps a chat that has it, unless the chat or its files have changed since.
+//! A file gets its name only when it is complete. A chat's `chat.json` says which version of the
+//! chat its folder has, so another run keeps the folder, unless the chat or its files have changed.
 //! That comparison also finds what a power failure has damaged, so chats need no sync of their own.
 //! An export that lacks a home is signed too, but says so, and another run continues it.
 
@@ -66,6 +66,10 @@ struct SignedExport {
 /// The content of `chat.json`.
 #[derive(Default, Serialize, Deserialize)]
 struct ExportedChat {
+    home: Option<HomeId>,
+    /// While the folder is being written: the chat's version when that began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unfinished: Option<String>,
     membership: Option<Member>,
     /// The other account of a dialogue.
     contact: Option<String>,
@@ -99,7 +103,7 @@ pub(super) fn measure_folder() -> Option<Duration> {
     let dir = Directory::containing(&scratch.path().join(OWNER)).ok()?.0;
     let began = Instant::now();
     for n in 0..FOLDERS {
-        for name in ["telegram/result.json", "chat.json"] {
+        for name in ["chat.json", "telegram/result.json", "chat.json"] {
             save_unsynced(&dir, &format!("chats/{n}/{name}"), &Value::Null).ok()?;
         }
         hash_files(&dir, format!("chats/{n}/telegram").into()).ok()?;
@@ -191,6 +195,7 @@ struct Export<'a> {
 struct Collected {
     memberships: Vec<Value>,
     contacts: Vec<Value>,
+    /// It has every chat that a home has listed.
     deletions: BTreeMap<ChatId, Value>,
     marks: Vec<Value>,
     /// `None` until the account's home has delivered them.
@@ -292,8 +297,9 @@ impl Export<'_> {
             let (clients, mut updates) = ((client, &collector), Vec::new());
             for chat in &page.chats {
                 let id: ChatId = chat.id.parse().map_err(Failure::bad_answer)?;
-                updates
-                    .push(async move { (id, chat, self.update_chat(clients, (id, chat)).await) });
+                updates.push(async move {
+                    (id, chat, self.update_chat(clients, home, (id, chat)).await)
+                });
             }
             let mut updates = futures::stream::iter(updates).buffered(CHATS_AT_ONCE);
             while let Some((id, chat, updated)) = updates.next().await {
@@ -310,6 +316,7 @@ impl Export<'_> {
             }
             after = page.next.clone();
         }
+        self.remove_unlisted(home, all)?;
         read_custodians(self, &client.collector(), (home, is_own), all).await?;
         let read = read_inbox(client, is_own, all).await;
         note_failure(read, "read marks, drafts and contacts", &mut all.skipped)?;
@@ -321,6 +328,7 @@ impl Export<'_> {
     async fn update_chat(
         &self,
         clients: (&Client, &Client),
+        home: &HomeId,
         (id, chat): (ChatId, &Chat),
     ) -> Result<(ExportedChat, bool), Failure> {
         let (dir, name) = (&self.dir, format!("chats/{id}/chat.json"));
@@ -331,15 +339,25 @@ impl Export<'_> {
         };
         let state = || version.as_deref().map(|version| state_of(dir, (id, chat), version));
         let is_current = |done: &ExportedChat| state().is_some_and(|state| state == done.state);
-        if let Some(done) = load(dir, &name).filter(is_current) {
+        let mut earlier: Option<ExportedChat> = load(dir, &name);
+        if let Some(done) = earlier.take_if(|done| is_current(done)) {
             self.progress.skip(chat.messages.saturating_sub(chat.deleted));
             return Ok((done, true));
         }
-        let (mut done, folder) = (ExportedChat::default(), self.path.join(format!("chats/{id}")));
+        let folder = self.path.join(format!("chats/{id}"));
         // An outdated copy may hold files that were damaged, or deleted in the chat.
-        if dir.open(name.as_ref()).is_ok() {
+        let can_continue =
+            version.is_some() && earlier.is_some_and(|earlier| earlier.unfinished == version);
+        if !can_continue && dir.list(format!("chats/{id}").as_ref()).is_ok() {
             std::fs::remove_dir_all(&folder).map_err(|e| Failure::file("remove", &folder, &e))?;
         }
+        let mut done = ExportedChat {
+            home: Some(home.clone()),
+            unfinished: version.clone(),
+            ..ExportedChat::default()
+        };
+        save_unsynced(dir, &name, &json!(done))?;
+        done.unfinished = None;
         let result = write_chat(clients, (id, chat), &folder, &self.progress, &mut done).await;
         // Without a state, the next run tries the chat again.
         if result.is_ok() && done.skipped.is_empty() {
@@ -348,6 +366,30 @@ impl Export<'_> {
         note_failure(result, &format!("chat {id}"), &mut done.skipped)?;
         save_unsynced(dir, &name, &json!(done))?;
         Ok((done, false))
+    }
+
+    /// Moves the chats that `home` no longer lists out of the export.
+    ///
+    /// They are not deleted: if the home has lost them, or lies, they are the user's only copy.
+    fn remove_unlisted(&self, home: &HomeId, all: &Collected) -> Result<(), Failure> {
+        for (folder, _) in self.dir.list("chats".as_ref()).unwrap_or_default() {
+            let id = folder.file_name().and_then(|name| name.to_str()?.parse::<ChatId>().ok());
+            let Some(id) = id.filter(|id| !all.deletions.contains_key(id)) else { continue };
+            let earlier = load::<ExportedChat>(&self.dir, &format!("chats/{id}/chat.json"));
+            if earlier.and_then(|chat| chat.home).is_none_or(|own| own == *home) {
+                let export =
+                    self.path.canonicalize().map_err(|e| Failure::file("read", self.path, &e))?;
+                let (from, aside) = (export.join(folder), export.with_added_extension("removed"));
+                let to = aside.join(format!("{id}-{}", now_ms()));
+                make_dir(&aside)?;
+                std::fs::rename(&from, &to).map_err(|e| Failure::file("move away", &from, &e))?;
+                remark(format!(
+                    "Moved a chat that home {home} no longer lists to {}. Delete it unless you need it.",
+                    to.display()
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn write_lists(&self, all: &Collected, missing: &MissingHomes) -> Result<(), Failure> {

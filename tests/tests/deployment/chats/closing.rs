@@ -113,6 +113,30 @@ fn check_export(world: &mut World, chats: [&String; 4], own: &str, bo: &Person) 
     assert!(world.quorate(&verify).err.contains("note.txt was changed"));
 }
 
+#[test]
+fn a_continued_export_has_nothing_that_was_deleted_meanwhile() {
+    let world = World::start(&topology(1, [1; 3], ""));
+    let [dir, file] = ["export", "note.txt"].map(|name| world.scratch().join(name));
+    let [deleted, unfinished, kept] = ["a", "b", "c"].map(|title| world.chat(title));
+    fs::write(&file, "secret").unwrap();
+    let object = world.quorate_ok(&["--json", "object", "put", &unfinished, text(&file)]);
+    let object: Value = serde_json::from_str(object.lines().last().unwrap()).unwrap();
+    let export = || {
+        world.quorate_ok(&["account", "export", text(&dir)]);
+        let signed = fs::read_to_string(dir.join("BLAKE3SUMS")).unwrap();
+        [&deleted, "note.txt", &unfinished, &kept].map(|name| signed.contains(name))
+    };
+    assert_eq!(export(), [true; 4]);
+
+    // A power cut can leave this.
+    fs::remove_file(dir.join("signature.json")).unwrap();
+    fs::remove_file(dir.join(format!("chats/{unfinished}/chat.json"))).unwrap();
+    world.quorate_ok(&["chat", "delete", &deleted, "--yes"]);
+    world.quorate_ok(&["object", "delete", &unfinished, object["id"].as_str().unwrap()]);
+    assert_eq!(export(), [false, false, true, true]);
+    assert_eq!(fs::read_dir(dir.with_extension("removed")).unwrap().count(), 1);
+}
+
 /// An imported archive keeps its contacts, and its messages are not written twice.
 fn check_export_of_archive(world: &World, name: &str) {
     let [input, dir] = ["import/result.json", "archive"].map(|name| world.scratch().join(name));
