@@ -5,6 +5,7 @@ pub mod codec;
 pub mod content;
 pub mod ids;
 pub mod kv;
+pub mod layers;
 pub mod machine;
 pub mod open_enum;
 pub mod purpose;

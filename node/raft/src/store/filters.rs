@@ -3,8 +3,8 @@
 //! Commands look for many rows that do not exist: freezes, tombstones, due timers, and ids that are
 //! newer than all stored ones.
 
-use super::layers::Span;
 use quorate_core::types::kv::KvError;
+use quorate_core::types::layers::Span;
 use std::sync::OnceLock;
 
 /// With the 100,000 rows of a write buffer of 32 MiB, one absent key in 11 passes the filter.

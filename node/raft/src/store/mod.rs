@@ -16,7 +16,6 @@ mod checksums;
 pub mod crash;
 mod filters;
 mod free_pages;
-mod layers;
 mod lookups;
 pub mod memory;
 mod packing;
@@ -28,8 +27,8 @@ mod txn;
 #[cfg(test)]
 mod tests;
 
-pub use self::layers::Rows;
 pub use self::txn::Txn;
+pub use quorate_core::types::layers::Rows;
 pub use quorate_deployment::config::StoreKind;
 
 use crate::wal::disk::create_dir_durably;

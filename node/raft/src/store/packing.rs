@@ -10,7 +10,7 @@
 //! Other small rows also take the cursor if enough of them fall between the same two stored rows, as
 //! keys with a time do. That needs one search for all of them.
 
-use super::layers::Rows;
+use quorate_core::types::layers::Rows;
 use redb::{Error, ReadableTable, Table};
 use std::ops::Bound;
 

@@ -15,7 +15,6 @@
 use super::checksums::{self, BLOCK_PAGES, Checksums, DiskReader};
 use super::filters::{Fence, Fences, KeyFilter, hash};
 use super::free_pages::{Allocation, PAGE_BYTES, PageSet};
-use super::layers::{Rows, Span, merged};
 use super::lookups::LookupCache;
 use super::packing;
 use super::sparse_file::{TrackedFile, WrittenPages, punch};
@@ -23,6 +22,7 @@ use super::{Changes, RowSource, Store, StoreError, Usage, View, allocated_bytes,
 use crate::space::Space;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead, Row, RowVisitor};
+use quorate_core::types::layers::{Rows, Span, merged};
 use quorate_deployment::pki::files::{rename_durably, sync_parent};
 use quorate_platform::panics;
 use redb::backends::FileBackend;

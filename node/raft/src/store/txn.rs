@@ -4,9 +4,9 @@
 //! inside a transaction does not depend on the store under it. A batch of
 //! entries that touches a row many times writes it once.
 
-use super::layers::{Rows, Span, merged};
 use super::{Changes, View};
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
+use quorate_core::types::layers::{Rows, Span, merged};
 
 pub struct Txn<'a> {
     base: &'a dyn View,

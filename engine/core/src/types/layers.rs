@@ -1,6 +1,6 @@
 //! Merges changes in memory with the rows below them, for transactions and redb's buffer.
 
-use quorate_core::types::kv::{KvError, Row};
+use crate::types::kv::{KvError, Row};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -49,17 +49,17 @@ impl Rows {
         self.0.keys().map(|key| &*key.bytes)
     }
 
-    pub(super) fn into_pairs(self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
+    pub fn into_pairs(self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
         self.0.into_iter().map(|(key, value)| (key.bytes.into_owned(), value))
     }
 
-    pub(super) fn get<'a>(&'a self, key: &'a [u8]) -> Option<&'a Option<Vec<u8>>> {
+    pub fn get<'a>(&'a self, key: &'a [u8]) -> Option<&'a Option<Vec<u8>>> {
         let map: &'a RowMap<'a> = &self.0;
         map.get(&SortKey::new(Cow::Borrowed(key)))
     }
 
     /// Whether a row in the span is set or removed.
-    pub(super) fn touches(&self, span: Span<'_>) -> bool {
+    pub fn touches(&self, span: Span<'_>) -> bool {
         !span.is_empty() && self.range(span).next().is_some()
     }
 
@@ -95,20 +95,20 @@ impl FromIterator<(Vec<u8>, Option<Vec<u8>>)> for Rows {
 
 /// A range scan.
 #[derive(Clone, Copy)]
-pub(super) struct Span<'a> {
-    pub(super) from: &'a [u8],
+pub struct Span<'a> {
+    pub from: &'a [u8],
     /// Exclusive; `None` for no end.
-    pub(super) to: Option<&'a [u8]>,
-    pub(super) limit: usize,
-    pub(super) reverse: bool,
+    pub to: Option<&'a [u8]>,
+    pub limit: usize,
+    pub reverse: bool,
 }
 
 impl Span<'_> {
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.limit == 0 || self.to.is_some_and(|to| self.from >= to)
     }
 
-    pub(super) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         (Bound::Included(self.from), self.to.map_or(Bound::Unbounded, Bound::Excluded))
     }
 }
@@ -123,7 +123,7 @@ const NEXT_PAGE_WORK: usize = 400;
 /// Scans `span` with `over` shadowing `under`, which is read one page at a time.
 ///
 /// Adds the work that the removals in `over` caused to `wasted`.
-pub(super) fn merged(
+pub fn merged(
     over: &Rows,
     span: Span<'_>,
     wasted: &mut usize,
