@@ -27,6 +27,7 @@ use quorate_core::types::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 /// An accepted statement, without its signatures. The genesis counts as adding its device.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -254,6 +255,27 @@ struct Tree<'a> {
     links: Vec<&'a Link>,
     /// `None` for the genesis, and for a revocation whose predecessor has not arrived.
     parents: Vec<Option<usize>>,
+    /// The positions of each statement and its descendants in a depth-first walk.
+    subtrees: Vec<Range<usize>>,
+}
+
+/// Numbers a forest depth first, and returns the numbers in each subtree. Parents must come first.
+fn subtrees(parents: &[Option<usize>]) -> Vec<Range<usize>> {
+    let mut sizes = vec![1; parents.len()];
+    for (n, parent) in parents.iter().enumerate().rev() {
+        if let Some(parent) = *parent {
+            sizes[parent] += sizes[n];
+        }
+    }
+    let (mut next_root, mut next_child) = (0, vec![0; parents.len()]);
+    let mut all = Vec::with_capacity(parents.len());
+    for (n, parent) in parents.iter().enumerate() {
+        let next = parent.map_or(&mut next_root, |parent| &mut next_child[parent]);
+        let start = std::mem::replace(next, *next + sizes[n]);
+        next_child[n] = start + 1;
+        all.push(start..start + sizes[n]);
+    }
+    all
 }
 
 impl<'a> Tree<'a> {
@@ -269,7 +291,13 @@ impl<'a> Tree<'a> {
         let index: BTreeMap<_, usize> =
             links.iter().enumerate().map(|(n, l)| ((l.tip.number, l.tip.hash), n)).collect();
         let parent = |l: &&Link| index.get(&(l.tip.number.checked_sub(1)?, l.previous?)).copied();
-        Self { parents: links.iter().map(parent).collect(), links }
+        let parents: Vec<_> = links.iter().map(parent).collect();
+        Self { subtrees: subtrees(&parents), parents, links }
+    }
+
+    /// Whether `ancestor` is on the path of `end`. It takes constant time, however long that is.
+    fn precedes(&self, ancestor: usize, end: usize) -> bool {
+        self.subtrees[ancestor].contains(&self.subtrees[end].start)
     }
 
     /// Returns `end` and its ancestors.
@@ -283,23 +311,25 @@ impl<'a> Tree<'a> {
 
     /// Returns each revoked device with the revocations that cover it.
     fn revocations(&self) -> BTreeMap<DeviceId, Vec<usize>> {
-        let additions: Vec<_> =
-            self.counting().filter_map(|(n, link)| Some((n, link.added()?.0, link))).collect();
+        let mut added_by = BTreeMap::<DeviceId, Vec<(usize, DeviceId)>>::new();
+        for (n, link) in self.counting() {
+            for signer in &link.signers {
+                added_by.entry(*signer).or_default().extend(link.added().map(|(id, _)| (n, id)));
+            }
+        }
+        let additions_of = |signer: &DeviceId| added_by.get(signer).into_iter().flatten().copied();
         let mut all = BTreeMap::<_, Vec<_>>::new();
         for (n, revocation) in self.counting() {
             let mut covered = revocation.change.revoked();
-            if covered.is_empty() {
-                continue;
-            }
-            let earlier: BTreeSet<usize> = self.path(n).collect();
-            for (m, device, addition) in &additions {
-                let concurrent = match earlier.contains(&0) {
-                    true => !earlier.contains(m),
+            let mut additions: BTreeSet<_> = covered.iter().flat_map(additions_of).collect();
+            while let Some((m, device)) = additions.pop_first() {
+                let concurrent = match self.precedes(0, n) {
+                    true => !self.precedes(m, n),
                     // Its predecessors have not arrived, so only the numbers can tell.
-                    false => addition.tip.number >= revocation.tip.number,
+                    false => self.links[m].tip.number >= revocation.tip.number,
                 };
-                if concurrent && !addition.signers.is_disjoint(&covered) {
-                    covered.insert(*device);
+                if concurrent && covered.insert(device) {
+                    additions.extend(additions_of(&device).filter(|(later, _)| *later > m));
                 }
             }
             for device in covered {
@@ -348,9 +378,8 @@ impl<'a> Tree<'a> {
     fn is_contested(&self, n: usize, revocations: &BTreeMap<DeviceId, Vec<usize>>) -> bool {
         let link = self.links[n];
         let latest_ms = link.accepted_ms.saturating_add(STATEMENT_AGE_MS_MAX);
-        let rival = |other: &usize| {
-            self.links[*other].tip.at_ms <= latest_ms && self.path(*other).all(|m| m != n)
-        };
+        let rival =
+            |other: &usize| self.links[*other].tip.at_ms <= latest_ms && !self.precedes(n, *other);
         let revoked = |signer| revocations.get(signer).is_some_and(|by| by.iter().any(rival));
         !link.signers.is_empty() && link.signers.iter().all(revoked)
     }
@@ -493,4 +522,22 @@ fn apply_codes(state: &mut AccountState, links: &[&Link]) {
         }
         _ => None,
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_statement_precedes_exactly_those_whose_path_it_is_on(choices in prop::collection::vec(0..20usize, 1..20)) {
+            let parents = Vec::from_iter(choices.iter().enumerate().map(|(n, choice)| (choice % (n + 1)).checked_sub(1)));
+            let tree = Tree { links: Vec::new(), subtrees: subtrees(&parents), parents };
+            for end in 0..choices.len() {
+                let found = (0..choices.len()).rev().filter(|n| tree.precedes(*n, end));
+                prop_assert!(found.eq(tree.path(end)));
+            }
+        }
+    }
 }
