@@ -13,6 +13,8 @@ use std::collections::BTreeSet;
 
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 pub const SIGNATURES_MAX: usize = 16;
+/// The largest encoded [`Envelope`], with room for a few numbers and hashes beside it.
+pub const ENVELOPE_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + 256 * SIGNATURES_MAX;
 
 /// A statement with its signatures. Untrusted until [`Envelope::signers`] succeeds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -82,7 +82,7 @@ refusals! {
 refusals! {
     /// Why a deletion's mandate, or one key asked for under it, is refused.
     MandateRefusal:
-    Form, "form", "the deletion statement has missing, unknown or malformed fields";
+    Form, "form", "the deletion statement is padded, or has missing, unknown or malformed fields";
     OtherDeployment, "other_deployment", "the deletion statement is for another deployment";
     OtherHome, "other_home", "the deletion statement is for another home";
     DeviceUnknown, "device_unknown", "the device is not a known device of the account";

@@ -29,6 +29,7 @@ pub use leader::{departure::*, moves::*, share_checks::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::signature::StatementError;
 pub use quorate_protocol::statement::SEALING_LIFE_MS_MAX;
+pub use state::budget_status::used_budgets;
 pub use state::retention::{About, Expiry, Retention, TableRules};
 pub use state::rows::{
     AccountRow, ArchiveRow, AuditedRow, CharterRow, ChatRow, ClosingKey, CosignedBy, CosignedRow,

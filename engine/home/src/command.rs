@@ -110,6 +110,7 @@ pub enum Command {
     Moderation(ModerationStep),
     /// Notes that custodians have answered these chat statements. Idempotent.
     StatementsRelayed(Vec<(ChatId, StatementHash)>),
+    SetQuota(crate::rows::QuotaSetting),
 }
 
 /// What the code around a command must know about the data in it.
@@ -140,10 +141,7 @@ impl Command {
                     matches!(payload, Ok(ChatPayload::Statement(s)) if !s.is_charged(&c.statement));
                 Footprint { adds_data: !is_free, sealed_under: None }
             }
-            Self::CreateChat(_)
-            | Self::SetMarks(_)
-            | Self::Moderation(ModerationStep::Block { .. } | ModerationStep::Ban { .. })
-            | Self::Backup(BackupStep::Restore(..)) => {
+            Self::CreateChat(_) | Self::SetMarks(_) | Self::Backup(BackupStep::Restore(..)) => {
                 Footprint { adds_data: true, sealed_under: None }
             }
             Self::SetPolicy(_)
@@ -158,6 +156,7 @@ impl Command {
             | Self::Journal(_)
             | Self::Sweep
             | Self::Prove(_)
+            | Self::SetQuota(_)
             | Self::SetTimeBack
             | Self::AccountStatement(_)
             | Self::CloseAccount(_)
@@ -165,7 +164,9 @@ impl Command {
             | Self::Unsubscribe { .. }
             | Self::Service(ServiceChange::Enrol { .. } | ServiceChange::End { .. })
             | Self::Moderation(
-                ModerationStep::Unblock { .. }
+                ModerationStep::Block { .. }
+                | ModerationStep::Ban { .. }
+                | ModerationStep::Unblock { .. }
                 | ModerationStep::Unban { .. }
                 | ModerationStep::TakeDown { .. }
                 | ModerationStep::LiftTakedown { .. },
@@ -601,6 +602,10 @@ pub enum Reply {
         reason: String,
     },
     Upload(UploadReply),
+    /// Nothing was done, because a row would have exceeded the largest of its table.
+    RowTooLarge {
+        reason: String,
+    },
 }
 
 impl Reply {

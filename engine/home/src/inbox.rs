@@ -76,15 +76,19 @@ impl Selection {
         self.has_more |= marked.len() > room;
         marked.truncate(room);
         let room = UNMARKED_CHATS_MAX - self.unmarked.len();
-        let blocked = moderation::blocks(kv, account)?;
-        let limit = marked.len() + room + if blocked.is_empty() { 0 } else { BLOCKED_REQUESTS_MAX };
-        let mut unmarked = table::ACCOUNT.under(account).rows(kv, limit + 1)?;
-        self.has_more |= unmarked.len() > limit;
-        unmarked.retain(|(key, added_by)| {
-            marked.binary_search(key).is_err() && blocked.binary_search(added_by).is_err()
-        });
+        let has_blocks = table::BLOCK.under(account).any(kv)?;
+        let limit = marked.len() + room + if has_blocks { BLOCKED_REQUESTS_MAX } else { 0 };
+        let all = table::ACCOUNT.under(account).rows(kv, limit + 1)?;
+        self.has_more |= all.len() > limit;
+        let mut unmarked = Vec::new();
+        for (key, added_by) in all.into_iter().filter(|(key, _)| marked.binary_search(key).is_err())
+        {
+            if !(has_blocks && moderation::has_blocked(kv, account, &added_by)?) {
+                unmarked.push(key);
+            }
+        }
         self.has_more |= unmarked.len() > room;
-        self.unmarked.extend(unmarked.into_iter().take(room).map(|((_, chat), _)| chat));
+        self.unmarked.extend(unmarked.into_iter().take(room).map(|(_, chat)| chat));
         self.marked.extend(marked.into_iter().map(|(_, chat)| chat));
         Ok(())
     }

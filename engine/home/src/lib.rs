@@ -23,6 +23,7 @@ pub mod moderation;
 pub mod moves;
 pub mod objects;
 pub mod proofs;
+pub mod quota;
 pub mod read;
 pub mod register;
 pub mod rows;

@@ -29,8 +29,6 @@ pub const OPERATOR_NAME_BYTES_MAX: usize = 64;
 pub const STATEMENTS_BYTES_MAX: usize = 1 << 20;
 /// Items in one batched command, such as `EpochAcks` or `Journal`.
 pub const BATCH_ITEMS_MAX: usize = 1024;
-/// Bans in one chat.
-pub const BANS_MAX: u32 = 100_000;
 /// Service credentials of one home, including revoked ones.
 pub const SERVICES_MAX: usize = 1024;
 /// How long statements of lower ranks are refused after a removal lost the race for a number.

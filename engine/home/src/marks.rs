@@ -24,6 +24,8 @@ pub enum MarkEffect {
     BeyondLast(MessageId),
     /// The chat does not exist, or the account may not read it.
     NotReader,
+    /// It would begin a subscription, and the account has no quota left.
+    QuotaExhausted,
 }
 
 /// Returns the id up to which an account has read. A non-member with a mark is a subscriber.
@@ -46,6 +48,11 @@ pub fn effect(kv: &dyn KvRead, new: &NewMark) -> KvResult<MarkEffect> {
         _ if *id >= row.next => MarkEffect::BeyondLast(row.next - 1),
         Some(stored) if stored == *id => MarkEffect::Stays(stored),
         Some(stored) if stored > *id && !planted(Fault::MarkGoesBack) => MarkEffect::Stays(stored),
+        None if read::member(kv, chat, account)?.is_none()
+            && crate::quota::bytes_left(kv, account)? == 0 =>
+        {
+            MarkEffect::QuotaExhausted
+        }
         stored => MarkEffect::Moves(stored),
     })
 }

@@ -8,7 +8,7 @@ use quorate_authz::membership::ChatRefusal;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, ChatId, WallMs};
 use quorate_protocol::api::journal::RECEIPT_MS_MAX;
-use quorate_protocol::api::moderation::BLOCKS_MAX;
+use quorate_protocol::api::moderation::BLOCKS_PER_PAGE;
 use std::collections::BTreeMap;
 
 /// Takedowns are counted for periods of this length.
@@ -43,9 +43,16 @@ pub fn has_blocked(kv: &dyn KvRead, blocker: &AccountId, account: &AccountId) ->
     table::BLOCK.contains(kv, (blocker, account))
 }
 
-/// Returns all accounts that `blocker` has blocked, in order of id.
-pub fn blocks(kv: &dyn KvRead, blocker: &AccountId) -> KvResult<Vec<AccountId>> {
-    let found = table::BLOCK.under(blocker).keys(kv, BLOCKS_MAX)?;
+/// Returns a page of the accounts that `blocker` has blocked, in order of id, after `after`.
+pub fn blocks(
+    kv: &dyn KvRead,
+    blocker: &AccountId,
+    after: Option<AccountId>,
+) -> KvResult<Vec<AccountId>> {
+    let found = table::BLOCK
+        .under(blocker)
+        .resume(after.map(|id| (blocker, id)))
+        .keys(kv, BLOCKS_PER_PAGE)?;
     Ok(found.into_iter().map(|(_, account)| account).collect())
 }
 

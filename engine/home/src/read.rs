@@ -519,18 +519,34 @@ pub fn is_deleted_upload(
     Ok(upload(kv, &of)?.is_none() && shown_object(kv, &of)?.is_none())
 }
 
+/// A page of objects. Behind many hidden ones, it can be empty and still have a successor.
+#[derive(Debug, Default)]
+pub struct ObjectPage {
+    pub rows: Vec<(BlobId, ObjectRow)>,
+    pub next: Option<BlobId>,
+}
+
 /// Shown objects of a chat in order of id, after `after`.
 pub fn objects(
     kv: &dyn KvRead,
     chat: &ChatId,
     after: Option<&BlobId>,
     limit: usize,
-) -> KvResult<Vec<(BlobId, ObjectRow)>> {
+) -> KvResult<ObjectPage> {
+    const PASSED_MAX: usize = 4096;
     let after = after.map(|&blob| ObjectRef { chat: *chat, blob });
-    table::OBJECT
-        .under::<ChatId>(chat)
-        .resume(after)
-        .filter_map(kv, limit, |of, _| Ok(shown_object(kv, &of)?.map(|row| (of.blob, row))))
+    let (mut all, mut page) =
+        (table::OBJECT.under::<ChatId>(chat).resume(after), ObjectPage::default());
+    for _ in 0..PASSED_MAX {
+        page.next = all.next_page(kv, 1)?.pop().map(|(of, _)| of.blob);
+        let Some(blob) = page.next else { break };
+        page.rows
+            .extend(shown_object(kv, &ObjectRef { chat: *chat, blob })?.map(|row| (blob, row)));
+        if page.rows.len() >= limit {
+            break;
+        }
+    }
+    Ok(page)
 }
 
 /// Index and tag of an upload's or object's chunks from `from` on.

@@ -254,13 +254,18 @@ impl Entry {
 
     /// Returns the bytes that are hashed and stored, at most [`ENTRY_BYTES_MAX`].
     pub fn to_json(&self) -> Result<Vec<u8>, EntryTooLarge> {
-        // Enough for a store or release, so that the buffer does not grow.
-        let mut bytes = Vec::with_capacity(768 + 96 * self.keys.len());
-        serde_json::to_writer(&mut bytes, self).expect("no map keys and no failing Serialize");
+        let bytes = self.to_json_of_any_size();
         if bytes.len() > ENTRY_BYTES_MAX {
             return Err(EntryTooLarge { bytes: bytes.len() });
         }
         Ok(bytes)
+    }
+
+    pub(crate) fn to_json_of_any_size(&self) -> Vec<u8> {
+        // Enough for a store or release, so that the buffer does not grow.
+        let mut bytes = Vec::with_capacity(768 + 96 * self.keys.len());
+        serde_json::to_writer(&mut bytes, self).expect("no map keys and no failing Serialize");
+        bytes
     }
 
     /// Parses an entry and refuses unknown fields.

@@ -12,19 +12,19 @@ use quorate_core::types::{ChatId, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// The compact range, and the time of the last entry.
-pub const TIP: Table<(), Log> = Table::new(0x01, "log-tip");
+pub const TIP: Table<(), Log> = Table::new(0x01, "log-tip").up_to(4 << 10);
 /// The JSON that was hashed, by index.
-pub const ENTRIES: Table<u64, Raw> = Table::new(0x02, "log-entry");
+pub const ENTRIES: Table<u64, Raw> = Table::new(0x02, "log-entry").up_to(crate::ENTRY_BYTES_MAX);
 /// The hashes of perfect subtrees, by level and index. Level 0 has pruned entries only.
 pub const NODES: Table<(u8, u64), RawArray<32>> = Table::new(0x03, "log-node");
 /// The salts and values of each entry's commitments.
 pub const DISCLOSED_FIELDS: Table<u64, Vec<DisclosedField>> =
-    Table::new(0x04, "log-disclosed-fields");
+    Table::new(0x04, "log-disclosed-fields").up_to(256 << 10);
 /// For a release, the entry of the same account's previous one. It goes with the disclosed fields.
 pub const PREVIOUS: Table<u64, u64> = Table::new(0x05, "log-previous-release");
 
 /// The leaf hashes of bundles that were recalled from the archive. They replace rows of `NODES`.
-pub const LEAVES: Table<u64, Raw> = Table::new(0x08, "log-leaves");
+pub const LEAVES: Table<u64, Raw> = Table::new(0x08, "log-leaves").up_to(32 << BUNDLE_LEVEL);
 
 /// The level of a bundle's root in the tree.
 pub(crate) const BUNDLE_LEVEL: u8 = 8;
@@ -87,7 +87,8 @@ impl Log {
     /// Appends `entry`, which must have the log's next index and time.
     ///
     /// # Errors
-    /// If the store fails or the entry is too large: no decision may go unrecorded.
+    /// If `kv` refuses a row. A command's transaction refuses an entry that is too large, and
+    /// takes back the decision, so that none goes unrecorded.
     pub fn append(
         &mut self,
         kv: &mut dyn Kv,
@@ -95,7 +96,7 @@ impl Log {
         disclosed_fields: &[DisclosedField],
     ) -> Result<EntryRef, KvError> {
         debug_assert_eq!(entry.index, self.size());
-        let json = entry.to_json().map_err(|e| KvError(e.to_string()))?;
+        let json = entry.to_json_of_any_size();
         let leaf = leaf_hash(&json);
         ENTRIES.put(kv, entry.index, &json)?;
         if !disclosed_fields.is_empty() {

@@ -10,7 +10,7 @@ use quorate_core::types::{AccountId, ChatId, Outcome};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult, Perform};
 use quorate_platform::join_few;
 use quorate_protocol::api::moderation::{
-    BlockAccount, Blocks, ListBlocks, Takedowns, UnblockAccount,
+    BLOCKS_PER_PAGE, BlockAccount, Blocks, ListBlocks, Takedowns, UnblockAccount,
 };
 use quorate_protocol::operation::{Nothing, PAGE_ITEMS_MAX};
 use std::collections::BTreeMap;
@@ -79,15 +79,18 @@ impl Perform<UnblockAccount> for Home {
 }
 
 impl Perform<ListBlocks> for Home {
-    async fn perform(&self, caller: Caller, _: ListBlocks) -> HomeResult<Blocks> {
+    async fn perform(&self, caller: Caller, operation: ListBlocks) -> HomeResult<Blocks> {
         let shards = self.parts.cx.shard_count();
-        let lists = (0..shards).map(|shard| self.run(caller.clone(), ListShardBlocks(shard)));
+        let lists = (0..shards).map(|shard| {
+            self.run(caller.clone(), ListShardBlocks { shard, after: operation.query.after })
+        });
         let mut copies = BTreeMap::<AccountId, u32>::new();
         for account in try_join_all(lists).await?.into_iter().flat_map(|list| list.value) {
             *copies.entry(account).or_default() += 1;
         }
-        let mut value = Blocks::default();
-        for (account, count) in copies {
+        let next = copies.keys().nth(BLOCKS_PER_PAGE - 1).copied();
+        let mut value = Blocks { next, ..Blocks::default() };
+        for (account, count) in copies.into_iter().take(BLOCKS_PER_PAGE) {
             let list = if count == shards { &mut value.accounts } else { &mut value.incomplete };
             list.push(account);
         }

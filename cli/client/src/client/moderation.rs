@@ -4,7 +4,8 @@ use super::{Client, ClientError};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::MembersQuery;
 use quorate_protocol::api::moderation::{
-    BanAccount, BlockAccount, Blocks, ListBans, ListBlocks, UnbanAccount, UnblockAccount,
+    BanAccount, BlockAccount, Blocks, BlocksQuery, ListBans, ListBlocks, UnbanAccount,
+    UnblockAccount,
 };
 
 impl Client {
@@ -20,7 +21,16 @@ impl Client {
 
     /// Lists the accounts that this one has blocked.
     pub async fn blocks(&self) -> Result<Blocks, ClientError> {
-        self.call(&ListBlocks {}).await
+        let (client, mut all) = (self.collector(), Blocks::default());
+        loop {
+            let page = client.call(&ListBlocks { query: BlocksQuery { after: all.next } }).await?;
+            all.accounts.extend(page.accounts);
+            all.incomplete.extend(page.incomplete);
+            all.next = page.next;
+            if all.next.is_none() {
+                return Ok(all);
+            }
+        }
     }
 
     /// Keeps an account from writing in a chat, and from joining it. A member can still read.

@@ -32,7 +32,7 @@ pub(super) fn merge<'a>(all: impl Iterator<Item = &'a Blocks> + Clone) -> Blocks
     let listed = BTreeSet::from_iter(all.flat_map(|b| b.accounts.iter().chain(&b.incomplete)));
     let is_everywhere = |account: &AccountId| sets.iter().all(|set| set.contains(account));
     let (accounts, incomplete) = listed.into_iter().copied().partition(is_everywhere);
-    Blocks { accounts, incomplete }
+    Blocks { accounts, incomplete, next: None }
 }
 
 pub async fn run(command: BlocksCommand, context: &Context) -> CommandResult {

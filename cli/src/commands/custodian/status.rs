@@ -6,7 +6,8 @@ use crate::commands::operator::ask_each;
 use crate::output::time;
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_protocol::api::operator::{
-    GetNodeStatus, GroupStatus, OperatorStatus, OwnLogStatus, VersionsStatus, WitnessStatus,
+    BudgetStatus, GetNodeStatus, GroupStatus, OperatorStatus, OwnLogStatus, VersionsStatus,
+    WitnessStatus,
 };
 
 /// Prints each node's status, and names the nodes that do not answer.
@@ -37,6 +38,10 @@ fn node(s: &OperatorStatus) -> String {
     lines.extend(s.log.as_ref().map(log));
     lines.extend(s.witnesses.iter().map(witness));
     lines.extend(s.cosignatures.iter().map(|text| format!("cosignatures: {text}")));
+    lines.extend(s.budgets.iter().map(|b| {
+        let BudgetStatus { name, spender, unit, left, capacity, per_hour } = b;
+        format!("budget `{name}` of {spender}: {left} of {capacity} {unit} left, {per_hour} more an hour")
+    }));
     lines.extend(s.waiting.iter().map(|w| {
         let (what, entry, since, missing) = (&w.what, w.entry, time(w.since_ms), w.missing.join(", "));
         let more = w.needed.saturating_sub(w.have);

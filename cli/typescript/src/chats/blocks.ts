@@ -5,18 +5,36 @@
 
 import * as s from "../core/shape.ts";
 import { mapLimited } from "../core/tasks.ts";
-import { NO_CHAT } from "../net/home.ts";
+import { type Call, NO_CHAT } from "../net/home.ts";
 import { askAll } from "../net/homes.ts";
 import type { Context } from "./context.ts";
 import type { Homes } from "./homes.ts";
 
-const BLOCKS_MAX = 1_000;
+const BLOCKS_PER_PAGE = 1_000;
+/** A hostile home could send pages without end. */
+const PAGES_MAX = 100;
 const COPIES_AT_ONCE = 8;
 
-const blocksShape = s.object({ accounts: s.list(s.id, BLOCKS_MAX) });
+const ids = s.list(s.id, BLOCKS_PER_PAGE);
+const pageShape = s.object({ accounts: ids, incomplete: s.optional(ids), next: s.optional(s.id) });
+
+/** Reads all pages of the account's blocks at one home. */
+export async function allBlocks(get: <T>(call: Call, shape: s.Shape<T>) => Promise<T>) {
+  const all = { accounts: [] as string[], incomplete: [] as string[] };
+  let after: string | undefined;
+  for (let pages = 0; pages < PAGES_MAX; pages++) {
+    const call: Call = { path: "/v1/blocks", query: { after }, access: NO_CHAT };
+    const page = await get(call, pageShape);
+    all.accounts.push(...page.accounts);
+    all.incomplete.push(...(page.incomplete ?? []));
+    after = page.next;
+    if (!after) return all;
+  }
+  throw s.malformed("the list of blocks does not end");
+}
 
 const list = async ({ home, closed }: Context) =>
-  (await home.call({ path: "/v1/blocks", access: NO_CHAT, signal: closed }, blocksShape)).accounts;
+  (await allBlocks((call, shape) => home.call({ ...call, signal: closed }, shape))).accounts;
 
 function change({ home }: Context, account: string, blocked: boolean, signal: AbortSignal) {
   const [method, path] = [blocked ? "PUT" : "DELETE", `/v1/blocks/${account}`];

@@ -1,5 +1,6 @@
 // Writes the account's data at all homes into one archive, which lists what it lacks.
 
+import { allBlocks } from "../chats/blocks.ts";
 import type { Names } from "../accounts/names.ts";
 import type { Device, ExportOptions, ExportResult, HomeLimits } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
@@ -199,7 +200,7 @@ class Export {
       );
     }
     await write("blocks", async () => {
-      const blocks = await source.get({ path: "/v1/blocks", access: NO_CHAT }, s.record);
+      const blocks = await allBlocks((call, shape) => source.get(call, shape));
       return { path: `homes/${name}/blocks.json`, parts: [linesOf([blocks])] };
     });
 

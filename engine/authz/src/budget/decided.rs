@@ -2,14 +2,16 @@
 //!
 //! An audit applies the same functions to its own rows, so both count alike.
 
-use super::tables::{self, ExtraBudget, ExtraBudgets};
-use super::{ACCOUNT_BUDGET, Budget, HOME_NODE_BUDGET, HOUR_MS, OVERALL_BUDGET};
+use super::tables::{self, ExtraBudget, ExtraBudgets, Spender};
+use super::{ACCOUNT_BUDGET, BUDGETS, Budget, HOME_NODE_BUDGET, HOUR_MS, OVERALL_BUDGET};
 use crate::officers::{Action, RELEASE_BUDGET_MIN};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId, WallMs};
 
 /// Limit for the buckets of homes' nodes.
 const ROWS_MAX: usize = 4_096;
+/// Buckets of one budget that the status shows.
+const LISTED_MAX: usize = 256;
 
 impl ExtraBudget {
     pub fn budget(&self) -> Budget {
@@ -86,6 +88,22 @@ pub(super) fn shared_budgets(keys_per_hour: Option<u32>) -> [Budget; 2] {
         per_hour,
         ..default
     })
+}
+
+/// Lists the buckets that are not full and belong to no account, each with the tokens it has left.
+pub fn shared_buckets(
+    kv: &dyn KvRead,
+    time_ms: WallMs,
+) -> Result<Vec<(Budget, Spender, u64)>, KvError> {
+    let (decided, mut found) = (shared_budgets(overall_budget(kv)?), Vec::new());
+    for default in BUDGETS {
+        let budget = decided.into_iter().find(|budget| budget.is(default)).unwrap_or(default);
+        for ((_, spender), row) in tables::BUDGET.under(budget.id).rows(kv, LISTED_MAX)? {
+            let left = budget.refilled(row.level, time_ms.saturating_sub(row.time_ms)) / HOUR_MS;
+            found.extend((left < budget.capacity).then_some((budget, spender, left)));
+        }
+    }
+    Ok(found)
 }
 
 /// Sets the overall budget, and fills its buckets, so that a larger one does not look used.

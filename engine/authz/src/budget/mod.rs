@@ -1,9 +1,9 @@
-//! Token buckets in a custodian's replicated state, refilled by entry time.
+//! Token buckets in replicated state, refilled by entry time. `docs/budgets.md` lists them all.
 
 mod decided;
 pub mod tables;
 
-pub use decided::{change_budget, overall_budget, set_overall_budget};
+pub use decided::{change_budget, overall_budget, set_overall_budget, shared_buckets};
 pub use tables::{BucketRow, ExtraBudget, ExtraBudgets, Spender};
 
 use decided::shared_budgets;
@@ -14,6 +14,8 @@ use quorate_core::types::{AccountId, DeviceId, HomeId, NodeId, WallMs};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
     pub name: &'static str,
+    /// What it counts, in the plural.
+    pub unit: &'static str,
     pub capacity: u64,
     pub per_hour: u64,
     id: u8,
@@ -21,73 +23,112 @@ pub struct Budget {
 
 /// Keys that one home abandons. A busy home that loses its leader abandons a few hundred at once.
 pub const ABANDON_BUDGET: Budget =
-    Budget { name: "abandon", capacity: 8192, per_hour: 8192, id: 1 };
-/// Log entries for one home's requests to erase shares that changed nothing.
-pub const ERASE_REFUSAL_BUDGET: Budget =
-    Budget { name: "refused erasures", capacity: 256, per_hour: 64, id: 0x60 };
-/// Deletion statements that one home hands over. A token stands for about 512 bytes of log.
+    Budget { name: "abandon", unit: "keys", capacity: 8192, per_hour: 8192, id: 1 };
+/// Deletion statements that one home hands over: about a million ordinary ones an hour.
 ///
-/// That is a million ordinary deletions, or 2 GiB, an hour. Beyond it, the home has to repeat them
-/// later, so that none is kept without an entry for this reason.
-pub const KEPT_DELETION_BUDGET: Budget =
-    Budget { name: "kept deletions", capacity: 1 << 22, per_hour: 1 << 22, id: 0x65 };
-/// Log entries for the deletions of one account. A token stands for about 512 bytes.
-///
-/// That is about 4,000 ordinary deletions at once, and then 1,000 an hour.
-pub const LOGGED_DELETION_BUDGET: Budget =
-    Budget { name: "logged deletions", capacity: 16_384, per_hour: 4096, id: 0x66 };
+/// Beyond it, the home has to repeat them later, so that none is kept without an entry for this reason.
+pub const KEPT_DELETION_BUDGET: Budget = Budget {
+    name: "kept deletions",
+    unit: "bytes",
+    capacity: 2 << 30,
+    per_hour: 2 << 30,
+    id: 0x65,
+};
+/// Log entries for the deletions of one account: about 4,000 at once, and then 1,000 an hour.
+pub const LOGGED_DELETION_BUDGET: Budget = Budget {
+    name: "logged deletions",
+    unit: "bytes",
+    capacity: 8 << 20,
+    per_hour: 2 << 20,
+    id: 0x66,
+};
 /// Steps of one home's moves. Up to 256 keys take three, so this allows 22 million keys an hour.
 pub const MOVE_BUDGET: Budget =
-    Budget { name: "moves", capacity: 1 << 16, per_hour: 1 << 18, id: 0x80 };
+    Budget { name: "moves", unit: "entries", capacity: 1 << 16, per_hour: 1 << 18, id: 0x80 };
 /// Shredded keys.
-pub const SHRED_BUDGET: Budget = Budget { name: "shred", capacity: 4096, per_hour: 4096, id: 2 };
+pub const SHRED_BUDGET: Budget =
+    Budget { name: "shred", unit: "keys", capacity: 4096, per_hour: 4096, id: 2 };
 /// Submitted orders, limited so that they cannot fill the store.
-pub const ORDER_BUDGET: Budget = Budget { name: "orders", capacity: 64, per_hour: 64, id: 9 };
+pub const ORDER_BUDGET: Budget =
+    Budget { name: "orders", unit: "entries", capacity: 64, per_hour: 64, id: 9 };
 /// Possession checks: enough for four million keys an hour, but too few for a stolen auditor key to
 /// fill the log.
 pub const POSSESSION_BUDGET: Budget =
-    Budget { name: "possession", capacity: 16_384, per_hour: 16_384, id: 0x50 };
+    Budget { name: "possession", unit: "entries", capacity: 16_384, per_hour: 16_384, id: 0x50 };
 
 /// Entries of one home's register, limited so that they cannot fill the log.
 pub const REGISTER_BUDGET: Budget =
-    Budget { name: "registers", capacity: 1024, per_hour: 256, id: 10 };
+    Budget { name: "registers", unit: "entries", capacity: 1024, per_hour: 256, id: 10 };
 /// Keys released for one account at one home.
 ///
 /// That is two epochs of 1,000 chats at once, then one key in four seconds. This slows down a stolen
 /// device that reads everything. A chat has one home, so more homes open no chat faster.
 pub const ACCOUNT_BUDGET: Budget =
-    Budget { name: "account", capacity: 2048, per_hour: 1024, id: 3 };
+    Budget { name: "account", unit: "keys", capacity: 2048, per_hour: 1024, id: 3 };
 /// Keys released for one account's searches at one home, instead of [`ACCOUNT_BUDGET`].
-pub const SEARCH_BUDGET: Budget = Budget { name: "search", capacity: 8192, per_hour: 1024, id: 6 };
+pub const SEARCH_BUDGET: Budget =
+    Budget { name: "search", unit: "keys", capacity: 8192, per_hour: 1024, id: 6 };
 /// Keys released to one node of a home: a quarter of the overall budget.
 pub const HOME_NODE_BUDGET: Budget =
-    Budget { name: "home node", capacity: 1 << 22, per_hour: 1 << 23, id: 4 };
+    Budget { name: "home node", unit: "keys", capacity: 1 << 22, per_hour: 1 << 23, id: 4 };
 /// Keys released to the restore drills of one home, instead of [`HOME_NODE_BUDGET`].
 pub const DRILL_BUDGET: Budget =
-    Budget { name: "restore drill", capacity: 4096, per_hour: 1024, id: 0x9d };
+    Budget { name: "restore drill", unit: "keys", capacity: 4096, per_hour: 1024, id: 0x9d };
 /// Keys released to one home, unless officers set another number.
 ///
 /// A home chooses its nodes' ids, so only this keeps it from using what other homes need.
 pub const OVERALL_BUDGET: Budget =
-    Budget { name: "overall", capacity: 1 << 24, per_hour: 1 << 25, id: 5 };
+    Budget { name: "overall", unit: "keys", capacity: 1 << 24, per_hour: 1 << 25, id: 5 };
 
-/// Log entries for the refused statements of one account.
+/// Log entries for the refused statements of one account, or a home's refused moves or registers.
 pub const REFUSAL_BUDGET: Budget =
-    Budget { name: "refusals", capacity: 32, per_hour: 32, id: 0x20 };
-/// Log entries for the requests of one home that release no share.
-pub const REFUSED_RELEASE_BUDGET: Budget =
-    Budget { name: "refused releases", capacity: 1024, per_hour: 1024, id: 0x6c };
+    Budget { name: "refusals", unit: "entries", capacity: 32, per_hour: 32, id: 0x20 };
+/// Log entries for the requests of one home that release or erase no share.
+///
+/// Releases, drills and erasures have a bucket each, so that one kind cannot hide another.
+pub const REFUSED_REQUEST_BUDGET: Budget =
+    Budget { name: "refused requests", unit: "entries", capacity: 1024, per_hour: 1024, id: 0x6c };
 /// Log entries for the repeated statements of one account.
 pub const REPETITION_BUDGET: Budget = Budget { name: "repetitions", id: 0x21, ..REFUSAL_BUDGET };
 
-/// Storage for the chat statements of one account. A token stands for about 512 bytes.
+/// Storage for the chat statements of one account, and for taking their rights away again.
 pub const STATEMENT_BUDGET: Budget =
-    Budget { name: "statement", capacity: 3 << 18, per_hour: 2048, id: 0x22 };
+    Budget { name: "statement", unit: "bytes", capacity: 2 << 30, per_hour: 6 << 20, id: 0x22 };
 /// The part of [`STATEMENT_BUDGET`] that is left when an honest home stops.
 ///
 /// Buckets differ a little between custodians. A statement that only some of them accept would
 /// block its chat's chain, and with it the next removal.
-pub const STATEMENT_RESERVE: u64 = 1 << 18;
+pub const STATEMENT_RESERVE: u64 = 512 << 20;
+
+/// The default of what one account may make a home's shard store: see `quorate_home::quota`.
+pub const QUOTA: Budget = quota(16 << 30);
+
+/// Returns a quota of this size. It refills in 30 days.
+pub const fn quota(bytes: u64) -> Budget {
+    Budget { name: "quota", unit: "bytes", capacity: bytes, per_hour: bytes / (30 * 24), id: 0 }
+}
+
+/// Every budget, with its default numbers.
+pub const BUDGETS: [Budget; 18] = [
+    QUOTA,
+    STATEMENT_BUDGET,
+    LOGGED_DELETION_BUDGET,
+    KEPT_DELETION_BUDGET,
+    ACCOUNT_BUDGET,
+    SEARCH_BUDGET,
+    HOME_NODE_BUDGET,
+    DRILL_BUDGET,
+    OVERALL_BUDGET,
+    ABANDON_BUDGET,
+    SHRED_BUDGET,
+    MOVE_BUDGET,
+    ORDER_BUDGET,
+    POSSESSION_BUDGET,
+    REGISTER_BUDGET,
+    REFUSAL_BUDGET,
+    REPETITION_BUDGET,
+    REFUSED_REQUEST_BUDGET,
+];
 
 pub const HOUR_MS: u64 = 60 * 60 * 1000;
 
@@ -356,6 +397,26 @@ mod tests {
     fn open(kv: &MemKv, time_ms: WallMs, account: u8, node: NodeId) -> ReleaseBudget {
         let home = HomeId::new("ae").unwrap();
         ReleaseBudget::open(kv, time_ms, &AccountId([account; 32]), &home, node).unwrap()
+    }
+
+    #[test]
+    fn the_page_of_budgets_has_each_with_its_numbers() {
+        let page = include_str!("../../../../docs/budgets.md");
+        let declared = include_str!("mod.rs")
+            .lines()
+            .filter(|line| line.starts_with("pub const") && line.contains(": Budget ="));
+        assert_eq!(declared.count(), BUDGETS.len(), "add the new budget to BUDGETS");
+        for budget in BUDGETS {
+            let [capacity, per_hour] =
+                [budget.capacity, budget.per_hour].map(|n| match budget.unit {
+                    "bytes" if n >= 1 << 30 => format!("{} GiB", n >> 30),
+                    "bytes" => format!("{} MiB", n >> 20),
+                    _ => n.to_string(),
+                });
+            let line =
+                page.lines().find(|line| line.starts_with(&format!("| `{}` |", budget.name)));
+            assert!(line.unwrap().contains(&format!("| {capacity} | {per_hour} |")), "{budget:?}");
+        }
     }
 
     #[test]

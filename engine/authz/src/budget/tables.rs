@@ -10,7 +10,8 @@ pub const ACCOUNT_BUCKET: Table<(AccountId, u8), BucketRow> = Table::new(0x1c, "
 pub const READER_BUCKET: Table<(AccountId, HomeId, u8), BucketRow> =
     Table::new(0x2f, "reader-budget");
 pub const RELEASE_BUDGET: Table<(), u32> = Table::new(0x1d, "release-budget");
-pub const EXTRA_BUDGET: Table<AccountId, ExtraBudgets> = Table::new(0x1e, "extra-budget");
+pub const EXTRA_BUDGET: Table<AccountId, ExtraBudgets> =
+    Table::new(0x1e, "extra-budget").up_to(64 << 10);
 
 /// Whose bucket of a [`Budget`](super::Budget) pays.
 #[derive(Clone, Debug)]
@@ -28,6 +29,24 @@ pub enum Spender {
     Register(HomeId),
     /// The releases for an account at one home.
     Reader(AccountId, HomeId),
+    /// A home's requests to erase shares.
+    Erasures(HomeId),
+}
+
+impl std::fmt::Display for Spender {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Anybody => write!(f, "all callers"),
+            Self::Account(account) => write!(f, "account {account}"),
+            Self::Home(home) => write!(f, "home {home}"),
+            Self::HomeNode(home, node) => write!(f, "node {node} of home {home}"),
+            Self::Drills(home) => write!(f, "the drills of home {home}"),
+            Self::Moves(home) => write!(f, "the moves of home {home}"),
+            Self::Register(home) => write!(f, "the register of home {home}"),
+            Self::Reader(account, home) => write!(f, "account {account} at home {home}"),
+            Self::Erasures(home) => write!(f, "the erasures of home {home}"),
+        }
+    }
 }
 
 quorate_core::key_part! {
@@ -40,6 +59,7 @@ quorate_core::key_part! {
         Moves(home) = 5,
         Register(home) = 6,
         Reader(account, home) = 7,
+        Erasures(home) = 8,
     }
 }
 

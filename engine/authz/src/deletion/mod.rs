@@ -32,6 +32,8 @@ pub const DELETION_EPOCHS_MAX: usize = 256;
 pub const DELETION_OBJECTS_MAX: usize = 32;
 /// Keeps the payload within the size limit of an envelope.
 pub const DELETION_MESSAGES_MAX: usize = 512;
+/// The payload of a cancellation, or of a deletion without the items of its lists.
+const FIELDS_BYTES_MAX: usize = 768;
 /// Maximum releases of one epoch under one mandate, per custodian.
 pub const MANDATE_RELEASES_MAX: usize = 8;
 /// How long after its date a statement releases keys.
@@ -151,6 +153,14 @@ impl Deletion {
         }
     }
 
+    /// Allows a space after each separator, but no padding, which every custodian would store.
+    fn payload_bytes_max(&self) -> usize {
+        let numbers =
+            self.messages.iter().copied().chain(self.epochs.iter().map(|n| u64::from(*n)));
+        let digits: usize = numbers.map(|n| n.max(1).ilog10() as usize + "0, ".len()).sum();
+        FIELDS_BYTES_MAX + digits + self.objects.len() * (2 * BlobId::LEN + "\"\", ".len())
+    }
+
     fn check(&self) -> Result<(), MandateRefusal> {
         use DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
         let (messages, objects) = (!self.messages.is_empty(), !self.objects.is_empty());
@@ -232,6 +242,7 @@ impl Mandate {
         let form = |_| MandateRefusal::Form;
         let deletion: Deletion = envelope.read("deletion statement").map_err(form)?;
         deletion.check()?;
+        require(envelope.payload.len() <= deletion.payload_bytes_max(), MandateRefusal::Form)?;
         Ok(Self { deletion, envelope: envelope.clone(), proven_signer: None })
     }
 

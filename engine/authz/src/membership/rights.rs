@@ -63,7 +63,9 @@ impl ChatKind {
             ChatAction::Write => require(is_admin || *self != Self::Channel, ChatRefusal::ReadOnly),
             ChatAction::Edit { own: true } => self.permits(role, ChatAction::Write),
             ChatAction::Edit { own: false } => Err(ChatRefusal::NotAuthor),
-            ChatAction::Administer => require(is_admin, ChatRefusal::NotAdmin),
+            ChatAction::WriteProfile | ChatAction::Administer => {
+                require(is_admin, ChatRefusal::NotAdmin)
+            }
         }
     }
 }
@@ -75,7 +77,9 @@ pub enum ChatAction {
     Write,
     /// Replace a message. `own` says whether the acting account wrote it.
     Edit { own: bool },
-    /// Write the profile, or list the invites or removed texts.
+    /// Write the chat's profile.
+    WriteProfile,
+    /// Change bans, or list the invites or removed texts.
     Administer,
 }
 
@@ -115,6 +119,8 @@ pub enum ChatRefusal {
     TakenDown,
     #[error("an admin cannot be banned")]
     BanOfAdmin,
+    #[error("the account's quota for messages and files is too small or used up")]
+    QuotaExhausted,
 }
 
 impl ChatRefusal {
@@ -134,6 +140,9 @@ impl ChatRefusal {
             Self::Blocked => "only they can end the block; you can still read, delete and leave",
             Self::TakenDown => {
                 "ask the home's operator; you can still delete messages by their ids, clear or delete the chat, and leave it"
+            }
+            Self::QuotaExhausted => {
+                "wait, because it refills evenly over 30 days, or ask the home's operator to raise it; you can still read, delete and leave"
             }
             Self::BanOfAdmin => {
                 "make them a member with `quorate chat role` first; in a dialogue, use `quorate account block`"

@@ -63,7 +63,7 @@ pub struct ChatStatement {
 impl ChatStatement {
     /// Whether the signer's statement budget pays for it. `envelope` contains this statement.
     ///
-    /// Taking a right away is free. That is bounded, because somebody paid for giving the right.
+    /// Taking a right away is free. The statement that gave the right has paid for that.
     pub fn is_charged(&self, envelope: &Envelope) -> bool {
         let promotes = matches!(self.change, ChatChange::SetRole { role: Role::Admin, .. });
         let is_padded =
@@ -139,6 +139,19 @@ impl ChatChange {
             | ChatChange::Join { .. }
             | ChatChange::SetTimer { .. }
             | ChatChange::SetPublic { public: true } => false,
+        }
+    }
+
+    /// Counts the rights that the change gives, and that a free statement can each take away.
+    pub fn rights_given(&self) -> usize {
+        use ChatChange::*;
+        match self {
+            Add { role, .. } => 1 + usize::from(*role == Role::Admin),
+            AddMany { accounts, .. } => accounts.len(),
+            AddBot { .. } | Invite { .. } | Join { .. } => 1,
+            SetRole { role, .. } => usize::from(*role == Role::Admin),
+            SetPublic { public } => usize::from(*public),
+            Remove { .. } | Leave | RevokeInvite { .. } | SetTimer { .. } | AllowSubscribers => 0,
         }
     }
 

@@ -121,7 +121,8 @@ impl ClosureTables {
         kv: &mut dyn Kv,
         chat: &ChatId,
     ) -> Result<Option<(u64, AccountId)>, KvError> {
-        while let Some(((_, rank, account), _)) = self.ranks.under(chat).first(kv)? {
+        let mut ranks = self.ranks.under(chat);
+        while let Some(((_, rank, account), _)) = ranks.next_page(kv, 1)?.pop() {
             if !self.is_closed(kv, &account)? {
                 return Ok(Some((rank, account)));
             }

@@ -32,6 +32,10 @@ type RowMap<'a> = BTreeMap<SortKey<'a>, Option<Vec<u8>>>;
 pub struct Rows(RowMap<'static>);
 
 impl Rows {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

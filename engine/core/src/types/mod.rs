@@ -12,6 +12,7 @@ pub mod purpose;
 pub mod secret;
 pub mod structure;
 pub mod table;
+pub mod transaction;
 
 pub use checkpoint::CheckpointRef;
 pub use ids::{

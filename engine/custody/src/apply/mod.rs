@@ -37,9 +37,10 @@ use quorate_authz::budget::{Budget, Spender};
 use quorate_authz::grant::{Grant, KnownGrants, NoGrantCache};
 use quorate_authz::officers::{COOL_OFF_MS_MIN, Floor};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
-use quorate_core::types::kv::{Kv, KvError};
+use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::table::TableId;
+use quorate_core::types::transaction::Transaction;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyId, PolicyId, WallMs,
 };
@@ -49,7 +50,6 @@ use quorate_log::{
 };
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{FreezeScope, KeyRef};
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -113,8 +113,9 @@ impl Machine for Custody {
                 return Ok(ApplyReply::Undecodable { reason }.encode());
             }
         };
-        let (log, written) = (Log::load(kv)?, Cell::new(Written::default()));
-        let mut metered = MeteredKv { kv, written: &written };
+        let log = Log::load(kv)?;
+        let kv = Transaction::new(kv, &tables::ROW_LIMITS);
+        let mut metered = MeteredKv { kv, written: Written::default() };
         let mut run = Run {
             custody: self,
             log,
@@ -129,18 +130,15 @@ impl Machine for Custody {
         let mut applied = Vec::with_capacity(proposal.commands.len());
         for series in proposal.commands.chunk_by(Series::continues) {
             for stamped in series {
-                written.set(Written::before(stamped));
-                let one = run.one(stamped)?;
-                let changes = (written.take(), std::mem::take(&mut run.freed));
-                charge_storage(run.kv, stamped, changes, (run.log.size(), one.entry.time_ms))?;
-                applied.push(one);
-                run.log_ended_waits(&stamped.randomness)?;
+                applied.push(run.apply_or_roll_back(stamped)?);
             }
             run.flush_live()?;
+            run.kv.kv.commit()?;
             run.series = Series::default();
         }
         let Run { log, kv, .. } = run;
         log.save(kv)?;
+        kv.kv.commit()?;
         Ok(ApplyReply::Applied(applied).encode())
     }
 
@@ -152,7 +150,7 @@ impl Machine for Custody {
 /// One raft entry being applied.
 struct Run<'a> {
     custody: &'a Custody,
-    kv: &'a mut dyn Kv,
+    kv: &'a mut MeteredKv<'a>,
     log: Log,
     clock_ms: WallMs,
     /// Changes in the number of live shares by wrapping version.
@@ -210,7 +208,7 @@ struct Draft<'a> {
 
 /// Cuts the reason of a refusal, for the log and the reply.
 ///
-/// A reason can quote hostile input, and an entry that is too large would stop every node.
+/// A reason can quote hostile input, and a refusal must always fit into its entry.
 fn shortened(reason: &str) -> String {
     match reason.floor_char_boundary(REASON_BYTES_MAX) {
         end if end < reason.len() => format!("{}…", &reason[..end]),
@@ -298,7 +296,34 @@ impl Draft<'_> {
 }
 
 impl Run<'_> {
-    fn one(&mut self, stamped: &Stamped) -> Result<Applied, KvError> {
+    /// Applies a command. If a row would be too large, refuses it like one that is over a limit.
+    fn apply_or_roll_back(&mut self, stamped: &Stamped) -> Result<Applied, KvError> {
+        let before = (self.log.clone(), self.live.clone(), self.keys_of_homes.clone());
+        let result = self.apply_and_charge(stamped, stamped.command.within_limits());
+        let exceeded = match self.kv.kv.end(result)? {
+            Ok(applied) => return Ok(applied),
+            Err(exceeded) => exceeded,
+        };
+        (self.log, self.live, self.keys_of_homes) = before;
+        (self.series, self.freed, self.ended_waits) = Default::default();
+        let refused = self.apply_and_charge(stamped, Err(exceeded.to_string()))?;
+        self.kv.kv.commit().map(|()| refused)
+    }
+
+    fn apply_and_charge(
+        &mut self,
+        stamped: &Stamped,
+        fits: Result<(), String>,
+    ) -> Result<Applied, KvError> {
+        self.kv.written = Written::before(stamped);
+        let applied = self.one(stamped, fits)?;
+        let changes = (std::mem::take(&mut self.kv.written), std::mem::take(&mut self.freed));
+        charge_storage(self.kv, stamped, changes, (self.log.size(), applied.entry.time_ms))?;
+        self.log_ended_waits(&stamped.randomness)?;
+        Ok(applied)
+    }
+
+    fn one(&mut self, stamped: &Stamped, fits: Result<(), String>) -> Result<Applied, KvError> {
         let time_ms = self.log.time_for(self.clock_ms);
         let command = &stamped.command;
         if stamped.caller != self.series.served {
@@ -309,11 +334,11 @@ impl Run<'_> {
             self.series.served.clone_from(&stamped.caller);
         }
         if !command.is_logged() {
-            return self.apply_unlogged(stamped, time_ms);
+            return self.apply_unlogged(stamped, fits, time_ms);
         }
         let mut draft =
             self.draft(&stamped.randomness, self.log.size(), time_ms, Event::Invalid {});
-        let mut effect = match command.within_limits() {
+        let mut effect = match fits {
             Err(reason) => draft.refuse(format!("over a limit: {reason}")),
             Ok(()) => match self.refuse_other_home(&mut draft, stamped)? {
                 Some(refused) => refused,

@@ -26,10 +26,11 @@ impl Run<'_> {
     pub(super) fn apply_unlogged(
         &mut self,
         stamped: &Stamped,
+        fits: Result<(), String>,
         time_ms: WallMs,
     ) -> Result<Applied, KvError> {
         let command = &stamped.command;
-        let effect = match (command.within_limits(), command) {
+        let effect = match (fits, command) {
             (Err(reason), _) => Effect::Refused { reason, code: None },
             (Ok(()), Command::Witness(c)) => match self.witness(c, time_ms)? {
                 Ok(checkpoint) => Effect::Witnessed(checkpoint),

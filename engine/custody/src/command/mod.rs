@@ -15,6 +15,7 @@ pub use {keys::*, log::*, shares::*};
 
 use crate::command::trust::{CUSTODIANS_MAX, RecoverOfficers, Unapproved};
 use quorate_authz::chain::Source;
+use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX};
 use quorate_authz::grant::GRANT_BYTES_MAX;
 use quorate_authz::identity::ENTITY_BYTES_MAX;
@@ -186,6 +187,13 @@ pub struct KeepDeletions {
     /// The leader checks that it is approved.
     pub home: HomeId,
     pub statements: Vec<HandedStatement>,
+}
+
+impl KeepDeletions {
+    /// Whether it has only cancellations. No limit refuses them: their deletions paid for them.
+    pub fn only_cancels(&self) -> bool {
+        self.statements.iter().all(|handed| Cancellation::read(&handed.statement).is_ok())
+    }
 }
 
 /// Closes an account for good, if its owner signed that or has been absent for long enough.

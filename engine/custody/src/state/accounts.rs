@@ -22,10 +22,11 @@ use std::collections::BTreeMap;
 /// The feed can name the changes of this many of the newest log entries.
 pub(crate) const ANNOUNCED_ENTRIES: u64 = 1 << 20;
 const CHANGES_PER_FEED_MAX: usize = 4_096;
-// Limits for the row of an account's history. `apply` could not read a row above the codec's 16 MiB.
+// Limits for the row of an account's history. Each leaves room for the more urgent changes.
 const HISTORY_BYTES_MAX: usize = 6 << 20;
+const HISTORY_WITH_RECOVERY_BYTES_MAX: usize = 7 << 20;
 const HISTORY_WITH_CODE_BYTES_MAX: usize = 8 << 20;
-const HISTORY_WITH_REVOCATIONS_BYTES_MAX: usize = 12 << 20;
+const HISTORY_WITH_REVOCATIONS_BYTES_MAX: usize = tables::HISTORY.id.row_bytes_max;
 
 pub fn account_history(kv: &dyn KvRead, id: &AccountId) -> Result<Option<AccountHistory>, KvError> {
     tables::HISTORY.get(kv, id)
@@ -75,6 +76,9 @@ fn check_size(
     let bytes_max = match change {
         _ if source == Source::Vouched => HISTORY_WITH_REVOCATIONS_BYTES_MAX,
         AccountChange::RecoverWithCode { .. } => HISTORY_WITH_CODE_BYTES_MAX,
+        AccountChange::RecoverBegin { .. } | AccountChange::RecoverFinish { .. } => {
+            HISTORY_WITH_RECOVERY_BYTES_MAX
+        }
         _ if change.removes_rights() => HISTORY_WITH_REVOCATIONS_BYTES_MAX,
         _ => HISTORY_BYTES_MAX,
     };

@@ -88,10 +88,8 @@ fn keep_writer(
     number: u64,
     from_epoch: EpochNo,
 ) -> Result<(), KvError> {
-    let mut rights = tables::FORMER_WRITER.get(kv, (chat, account))?.unwrap_or_default();
-    if rights.values().all(|known| from_epoch < *known) {
-        rights.insert(number, from_epoch);
-        tables::FORMER_WRITER.put(kv, (chat, account), &rights)?;
+    if wrote_from(kv, (account, chat))?.is_none_or(|known| from_epoch < known) {
+        tables::FORMER_WRITER.put(kv, (chat, account, number), &from_epoch)?;
     }
     Ok(())
 }
@@ -114,28 +112,13 @@ pub(crate) fn record_change(
     }
 }
 
-/// Forgets that statement `number`, which officers discarded, ended a right to write.
-pub(crate) fn discard_former_writer(
-    kv: &mut dyn Kv,
-    (account, chat): (&AccountId, &ChatId),
-    number: u64,
-) -> Result<(), KvError> {
-    let Some(mut ended) = tables::FORMER_WRITER.get(kv, (chat, account))? else { return Ok(()) };
-    ended.remove(&number);
-    if ended.is_empty() {
-        tables::FORMER_WRITER.delete(kv, (chat, account))
-    } else {
-        tables::FORMER_WRITER.put(kv, (chat, account), &ended)
-    }
-}
-
 /// Returns the first epoch of the account's ended rights to write, or those as a bot.
 pub(crate) fn wrote_from(
     kv: &dyn KvRead,
     (account, chat): (&AccountId, &ChatId),
 ) -> Result<Option<EpochNo>, KvError> {
-    let ended = tables::FORMER_WRITER.get(kv, (chat, account))?;
-    Ok(ended.and_then(|ended| ended.into_values().min()))
+    let last = tables::FORMER_WRITER.under((chat, account)).reverse().first(kv)?;
+    Ok(last.map(|(_, from_epoch)| from_epoch))
 }
 
 /// Returns the highest role that the account lost after `at_ms`, a time by its device's clock.

@@ -2,6 +2,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod allowances;
+pub(crate) mod budget_status;
 pub(crate) mod chains;
 pub(crate) mod charter;
 pub(crate) mod epochs;

@@ -7,7 +7,6 @@ use quorate_core::types::kv::{Kv, KvError, Row};
 use quorate_core::types::table::{Key, KeyPart, Nothing, RowFormat, StartsWith, Table, TableId};
 use quorate_core::types::{AccountId, ChatId, WallMs};
 use quorate_log::FIELDS_KEEP_MS;
-use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
@@ -18,8 +17,8 @@ const ROW_LEAD_MS: u64 = 2 * 24 * 60 * 60 * 1000;
 const PRUNED_PER_INSERT: usize = 2;
 /// Limit for the rows that one table with [`Retention::Year`] has about one subject.
 const ROWS_PER_SUBJECT_MAX: usize = 256;
-/// Limit for the rows that one log entry adds to a table with a [`Dated`] key.
-const ROWS_PER_ENTRY_MAX: usize = KEYS_PER_REQUEST_MAX;
+/// The oldest rows of a table that one command removes.
+const OLDEST_ROWS_MAX: usize = 4096;
 
 /// The most personal thing that a table's rows describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +86,7 @@ where
     R: Expires,
 {
     let expiry =
-        Expiry { listed: None, named: expire_named::<S, K, R>, swept: expire_swept::<K, R> };
+        Expiry { named: expire_named::<S, K, R>, swept: expire_swept::<K, R>, ..Expiry::NOTHING };
     Kept(Retention::Year(expiry), PhantomData)
 }
 
@@ -95,11 +94,7 @@ where
 ///
 /// New rows remove expired ones much earlier. The limit matters only if no new rows come.
 pub(super) const fn a_year_with<K: KeyPart, R>(rows: Table<K, R>) -> Kept<(WallMs, K), Nothing> {
-    let expiry = Expiry {
-        listed: Some(rows.id),
-        named: |kv, ids, _, age| prune_listed::<K>(kv, ids, age),
-        swept: |kv, ids, _, age| prune_listed::<K>(kv, ids, age),
-    };
+    let expiry = Expiry { listed: Some(rows.id), oldest: prune_listed::<K>, ..Expiry::NOTHING };
     Kept(Retention::Year(expiry), PhantomData)
 }
 
@@ -107,11 +102,7 @@ pub(super) const fn a_year_with<K: KeyPart, R>(rows: Table<K, R>) -> Kept<(WallM
 ///
 /// Every command that adds such a row must have a log entry.
 pub(super) const fn a_year_in_order<K: Dated, R>() -> Kept<K, R> {
-    let expiry = Expiry {
-        listed: None,
-        named: |kv, ids, _, age| prune_oldest::<K>(kv, ids, age),
-        swept: |kv, ids, _, age| prune_oldest::<K>(kv, ids, age),
-    };
+    let expiry = Expiry { oldest: prune_oldest::<K>, ..Expiry::NOTHING };
     Kept(Retention::Year(expiry), PhantomData)
 }
 
@@ -181,9 +172,27 @@ pub struct Expiry {
     listed: Option<TableId>,
     named: fn(&mut dyn Kv, TableIds, &Named, Age) -> Result<(), KvError>,
     swept: fn(&mut dyn Kv, TableIds, Row, Age) -> Result<(), KvError>,
+    oldest: fn(&mut dyn Kv, TableIds, Age) -> Result<usize, KvError>,
 }
 
 impl Expiry {
+    const NOTHING: Self = Self {
+        listed: None,
+        named: |_, _, _, _| Ok(()),
+        swept: |_, _, _, _| Ok(()),
+        oldest: |_, _, _| Ok(0),
+    };
+
+    /// Removes old rows from the start of a table that is ordered by date. Returns whether none is left.
+    pub(crate) fn forget_oldest(
+        &self,
+        kv: &mut dyn Kv,
+        table: TableId,
+        age: Age,
+    ) -> Result<bool, KvError> {
+        Ok((self.oldest)(kv, (table, self.listed), age)? < OLDEST_ROWS_MAX)
+    }
+
     /// Removes the old rows of `table` about the subjects of an expiring log entry.
     pub(crate) fn forget_named(
         &self,
@@ -246,17 +255,16 @@ fn prune_listed<K: KeyPart>(
     kv: &mut dyn Kv,
     (index, listed): TableIds,
     age: Age,
-) -> Result<(), KvError> {
+) -> Result<usize, KvError> {
     let rows = typed::<K, Nothing>(listed.expect("`a_year_with` names the listed table"));
-    prune(kv, rows, typed(index), age.limit_ms())
+    remove_listed(kv, (rows, typed(index)), age.limit_ms(), OLDEST_ROWS_MAX)
 }
 
-fn prune_oldest<K: Dated>(kv: &mut dyn Kv, (id, _): TableIds, age: Age) -> Result<(), KvError> {
+fn prune_oldest<K: Dated>(kv: &mut dyn Kv, (id, _): TableIds, age: Age) -> Result<usize, KvError> {
     let table = typed::<K, Nothing>(id);
-    for key in table.all().before::<u64>(K::first_kept(age)).keys(kv, ROWS_PER_ENTRY_MAX)? {
-        table.delete(kv, &key)?;
-    }
-    Ok(())
+    let old = table.all().before::<u64>(K::first_kept(age)).keys(kv, OLDEST_ROWS_MAX)?;
+    old.iter().try_for_each(|key| table.delete(kv, key))?;
+    Ok(old.len())
 }
 
 /// Lists the keys of another table by a time, so that [`prune`] finds the old ones.
@@ -279,11 +287,20 @@ pub(crate) fn prune_some<K: KeyPart, R: RowFormat>(
     index: TimeIndex<K>,
     end_ms: WallMs,
 ) -> Result<bool, KvError> {
-    let expired = index.all().before::<WallMs>(end_ms).keys(kv, PRUNED_PER_INSERT)?;
-    let is_all = expired.len() < PRUNED_PER_INSERT;
-    for listed in expired {
+    Ok(remove_listed(kv, (rows, index), end_ms, PRUNED_PER_INSERT)? < PRUNED_PER_INSERT)
+}
+
+/// Removes up to `limit` rows that `index` lists before `end_ms`, and returns their number.
+pub(crate) fn remove_listed<K: KeyPart, R: RowFormat>(
+    kv: &mut dyn Kv,
+    (rows, index): (Table<K, R>, TimeIndex<K>),
+    end_ms: WallMs,
+    limit: usize,
+) -> Result<usize, KvError> {
+    let expired = index.all().before::<WallMs>(end_ms).keys(kv, limit)?;
+    for listed in &expired {
         rows.delete(kv, &listed.1)?;
-        index.delete(kv, &listed)?;
+        index.delete(kv, listed)?;
     }
-    Ok(is_all)
+    Ok(expired.len())
 }

@@ -490,11 +490,6 @@ impl Expires for FormerRoles {
     }
 }
 
-/// The number of a statement that ended a right to write → the first epoch of that right.
-///
-/// Only a lower epoch is added. The rows stay as long as the chat's chain, which says the same.
-pub(crate) type FormerWriter = BTreeMap<u64, EpochNo>;
-
 /// The custodians of a policy that the officers declared lost.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct LossDeclaration {

@@ -15,10 +15,10 @@ use crate::state::{chains, epochs, tables};
 use quorate_authz::budget::HOUR_MS;
 use quorate_authz::membership::ChatPayload;
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
+use quorate_core::types::transaction::Transaction;
 use quorate_core::types::{HomeId, WallMs};
 use quorate_log::archive::BUNDLE_ENTRIES;
 use quorate_log::{DISCLOSED_FIELDS, ENTRIES, NODES, archived_until};
-use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// By default, a home's rows may take this fraction of the disk. Files are twice as large as rows.
@@ -186,6 +186,7 @@ fn at_limit(
         Command::Takeover(_) if now_ms < taken_over_ms(kv, home)? + TAKEOVER_EVERY_MS => {
             AtLimit::Rationed
         }
+        Command::KeepDeletions(c) if c.only_cancels() => AtLimit::Served,
         Command::Abandon(_) | Command::KeepDeletions(_) | Command::Move(_) => AtLimit::Rationed,
         _ => AtLimit::Served,
     })
@@ -288,8 +289,8 @@ fn pay(
 
 /// Counts the bytes of all rows that are written, so that no table can be forgotten.
 pub(crate) struct MeteredKv<'a> {
-    pub(crate) kv: &'a mut dyn Kv,
-    pub(crate) written: &'a Cell<Written>,
+    pub(crate) kv: Transaction<'a>,
+    pub(crate) written: Written,
 }
 
 impl KvRead for MeteredKv<'_> {
@@ -310,7 +311,7 @@ impl KvRead for MeteredKv<'_> {
 
 impl Kv for MeteredKv<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), KvError> {
-        let mut written = self.written.get();
+        let written = &mut self.written;
         let is_log = ENTRIES.holds(key) || DISCLOSED_FIELDS.holds(key);
         let may_replace = written.is_net && !is_log && !written.is_new(key);
         let old = if may_replace { self.kv.get(key)? } else { None };
@@ -320,7 +321,6 @@ impl Kv for MeteredKv<'_> {
         if is_log {
             written.log_bytes += added as u64;
         }
-        self.written.set(written);
         self.kv.put(key, value)
     }
 
@@ -337,13 +337,13 @@ mod tests {
     #[test]
     fn a_replaced_row_costs_its_growth_and_a_removed_one_earns_nothing() {
         let (mut store, key) = (MemKv::default(), [tables::TOMBSTONE.id.number, 1]);
-        let written = Cell::new(Written { is_net: true, ..Written::default() });
-        let mut kv = MeteredKv { kv: &mut store, written: &written };
+        let written = Written { is_net: true, ..Written::default() };
+        let mut kv = MeteredKv { kv: Transaction::new(&mut store, &tables::ROW_LIMITS), written };
         for (length, total) in [(10, 12), (10, 12), (15, 17), (1, 17)] {
             kv.put(&key, &vec![0; length]).unwrap();
-            assert_eq!(written.get().bytes, total);
+            assert_eq!(kv.written.bytes, total);
         }
         kv.delete(&key).unwrap();
-        assert_eq!((written.get().bytes, written.get().log_bytes), (17, 0));
+        assert_eq!((kv.written.bytes, kv.written.log_bytes), (17, 0));
     }
 }

@@ -10,24 +10,26 @@ use super::retention::{
 };
 use super::rows::{
     AcceptedErasure, AccountRow, ArchiveRow, AuditedRow, Cancellation, CharterRow, ChatRow,
-    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles,
-    FormerWriter, FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow,
-    KeptDeletionKey, LastRelease, LinkRow, LossDeclaration, LossReport, LostRow, MandateRow,
-    MembershipPeriod, MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow,
-    RequestKey, RequestRow, ShareRow, StorageRow, SweepRow, Tombstone, UnloggedRow, VersionRow,
-    WaitingRow, Withdrawals, WitnessedRow,
+    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles, FreezeKind,
+    FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow, KeptDeletionKey, LastRelease,
+    LinkRow, LossDeclaration, LossReport, LostRow, MandateRow, MembershipPeriod, MoveApproval,
+    PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestKey, RequestRow, ShareRow,
+    StorageRow, SweepRow, Tombstone, UnloggedRow, VersionRow, WaitingRow, Withdrawals,
+    WitnessedRow,
 };
 use crate::command::Move;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::budget::{self, BucketRow, ExtraBudgets, Spender};
 use quorate_authz::chain::ChainId;
-use quorate_authz::envelope::Envelope;
+use quorate_authz::envelope::{ENVELOPE_BYTES_MAX, Envelope};
 use quorate_authz::identity::{AccountHistory, AuthorityRecord};
 use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
 use quorate_authz::officers::{ErasureScope, KeyHash, ProposalId, ProposalState, Roster};
 use quorate_authz::orders::OrderState;
 use quorate_core::crypto::vault::KeyKind;
-use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, Table};
+use quorate_core::types::table::{
+    Nothing, PROGRESS, Progress, ROW_BYTES_MAX, Raw, RawArray, RowLimits, Table,
+};
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CustodianId, EpochNo, HomeId, KeyId, NodeId,
     OfficerId, OrderId, PolicyId, PublicKey, StatementHash, WallMs,
@@ -42,6 +44,9 @@ use std::collections::BTreeSet;
 /// The tables that say who acts as admin after accounts were closed.
 pub const CLOSURES: ClosureTables =
     ClosureTables { members: MEMBER, ranks: MEMBER_RANK, closed: CLOSED, successions: SUCCESSION };
+
+/// The largest row of each table.
+pub static ROW_LIMITS: RowLimits = RowLimits::new(TABLES);
 
 quorate_core::tables! {
     /// Every table of a custodian.
@@ -69,10 +74,11 @@ quorate_core::tables! {
     LOG_PREVIOUS: Table<u64, u64> = quorate_log::PREVIOUS,
         { about: About::Account, kept: until("the disclosed fields of its entry are removed") };
     /// The entry of each account's newest release at each home.
-    pub(crate) LAST_RELEASE: Table<(AccountId, HomeId), LastRelease> = Table::new(0x1f, "last-release"),
+    pub(crate) LAST_RELEASE: Table<(AccountId, HomeId), LastRelease> =
+        Table::new(0x1f, "last-release"),
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// Where the archive is.
-    pub ARCHIVE: Table<(), ArchiveRow> = Table::new(0x09, "log-archive"),
+    pub ARCHIVE: Table<(), ArchiveRow> = Table::new(0x09, "log-archive").up_to(4 << 10),
         { about: About::Custodian, kept: until("the archive is stopped, and all entries are back") };
     /// The first entry that is not archived.
     LOG_ARCHIVED_UNTIL: Table<(), u64> = archive::ARCHIVED_UNTIL,
@@ -90,32 +96,35 @@ quorate_core::tables! {
     pub(crate) FIELDS_KEPT: Table<(), u64> = Table::new(0x63, "first-disclosed-field"),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The progress of the search for old rows.
-    pub(crate) SWEEP: Table<(), SweepRow> = Table::new(0x64, "metadata-sweep"),
+    pub(crate) SWEEP: Table<(), SweepRow> = Table::new(0x64, "metadata-sweep").up_to(4 << 10),
         { about: About::Account, kept: until("the rows of all pruned entries have expired") };
     /// The latest signed audit.
-    pub(crate) AUDITED: Table<(), AuditedRow> = Table::new(0x58, "signed-audit"),
+    pub(crate) AUDITED: Table<(), AuditedRow> = Table::new(0x58, "signed-audit").up_to(4 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The latest pruning.
-    pub(crate) PRUNED: Table<(), PrunedRow> = Table::new(0x59, "pruned-entries"),
+    pub(crate) PRUNED: Table<(), PrunedRow> = Table::new(0x59, "pruned-entries").up_to(4 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The newest recorded checkpoint of each peer.
-    pub(crate) WITNESSED: Table<CustodianId, WitnessedRow> = Table::new(0x41, "witnessed-checkpoint"),
+    pub(crate) WITNESSED: Table<CustodianId, WitnessedRow> =
+        Table::new(0x41, "witnessed-checkpoint").up_to(256 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// This log's newest cosigned checkpoint.
-    pub(crate) COSIGNED: Table<(), CosignedRow> = Table::new(0x42, "cosigned-checkpoint"),
+    pub(crate) COSIGNED: Table<(), CosignedRow> =
+        Table::new(0x42, "cosigned-checkpoint").up_to(256 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The checkpoints that this log lost in rollbacks.
-    pub(crate) LOST: Table<(), LostRow> = Table::new(0x43, "lost-checkpoints"),
+    pub(crate) LOST: Table<(), LostRow> = Table::new(0x43, "lost-checkpoints").up_to(64 << 10),
         { about: About::Custodian,
           kept: for_ever("it outdates permissions that were signed before a rollback") };
 
     // Shares
 
     /// This custodian's share of each key.
-    pub SHARE: Table<KeyId, ShareRow> = Table::new(0x10, "share").migrated_by_simulated_version(),
+    pub SHARE: Table<KeyId, ShareRow> =
+        Table::new(0x10, "share").up_to(256 << 10).migrated_by_simulated_version(),
         { about: About::Chat, kept: until("the share is destroyed") };
     /// The keys that were destroyed or moved away.
-    pub TOMBSTONE: Table<KeyId, Tombstone> = Table::new(0x11, "tombstone"),
+    pub TOMBSTONE: Table<KeyId, Tombstone> = Table::new(0x11, "tombstone").up_to(256 << 10),
         { about: About::Chat, kept: for_ever("a destroyed key must never be stored again") };
     /// When each share with an expiry or a pending erasure is due.
     pub(crate) EXPIRY: TimeIndex<KeyId> = Table::new(0x12, "expiry"),
@@ -138,20 +147,21 @@ quorate_core::tables! {
         { about: About::Home, kept: for_ever("an archived bundle can come back") };
     /// The epochs that were exempted from a chat's timer.
     pub(crate) EXEMPTIONS: Table<(ChatId, HomeId), Exemptions> =
-        Table::new(0xc9, "timer-exemptions"),
+        Table::new(0xc9, "timer-exemptions").up_to(64 << 10),
         { about: About::Chat, kept: for_ever("a home could use an old statement again") };
 
     // Releases
 
     /// The freezes in force.
-    pub(crate) FREEZE: Table<(FreezeKind, FreezeScope), FreezeRow> = Table::new(0x13, "freeze"),
+    pub(crate) FREEZE: Table<(FreezeKind, FreezeScope), FreezeRow> =
+        Table::new(0x13, "freeze").up_to(4 << 10),
         { about: About::Chat, kept: until("the scope is thawed") };
     /// The start and end of long freezes that have ended.
     pub(crate) FROZEN_PERIODS: Table<FreezeScope, Vec<(WallMs, WallMs)>> =
-        Table::new(0xa2, "frozen-periods"),
+        Table::new(0xa2, "frozen-periods").up_to(4 << 10),
         { about: About::Chat, kept: for_ever("a deletion statement does not age during a freeze") };
     /// What each request id of each home is bound to.
-    pub(crate) REQUEST: Table<RequestKey, RequestRow> = Table::new(0x14, "request"),
+    pub(crate) REQUEST: Table<RequestKey, RequestRow> = Table::new(0x14, "request").up_to(4 << 10),
         { about: About::Home, kept: until("its row in `REQUEST_AGE` is removed") };
     /// Requests by their time.
     pub(crate) REQUEST_AGE: TimeIndex<RequestKey> = Table::new(0x15, "request-age"),
@@ -163,7 +173,8 @@ quorate_core::tables! {
     pub(crate) GRANT_AGE: TimeIndex<GrantKey> = Table::new(0x32, "grant-age"),
         { about: About::Account, kept: a_year_with(GRANT) };
     /// The releases under each deletion statement.
-    pub(crate) MANDATE: Table<StatementHash, MandateRow> = Table::new(0x38, "mandate"),
+    pub(crate) MANDATE: Table<StatementHash, MandateRow> =
+        Table::new(0x38, "mandate").up_to(256 << 10),
         { about: About::Chat, kept: until("its row in `MANDATE_AGE` is removed") };
     /// Deletion statements by the end of their releases.
     pub(crate) MANDATE_AGE: TimeIndex<StatementHash> = Table::new(0x39, "mandate-age"),
@@ -203,7 +214,7 @@ quorate_core::tables! {
         { about: About::Key, kept: until("the share is destroyed, or the erasure is cancelled") };
     /// The request for which each share is to be destroyed.
     pub(crate) ACCEPTED_ERASURE: Table<KeyId, AcceptedErasure> =
-        Table::new(0xa0, "accepted-erasure"),
+        Table::new(0xa0, "accepted-erasure").up_to(4 << 10),
         { about: About::Chat, kept: until("the share is destroyed") };
     /// The officers' latest cancellation of erasures in each scope.
     pub(crate) CANCELLATION: Table<ErasureScope, Cancellation> =
@@ -217,18 +228,20 @@ quorate_core::tables! {
     pub(crate) HOLD: Table<ChatId, HoldRow> = Table::new(0x61, "legal-hold"),
         { about: About::Chat, kept: a_year_by::<ChatId, _, _>() };
     /// Each home's budget for erasures.
-    pub(crate) HOME_ERASURES: Table<HomeId, HomeErasures> = Table::new(0xa4, "erasure-budget"),
+    pub(crate) HOME_ERASURES: Table<HomeId, HomeErasures> =
+        Table::new(0xa4, "erasure-budget").up_to(64 << 10),
         { about: About::Home, kept: until("the next one replaces it") };
     /// What each account has used of the homes' budgets for erasures.
     pub(crate) ACCOUNT_ERASURES: Table<AccountId, AccountErasures> =
-        Table::new(0xa6, "account-erasures"),
+        Table::new(0xa6, "account-erasures").up_to(256 << 10),
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// The units that were paid for an epoch's erasures, by hour.
     pub(crate) CHARGED_EPOCH: Table<(u64, ChatId, EpochNo, HomeId), u64> =
         Table::new(0xa5, "charged-epoch"),
         { about: About::Chat, kept: a_year_in_order() };
     /// Deletion statements and cancellations that a restore repeats.
-    pub(crate) KEPT_DELETION: Table<KeptDeletionKey, Envelope> = Table::new(0x65, "kept-deletion"),
+    pub(crate) KEPT_DELETION: Table<KeptDeletionKey, Envelope> =
+        Table::new(0x65, "kept-deletion").up_to(ENVELOPE_BYTES_MAX),
         { about: About::Account, kept: until("the statement expires, after 60 days") };
     /// Kept statements by their expiry.
     pub(crate) KEPT_DELETION_AGE: TimeIndex<KeptDeletionKey> =
@@ -251,20 +264,24 @@ quorate_core::tables! {
     // Moves
 
     /// The approved policies.
-    pub(crate) POLICY: Table<PolicyId, PolicyRow> = Table::new(0x16, "policy"),
+    pub(crate) POLICY: Table<PolicyId, PolicyRow> = Table::new(0x16, "policy").up_to(256 << 10),
         { about: About::Custodian, kept: for_ever("shares and tombstones name their policy") };
     /// The approved moves, by old and new policy.
-    pub(crate) MOVE: Table<(PolicyId, PolicyId), MoveApproval> = Table::new(0x80, "approved-move"),
+    pub(crate) MOVE: Table<(PolicyId, PolicyId), MoveApproval> =
+        Table::new(0x80, "approved-move").up_to(64 << 10),
         { about: About::Custodian,
           kept: for_ever("old shares can be retired long after the approval has ended") };
     /// The custodians of each policy that the officers declared lost.
-    pub(crate) DECLARED_LOST: Table<PolicyId, LossDeclaration> = Table::new(0xd0, "declared-lost"),
+    pub(crate) DECLARED_LOST: Table<PolicyId, LossDeclaration> =
+        Table::new(0xd0, "declared-lost").up_to(64 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The latest report of each old custodian of a move.
-    pub(crate) PEER_FREEZES: Table<CustodianId, FreezeReport> = Table::new(0x81, "peer-freezes"),
+    pub(crate) PEER_FREEZES: Table<CustodianId, FreezeReport> =
+        Table::new(0x81, "peer-freezes").up_to(4 << 20),
         { about: About::Chat, kept: until("the next one replaces it") };
     /// By the hash of a batch: its latest entry, and the command that retires it.
-    pub(crate) HELD_RETIREMENT: Table<[u8; 32], (u64, Move)> = Table::new(0xd8, "held-retirement"),
+    pub(crate) HELD_RETIREMENT: Table<[u8; 32], (u64, Move)> =
+        Table::new(0xd8, "held-retirement").up_to(256 << 10),
         { about: About::Chat, kept: until("no hold delays the retirement any more") };
     /// The batches in which a legal hold kept old shares of a chat.
     pub(crate) HELD_BATCH: Table<(ChatId, [u8; 32]), Nothing> = Table::new(0xd9, "held-batch"),
@@ -273,10 +290,12 @@ quorate_core::tables! {
     // Accounts and chats
 
     /// The state of each account.
-    pub(crate) ACCOUNT: Table<AccountId, AccountRow> = Table::new(0x20, "account"),
+    pub(crate) ACCOUNT: Table<AccountId, AccountRow> =
+        Table::new(0x20, "account").up_to(ROW_BYTES_MAX),
         { about: About::Account, kept: for_ever("it follows from a chain, which stays") };
     /// The statements of each account on all branches, without signatures.
-    pub(crate) HISTORY: Table<AccountId, AccountHistory> = Table::new(0x29, "account-history"),
+    pub(crate) HISTORY: Table<AccountId, AccountHistory> =
+        Table::new(0x29, "account-history").up_to(ROW_BYTES_MAX),
         { about: About::Account, kept: for_ever("it follows from a chain, which stays") };
     /// The accounts with a disputed statement.
     pub(crate) DISPUTED: Table<AccountId, Nothing> = Table::new(0x2d, "disputed-account"),
@@ -316,15 +335,18 @@ quorate_core::tables! {
         { about: About::Account, kept: a_year_by::<(AccountId, ChatId), _, _>() };
     /// The roles that each account has lost.
     pub(crate) FORMER_ROLE: Table<(AccountId, ChatId), FormerRoles> =
-        Table::new(0x62, "former-role"),
+        Table::new(0x62, "former-role").up_to(4 << 10),
         { about: About::Account, kept: a_year_by::<(AccountId, ChatId), _, _>() };
-    /// The rights to write that have ended, and those of bots.
-    pub(crate) FORMER_WRITER: Table<(ChatId, AccountId), FormerWriter> =
+    /// The first epoch of each ended right to write, and of a bot's, by the statement's number.
+    ///
+    /// Only a lower epoch is added, so an account's last row has the lowest.
+    pub(crate) FORMER_WRITER: Table<(ChatId, AccountId, u64), EpochNo> =
         Table::new(0xa3, "former-writer"),
         { about: About::Account,
           kept: for_ever("an author can delete its messages after leaving") };
     /// The signed statements of each chain, in order of arrival.
-    pub(crate) CHAIN: Table<(ChainId, u64), LinkRow> = Table::new(0x25, "statement"),
+    pub(crate) CHAIN: Table<(ChainId, u64), LinkRow> =
+        Table::new(0x25, "statement").up_to(ENVELOPE_BYTES_MAX),
         { about: About::Account, kept: for_ever("peers and clients verify whole chains") };
     /// Each chain, under the entry that recorded its newest statement.
     pub(crate) CHANGED: Table<u64, ChainId> = Table::new(0x28, "changed-chain"),
@@ -336,10 +358,11 @@ quorate_core::tables! {
     pub(crate) RESTRICTED: Table<ChainId, u64> = Table::new(0x4a, "chain-restriction"),
         { about: About::Account, kept: for_ever("it follows from a chain, which stays") };
     /// The forked chats.
-    pub(crate) FORK: Table<ChatId, ForkRow> = Table::new(0x27, "fork"),
+    pub(crate) FORK: Table<ChatId, ForkRow> = Table::new(0x27, "fork").up_to(ENVELOPE_BYTES_MAX),
         { about: About::Account, kept: until("the branch that officers chose is complete") };
     /// The rows as they were before each statement of a chat.
-    pub(crate) CHAT_UNDO: Table<(ChatId, u64), MembershipDelta> = Table::new(0x6c, "chat-undo"),
+    pub(crate) CHAT_UNDO: Table<(ChatId, u64), MembershipDelta> =
+        Table::new(0x6c, "chat-undo").up_to(64 << 10),
         { about: About::Account,
           kept: for_ever("officers can discard old statements, and old epochs need their timer") };
     /// The statement that officers chose for a number.
@@ -349,16 +372,18 @@ quorate_core::tables! {
     pub(crate) SETTLING: Table<ChatId, Nothing> = Table::new(0x6e, "settling-chat"),
         { about: About::Chat, kept: until("the branch that officers chose is complete") };
     /// The newest refused statements of each chat.
-    pub(crate) REFUSED: Table<ChatId, Vec<StatementHash>> = Table::new(0x6f, "refused-statements"),
+    pub(crate) REFUSED: Table<ChatId, Vec<StatementHash>> =
+        Table::new(0x6f, "refused-statements").up_to(4 << 10),
         { about: About::Chat, kept: for_ever("a peer could bring a refused statement back") };
 
     // Officers
 
     /// The officers and their settings.
-    pub ROSTER: Table<(), Roster> = Table::new(0x33, "roster"),
+    pub ROSTER: Table<(), Roster> = Table::new(0x33, "roster").up_to(256 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The proposals. Some name a chat or an account.
-    pub(crate) PROPOSAL: Table<ProposalId, ProposalState> = Table::new(0x34, "proposal"),
+    pub(crate) PROPOSAL: Table<ProposalId, ProposalState> =
+        Table::new(0x34, "proposal").up_to(4 << 20),
         { about: About::Account, kept: for_ever("a proposal must not be submitted twice") };
     /// The undecided proposals by their expiry.
     pub(crate) PROPOSAL_OPEN: TimeIndex<ProposalId> = Table::new(0x37, "open-proposal"),
@@ -368,10 +393,11 @@ quorate_core::tables! {
         { about: About::Custodian,
           kept: for_ever("a decision outdates the proposals that were signed before it") };
     /// The permissions that wait for cosignatures, by entry.
-    pub(crate) WAITING: Table<u64, WaitingRow> = Table::new(0x48, "waiting-permission"),
+    pub(crate) WAITING: Table<u64, WaitingRow> =
+        Table::new(0x48, "waiting-permission").up_to(64 << 10),
         { about: About::Account, kept: until("its entry is cosigned, or it is cancelled") };
     /// The disclosure orders.
-    pub(crate) ORDER: Table<OrderId, OrderState> = Table::new(0x35, "order"),
+    pub(crate) ORDER: Table<OrderId, OrderState> = Table::new(0x35, "order").up_to(4 << 20),
         { about: About::Account, kept: for_ever("an order must not be submitted twice") };
     /// The chats that an order's accounts were in.
     pub(crate) ORDER_CHAT: Table<(OrderId, ChatId), Nothing> = Table::new(0x3b, "order-chat"),
@@ -386,52 +412,56 @@ quorate_core::tables! {
     // Approved parties
 
     /// The revision of the charter that is in effect.
-    pub(crate) CHARTER: Table<(), CharterRow> = Table::new(0xd3, "charter"),
+    pub(crate) CHARTER: Table<(), CharterRow> = Table::new(0xd3, "charter").up_to(256 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The homes, authorities and losses that officers withdrew.
-    pub(crate) WITHDRAWALS: Table<(), Withdrawals> = Table::new(0xd4, "withdrawals"),
+    pub(crate) WITHDRAWALS: Table<(), Withdrawals> = Table::new(0xd4, "withdrawals").up_to(4 << 20),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The entry in which the officers decided to leave the deployment.
     pub(crate) LEFT: Table<(), u64> = Table::new(0xde, "left"),
         { about: About::Custodian, kept: for_ever("a custodian that has left takes no share again") };
     /// The witnesses that each peer's officers have declared lost.
-    pub(crate) PEER_LOSSES: Table<CustodianId, LossReport> = Table::new(0xd5, "peer-losses"),
+    pub(crate) PEER_LOSSES: Table<CustodianId, LossReport> =
+        Table::new(0xd5, "peer-losses").up_to(64 << 10),
         { about: About::Custodian, kept: until("the peer reports none, or is removed") };
     /// The approved homes.
     pub(crate) HOME: Table<HomeId, HomeRow> = Table::new(0x3e, "home"),
         { about: About::Home, kept: until("officers withdraw the home") };
     /// The legal entity that runs each approved home.
-    pub(crate) HOME_ENTITY: Table<HomeId, String> = Table::new(0x26, "home-entity"),
+    pub(crate) HOME_ENTITY: Table<HomeId, String> = Table::new(0x26, "home-entity").up_to(4 << 10),
         { about: About::Home, kept: until("officers withdraw the home") };
     /// The tip of each home's register of metadata disclosures.
     pub(crate) REGISTER: Table<HomeId, RegisterSeen> = Table::new(0x5a, "metadata-register"),
         { about: About::Home, kept: until("the next one replaces it") };
     /// The newest takeovers of each home.
-    pub(crate) TAKEOVER: Table<HomeId, Takeovers> = Table::new(0x98, "takeover"),
+    pub(crate) TAKEOVER: Table<HomeId, Takeovers> = Table::new(0x98, "takeover").up_to(64 << 10),
         { about: About::Home, kept: for_ever("a replaced cluster must never be served again") };
     /// When the latest takeover of each home arrived.
     pub(crate) TAKEOVER_TIME: Table<HomeId, WallMs> = Table::new(0x99, "takeover-time"),
         { about: About::Home, kept: until("the next one replaces it") };
     /// The approved identity authorities.
-    pub(crate) AUTHORITY: Table<AuthorityId, AuthorityRecord> = Table::new(0x21, "authority"),
+    pub(crate) AUTHORITY: Table<AuthorityId, AuthorityRecord> =
+        Table::new(0x21, "authority").up_to(64 << 10),
         { about: About::Custodian, kept: until("officers withdraw the authority") };
     /// The admitted auditors.
-    pub(crate) AUDITOR: Table<AuditorId, Auditor> = Table::new(0x3d, "auditor"),
+    pub(crate) AUDITOR: Table<AuditorId, Auditor> = Table::new(0x3d, "auditor").up_to(64 << 10),
         { about: About::Custodian, kept: until("officers dismiss the auditor") };
     /// The approved peers.
-    pub(crate) CUSTODIANS: Table<(), CustodiansRow> = Table::new(0x3f, "custodians"),
+    pub(crate) CUSTODIANS: Table<(), CustodiansRow> =
+        Table::new(0x3f, "custodians").up_to(64 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
 
     // Nodes and their keys
 
     /// The nodes that vote.
-    pub(crate) VOTERS: Table<(), BTreeSet<NodeId>> = Table::new(0x1b, "voters"),
+    pub(crate) VOTERS: Table<(), BTreeSet<NodeId>> = Table::new(0x1b, "voters").up_to(4 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The latest start of each node.
-    pub(crate) STARTED: Table<NodeId, StartedRow> = Table::new(0x44, "node-start"),
+    pub(crate) STARTED: Table<NodeId, StartedRow> = Table::new(0x44, "node-start").up_to(4 << 10),
         { about: About::Custodian, kept: until("the node no longer votes") };
     /// The versions of the sealing and wrapping keys.
-    pub(crate) VERSION: Table<(KeyKind, u32), VersionRow> = Table::new(0x17, "key-version"),
+    pub(crate) VERSION: Table<(KeyKind, u32), VersionRow> =
+        Table::new(0x17, "key-version").up_to(64 << 10),
         { about: About::Custodian,
           kept: for_ever("the number of a dropped version must not be used again") };
     /// The version that new shares use.
@@ -445,6 +475,6 @@ quorate_core::tables! {
         { about: About::Custodian, kept: until("the node attests a key") };
     /// The approved fingerprints for each name of a key slot.
     pub(crate) APPROVED_SLOT: Table<CustodianId, BTreeSet<KeyHash>> =
-        Table::new(0xd2, "approved-slot"),
+        Table::new(0xd2, "approved-slot").up_to(64 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
 }

@@ -726,7 +726,7 @@ fn the_statement_budget_stops_growth_but_no_removal_and_no_catching_up() {
         signed(SIGN_MEMBERSHIP, &ChatPayload::Genesis(ChatGenesis { public: true, ..first }), &[1]);
     assert!(refused(&w.b.effect(of_chat(second, Source::Client)), "budget"));
 
-    (0..20).rev().for_each(|bit| _ = spend(&mut w, 1 << bit));
+    (0..32).rev().for_each(|bit| _ = spend(&mut w, 1 << bit));
     let sources = [Source::Peer, Source::Client, Source::Vouched];
     for change in [many(), ChatChange::SetRole { account, role: Role::Admin }] {
         assert_eq!(

@@ -44,6 +44,9 @@ pub(super) fn close(cx: &mut Context<'_>, account: &AccountId) -> KvResult<Reply
         table::ACCOUNT.delete(cx.kv, (account, chat))?;
         CLOSURES.update(cx.kv, &chat, account)?;
         end_if_orphaned(cx, &chat)?;
+        if cx.is_step_full() {
+            break;
+        }
     }
     deletions::remove::drop_account_rows(cx, account)?;
     Ok(Reply::Done)

@@ -22,6 +22,7 @@ use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::service::service_id;
 use quorate_core::crypto::message::record_keys::ListItem;
+use quorate_core::types::kv::Kv;
 use quorate_core::types::table::{Declared, level};
 use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs, codec};
 use quorate_protocol::api::register::{BACKUP_GAP_MS, HomeEvent};
@@ -214,7 +215,7 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
         let versions = Declared::find(table::TABLES, &key).and_then(|table| table.id.versions());
         let value = versions.and_then(|versions| versions.upgrade(&value, level)).unwrap_or(value);
         // The backup has the timers of its rows.
-        let kv = cx.kv.without_expiry();
+        let kv = &mut cx.kv.store;
         match is_removed {
             true => kv.delete(&key)?,
             false => kv.put(&key, &value)?,
@@ -341,9 +342,8 @@ fn remove_targets(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
 }
 
 fn remove_damaged(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
-    while let Some((key @ (_, blob, index, tag), _)) =
-        table::SKIPPED_CHUNK.under(chat).first(cx.kv)?
-    {
+    let mut skipped = table::SKIPPED_CHUNK.under(chat);
+    while let Some((key @ (_, blob, index, tag), _)) = skipped.next_page(cx.kv, 1)?.pop() {
         table::SKIPPED_CHUNK.delete(cx.kv, key)?;
         let of = ObjectRef { chat: *chat, blob };
         // Later changes in the backup may have replaced the chunk.
@@ -387,9 +387,8 @@ fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()
             }
         }
     }
-    while let Some((key @ (.., id, revision), _)) =
-        table::UNSEALED.under((chat, epoch)).first(cx.kv)?
-    {
+    let mut texts = table::UNSEALED.under((chat, epoch));
+    while let Some((key @ (.., id, revision), _)) = texts.next_page(cx.kv, 1)?.pop() {
         table::UNSEALED.delete(cx.kv, key)?;
         table::REMOVED_TEXT.delete(cx.kv, (chat, id, revision))?;
     }

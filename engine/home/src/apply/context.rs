@@ -12,7 +12,8 @@ use crate::rows::table;
 use crate::rows::{ChatRow, EpochRow, KvResult, Meta};
 use quorate_core::types::machine::Position;
 use quorate_core::types::table::{AsKey, Key, RowFormat, Table};
-use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs};
+use quorate_core::types::transaction::RowTooLarge;
+use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId, WallMs};
 use quorate_protocol::peer::KeyRef;
 
 pub(super) struct Context<'a> {
@@ -23,6 +24,23 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Stores all changes of `work`, or none if one of its rows is too large.
+    pub fn atomically<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> KvResult<T>,
+    ) -> KvResult<Result<T, RowTooLarge>> {
+        let before = self.meta.clone();
+        let result = work(self);
+        Ok(self.kv.store.end(result)?.inspect_err(|_| self.meta = before))
+    }
+    /// Whether a command that works through a queue must leave the rest to the next one.
+    pub fn is_step_full(&self) -> bool {
+        self.kv.store.is_step_full()
+    }
+    /// Charges an account's quota. The caller decides whether an exhausted one refuses the command.
+    pub fn pay(&mut self, account: &AccountId, bytes: u64) -> KvResult<()> {
+        crate::quota::pay(self.kv, account, bytes, self.now)
+    }
     pub fn chat(&self, chat: &ChatId) -> KvResult<Option<ChatRow>> {
         table::CHAT.get(&*self.kv, chat)
     }

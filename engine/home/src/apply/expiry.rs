@@ -8,21 +8,18 @@ use crate::rows::rules::Expiry;
 use crate::rows::{KvResult, table};
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::{Kv, KvRead, Row};
+use quorate_core::types::transaction::Transaction;
 
 /// The store as one command sees it.
 pub(crate) struct ExpiringKv<'a> {
-    store: &'a mut dyn Kv,
+    /// Writing to it directly starts no timer.
+    pub store: Transaction<'a>,
     now_ms: WallMs,
 }
 
 impl<'a> ExpiringKv<'a> {
     pub fn new(store: &'a mut dyn Kv, now_ms: WallMs) -> Self {
-        Self { store, now_ms }
-    }
-
-    /// Returns the store itself, for rows that have a timer already.
-    pub fn without_expiry(&mut self) -> &mut dyn Kv {
-        self.store
+        Self { store: Transaction::new(store, &table::ROW_LIMITS), now_ms }
     }
 }
 
@@ -40,7 +37,7 @@ impl Kv for ExpiringKv<'_> {
         if let Some(Expiry::AfterCreation { ms }) = table::properties(key).map(|table| table.expiry)
             && self.store.get(key)?.is_none()
         {
-            Timer::Row(key.to_vec()).start(self.store, self.now_ms.saturating_add(ms))?;
+            Timer::Row(key.to_vec()).start(&mut self.store, self.now_ms.saturating_add(ms))?;
         }
         self.store.put(key, value)
     }

@@ -20,6 +20,9 @@ pub(super) fn set(cx: &mut Context<'_>, all: &[NewMark]) -> KvResult<Reply> {
     for new in all {
         let MarkEffect::Moves(old) = marks::effect(cx.kv, new)? else { continue };
         put(cx, new)?;
+        if old.is_none() {
+            cx.pay(&new.account, crate::quota::SMALL_ROW_BYTES)?;
+        }
         if cx.chat(&new.chat)?.is_some_and(|row| row.summary.kind == ChatKind::Channel) {
             let passed = old.unwrap_or(0).max(new.id.saturating_sub(VIEWED_IDS_MAX)) + 1..=new.id;
             passed.for_each(|id| *views.entry((new.chat, id)).or_default() += 1);

@@ -16,6 +16,7 @@ use crate::limits::{
     EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MAX,
     SEALED_BYTES_MAX, WRITE_RECORDS_MAX,
 };
+use crate::quota::DEPOSIT_BYTES;
 use crate::read::{self, shown_record};
 use crate::rows::{
     self, ChatRow, EditRow, IdempotencyRow, KeyList, KvResult, OpenEpoch, RecordRow, records, table,
@@ -68,10 +69,14 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
         }
     }
     // An author has read its own message. With the profile, the creator accepts the chat.
-    let mut last_ids = BTreeMap::new();
-    last_ids.extend(c.records.iter().map(|record| record.account).zip(c.first..));
-    for (account, id) in last_ids {
+    let mut authors = BTreeMap::<_, (u64, u64)>::new();
+    for (id, record) in (c.first..).zip(&c.records) {
+        let (last_id, bytes) = authors.entry(record.account).or_default();
+        (*last_id, *bytes) = (id, *bytes + price(record));
+    }
+    for (account, (id, bytes)) in authors {
         marks::put(cx, &NewMark { chat: c.key.chat, account, id })?;
+        cx.pay(&account, bytes)?;
     }
     let mut results = Vec::with_capacity(c.records.len());
     for (id, (record, key)) in (c.first..).zip(c.records.into_iter().zip(&keys)) {
@@ -151,6 +156,7 @@ pub(super) fn edit_after(
     if let Some(refusal) = first(cx)? {
         return cx.note_refused(&c.key, Some(c.message)).map(|()| refusal);
     }
+    cx.pay(&c.record.account, price(&c.record))?;
     let item = ListItem::Record(c.message, 0);
     table::EPOCH_ITEM.delete(cx.kv, (c.key.chat, old.epoch, item))?;
     table::EPOCH_ITEM.insert(cx.kv, (c.key.chat, epoch, item))?;
@@ -198,6 +204,11 @@ pub(super) fn reseal_profile(cx: &mut Context<'_>, c: ResealProfile) -> KvResult
     count_records(&mut chat, 1);
     cx.put_chat(&id, &chat)?;
     Ok(Reply::Done)
+}
+
+/// Returns the bytes that a record takes from its author's quota.
+fn price(record: &NewRecord) -> u64 {
+    DEPOSIT_BYTES + (record.sealed.len() + 2 * record.idempotency.len()) as u64
 }
 
 /// Returns why these records are invalid regardless of the state.

@@ -1,6 +1,7 @@
 //! A home shard's replicated state machine.
 //!
 //! `apply` is deterministic. It makes every check before its first write, so a command is atomic.
+//! Only the size of a row is checked later, by the command's transaction, which then rolls it back.
 //! A refusal is a [`Reply`], because the command is committed and every node must answer it in the
 //! same way. `Err` means that the store failed or is damaged.
 //!
@@ -83,56 +84,66 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
     let kv = &mut ExpiringKv::new(kv, now);
     let mut cx = Context { kv, at, now, meta: Meta { time_ms: now, ..before } };
     let sealed_under = proposal.command.footprint().sealed_under;
-    let reply = match proposal.command {
-        Command::SetPolicy(c) => moves::set_policy(&mut cx, c)?,
-        Command::Move(c) => moves::step(&mut cx, c)?,
-        Command::CreateChat(c) => members::create_chat(&mut cx, &c)?,
-        Command::ChatStatement(c) => members::advance(&mut cx, &c)?,
-        Command::UndoStatement(c) => members::undo(&mut cx, &c)?,
-        Command::SealSessions(c) => seal_sessions(&mut cx, c)?,
-        Command::EpochIntent(c) => epochs::intent(&mut cx, c)?,
-        Command::EpochAcks(c) => epochs::acks(&mut cx, c)?,
-        Command::Abandon(c) => epochs::abandon(&mut cx, c)?,
-        Command::AbandonAcks(c) => epochs::abandon_acks(&mut cx, &c)?,
-        Command::CloseEpoch(c) => epochs::close(&mut cx, c)?,
-        Command::WriteMessages(c) => messages::write(&mut cx, c)?,
-        Command::ResealProfile(c) => messages::reseal_profile(&mut cx, c)?,
-        Command::Deletion(c) => deletions::step(&mut cx, c)?,
-        Command::Backup(c) => backup::step(&mut cx, c)?,
-        Command::Timer(c) => timers::step(&mut cx, c)?,
-        Command::Journal(c) => receipts::journal(&mut cx, &c)?,
-        Command::Sweep => {
-            cx.meta.sweep_ms = before.sweep_ms.max(proposal.now_ms);
-            sweep::sweep(&mut cx, SWEEP_PER_SWEEP)?;
-            Reply::Done
-        }
-        Command::Service(c) => services::change(&mut cx, c)?,
-        Command::Upload(c) => objects::step(&mut cx, c)?,
-        Command::Prove(c) => receipts::prove(&mut cx, c)?,
-        Command::Register(c) => register::step(&mut cx, c)?,
-        Command::AccountStatement(c) => accounts::assign_number(&mut cx, &c)?,
-        Command::CloseAccount(account) => accounts::close(&mut cx, &account)?,
-        Command::StatementsRelayed(list) => members::note_relayed(&mut cx, &list)?,
-        Command::EndIfOrphaned(chat) => accounts::end_if_orphaned(&mut cx, &chat)?,
-        Command::SetMarks(c) => marks::set(&mut cx, &c)?,
-        Command::Unsubscribe { chat, account } => marks::unsubscribe(&mut cx, &chat, &account)?,
-        Command::Moderation(c) => moderation::step(&mut cx, c)?,
-        Command::SetTimeBack => {
-            cx.meta.time_ms = proposal.now_ms;
-            cx.meta.sweep_ms = before.sweep_ms.min(proposal.now_ms);
-            Reply::Done
-        }
-    };
-    if let (Some(key), Reply::Conflict(_) | Reply::Forbidden(_)) = (sealed_under, &reply) {
+    let reply = cx.atomically(|cx| decide(cx, proposal))?;
+    let reply = reply.unwrap_or_else(|why| Reply::RowTooLarge { reason: why.to_string() });
+    if let (Some(key), Reply::Conflict(_) | Reply::Forbidden(_) | Reply::RowTooLarge { .. }) =
+        (sealed_under, &reply)
+    {
         cx.note_refused(&key, None)?;
+        cx.kv.store.commit()?;
     }
     if at.index.is_multiple_of(SWEEP_EVERY) && !cx.meta.backup.restoring {
-        sweep::sweep(&mut cx, SWEEP_PER_COMMAND)?;
+        // If this is rolled back, so is the next `Sweep`, whose worker reports it.
+        _ = cx.atomically(|cx| sweep::sweep(cx, SWEEP_PER_COMMAND))?;
     }
     if cx.meta != before {
         table::META.put(cx.kv, (), &cx.meta)?;
     }
-    Ok(reply)
+    cx.kv.store.commit().map(|()| reply)
+}
+
+fn decide(cx: &mut Context<'_>, proposal: Proposal) -> KvResult<Reply> {
+    Ok(match proposal.command {
+        Command::SetPolicy(c) => moves::set_policy(cx, c)?,
+        Command::Move(c) => moves::step(cx, c)?,
+        Command::CreateChat(c) => members::create_chat(cx, &c)?,
+        Command::ChatStatement(c) => members::advance(cx, &c)?,
+        Command::UndoStatement(c) => members::undo(cx, &c)?,
+        Command::SealSessions(c) => seal_sessions(cx, c)?,
+        Command::EpochIntent(c) => epochs::intent(cx, c)?,
+        Command::EpochAcks(c) => epochs::acks(cx, c)?,
+        Command::Abandon(c) => epochs::abandon(cx, c)?,
+        Command::AbandonAcks(c) => epochs::abandon_acks(cx, &c)?,
+        Command::CloseEpoch(c) => epochs::close(cx, c)?,
+        Command::WriteMessages(c) => messages::write(cx, c)?,
+        Command::ResealProfile(c) => messages::reseal_profile(cx, c)?,
+        Command::Deletion(c) => deletions::step(cx, c)?,
+        Command::Backup(c) => backup::step(cx, c)?,
+        Command::Timer(c) => timers::step(cx, c)?,
+        Command::Journal(c) => receipts::journal(cx, &c)?,
+        Command::Sweep => {
+            cx.meta.sweep_ms = cx.meta.sweep_ms.max(proposal.now_ms);
+            sweep::sweep(cx, SWEEP_PER_SWEEP)?;
+            Reply::Done
+        }
+        Command::Service(c) => services::change(cx, c)?,
+        Command::Upload(c) => objects::step(cx, c)?,
+        Command::Prove(c) => receipts::prove(cx, c)?,
+        Command::Register(c) => register::step(cx, c)?,
+        Command::AccountStatement(c) => accounts::assign_number(cx, &c)?,
+        Command::CloseAccount(account) => accounts::close(cx, &account)?,
+        Command::StatementsRelayed(list) => members::note_relayed(cx, &list)?,
+        Command::EndIfOrphaned(chat) => accounts::end_if_orphaned(cx, &chat)?,
+        Command::SetMarks(c) => marks::set(cx, &c)?,
+        Command::Unsubscribe { chat, account } => marks::unsubscribe(cx, &chat, &account)?,
+        Command::Moderation(c) => moderation::step(cx, c)?,
+        Command::SetQuota(c) => table::QUOTA_SETTING.put(cx.kv, (), &c).map(|()| Reply::Done)?,
+        Command::SetTimeBack => {
+            cx.meta.time_ms = proposal.now_ms;
+            cx.meta.sweep_ms = cx.meta.sweep_ms.min(proposal.now_ms);
+            Reply::Done
+        }
+    })
 }
 
 fn seal_sessions(cx: &mut Context<'_>, sessions: Vec<SealSession>) -> KvResult<Reply> {

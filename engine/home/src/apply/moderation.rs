@@ -3,14 +3,15 @@
 use crate::apply::context::Context;
 use crate::apply::rights;
 use crate::command::{ModerationStep, Reply};
-use crate::limits::{BANS_MAX, OPERATOR_NAME_BYTES_MAX};
-use crate::moderation::{COUNTED_MS, blocks, exclusion, has_blocked, is_banned, takedown};
+use crate::limits::OPERATOR_NAME_BYTES_MAX;
+use crate::moderation::{COUNTED_MS, exclusion, has_blocked, is_banned, takedown};
+use crate::quota::{self, SMALL_ROW_BYTES};
 use crate::read;
 use crate::rows::table::CLOSURES;
 use crate::rows::{ChatRow, KvResult, TakedownRow, table};
 use quorate_authz::membership::{ChatAction, ChatRefusal, ChatStatement, MembershipDelta};
 use quorate_core::types::{AccountId, ChatId};
-use quorate_protocol::api::moderation::{BLOCKS_MAX, check_reason};
+use quorate_protocol::api::moderation::check_reason;
 use quorate_protocol::code::StatementCode;
 
 pub(super) fn step(cx: &mut Context<'_>, step: ModerationStep) -> KvResult<Reply> {
@@ -43,10 +44,13 @@ fn block(cx: &mut Context<'_>, by: AccountId, account: AccountId) -> KvResult<Re
     {
         return Ok(Reply::Done);
     }
-    if blocks(cx.kv, &by)?.len() >= BLOCKS_MAX {
-        let why = format!("an account can block at most {BLOCKS_MAX} others; unblock one first");
-        return Ok(Reply::invalid(why));
+    // Whoever is in no chat here troubles nobody here. Only such ids can be invented without end.
+    if !table::ACCOUNT.under(account).any(cx.kv)?
+        && let Some(why) = quota::refusal(cx.kv, &by, 0)?
+    {
+        return Ok(Reply::Forbidden(why));
     }
+    cx.pay(&by, SMALL_ROW_BYTES)?;
     table::BLOCK.insert(cx.kv, (by, account))?;
     table::BLOCKED_BY.insert(cx.kv, (account, by))?;
     Ok(Reply::Done)
@@ -75,26 +79,20 @@ fn ban(cx: &mut Context<'_>, chat: ChatId, by: AccountId, account: AccountId) ->
     if CLOSURES.is_closed(cx.kv, &account)? {
         return Ok(Reply::Done);
     }
-    let count = table::BAN_COUNT.get(cx.kv, chat)?.unwrap_or(0);
-    if count >= BANS_MAX {
-        return Ok(Reply::invalid(format!("a chat has at most {BANS_MAX} bans; lift one first")));
+    if !table::MEMBER.contains(cx.kv, (chat, account))?
+        && let Some(why) = quota::refusal(cx.kv, &by, 0)?
+    {
+        return Ok(Reply::Forbidden(why));
     }
+    cx.pay(&by, SMALL_ROW_BYTES)?;
     table::BAN.insert(cx.kv, (chat, account))?;
     table::BANNED_FROM.insert(cx.kv, (account, chat))?;
-    table::BAN_COUNT.put(cx.kv, chat, &(count + 1))?;
     Ok(Reply::Done)
 }
 
 fn unban(cx: &mut Context<'_>, chat: ChatId, account: AccountId) -> KvResult<()> {
     table::BANNED_FROM.delete(cx.kv, (account, chat))?;
-    if !is_banned(cx.kv, &chat, &account)? {
-        return Ok(());
-    }
-    table::BAN.delete(cx.kv, (chat, account))?;
-    match table::BAN_COUNT.get(cx.kv, chat)? {
-        Some(count @ 2..) => table::BAN_COUNT.put(cx.kv, chat, &(count - 1)),
-        _ => table::BAN_COUNT.delete(cx.kv, chat),
-    }
+    table::BAN.delete(cx.kv, (chat, account))
 }
 
 fn take_down(cx: &mut Context<'_>, chat: ChatId, reason: String, by: String) -> KvResult<Reply> {

@@ -11,6 +11,7 @@ use crate::objects::{
     ObjectRef, ObjectRow, Placement, UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_CHAT_MAX,
     UPLOADS_OF_DEVICE_MAX, UploadReply, UploadRow, UploadStep,
 };
+use crate::quota::{self, DEPOSIT_BYTES, SMALL_ROW_BYTES};
 use crate::read;
 use crate::rows::{KvResult, table};
 use quorate_core::crypto::blob::WRAPPED_KEY_LEN;
@@ -55,11 +56,17 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
     if !has_room(cx, &chat_id, &c)? {
         return Ok(Reply::Upload(UploadReply::TooMany));
     }
+    if let Some(why) = quota::refusal(cx.kv, &c.account, c.layout.length())? {
+        return Ok(Reply::Forbidden(why));
+    }
     let deadline = Writing::New(1).deadline(cx.kv, &chat, cx.now)?;
     let epoch = match messages::writable_epoch(cx, &chat, &c.key.key_id, 1, deadline) {
         Ok(open) => open.epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
+    let texts = (c.about.len() + 3 * c.idempotency.len()) as u64;
+    let rows = DEPOSIT_BYTES + texts + SMALL_ROW_BYTES * u64::from(c.layout.chunks());
+    cx.pay(&c.account, c.layout.length() + rows)?;
     let row = UploadRow {
         header: ObjectHeader {
             account: c.account,
@@ -138,7 +145,11 @@ fn stored(cx: &mut Context<'_>, c: &ChunksStored) -> KvResult<Reply> {
     for (index, tag) in &c.chunks {
         match table::CHUNK.get(cx.kv, (c.upload, index))? {
             Some(there) if there == *tag => continue,
-            Some(_) => {}
+            // The file of the replaced version stays for a while.
+            Some(_) => cx.pay(
+                &row.header.account,
+                row.header.layout.chunk_len(*index).unwrap_or(0) as u64,
+            )?,
             None => row.stored += 1,
         }
         table::CHUNK.put(cx.kv, (c.upload, index), tag)?;

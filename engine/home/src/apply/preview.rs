@@ -12,7 +12,7 @@ use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::machine::Position;
 use quorate_core::types::{ChatId, MessageId, Revision, WallMs};
 
-/// Fails at the first write, which a command makes only after all its checks.
+/// Fails if a command stores a change, which a refused one does not.
 struct ReadOnlyKv<'a>(&'a dyn KvRead);
 
 impl KvRead for ReadOnlyKv<'_> {

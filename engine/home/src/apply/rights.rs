@@ -34,12 +34,15 @@ pub fn refusal_in(
 ) -> KvResult<Option<ChatRefusal>> {
     match role_refusal(kv, row, account, action)? {
         None if takedown(kv, &row.summary.chat)?.is_some() => Ok(Some(ChatRefusal::TakenDown)),
-        None => exclusion(kv, row, account),
+        None => match exclusion(kv, row, account)? {
+            None if action != ChatAction::Administer => crate::quota::refusal(kv, account, 0),
+            excluded => Ok(excluded),
+        },
         refused => Ok(refused),
     }
 }
 
-/// Like [`refusal`], but ignores blocks, bans and takedowns, which must not stop a deletion.
+/// Like [`refusal`], but ignores blocks, bans, takedowns and quotas, which stop no deletion.
 pub(super) fn role_refusal(
     kv: &dyn KvRead,
     row: &ChatRow,
@@ -49,7 +52,7 @@ pub(super) fn role_refusal(
     let chat = &row.summary.chat;
     // A bot's role only lets it write.
     let role = read::member(kv, chat, account)?.map(|member| match action {
-        ChatAction::Administer if member.is_bot() => Role::Member,
+        ChatAction::WriteProfile | ChatAction::Administer if member.is_bot() => Role::Member,
         _ => member.role,
     });
     let ending = is_ending(kv, chat)?.then_some(ChatRefusal::BeingDeleted);
@@ -59,7 +62,7 @@ pub(super) fn role_refusal(
 /// Returns the action of writing record `id`. `author` wrote its current revision, if it has one.
 pub fn record_action(id: MessageId, author: Option<AccountId>, writer: &AccountId) -> ChatAction {
     match author {
-        _ if id == 0 => ChatAction::Administer,
+        _ if id == 0 => ChatAction::WriteProfile,
         Some(author) => ChatAction::Edit { own: author == *writer },
         None => ChatAction::Write,
     }

@@ -16,11 +16,12 @@ use quorate_protocol::peer::KeyRef;
 const IDEMPOTENCY_KEYS_MAX: usize = SWEEP_EVERY as usize * WRITE_RECORDS_MAX;
 
 pub(super) fn sweep(cx: &mut Context<'_>, limit: usize) -> KvResult<()> {
+    // First, so that the other rows cannot fill the step.
+    timers::end_due(cx, None, cx.meta.sweep_ms, limit)?;
     idempotency(cx, limit)?;
     sessions(cx, limit)?;
     expired_by_key(cx, limit)?;
     receipts::sweep(cx, limit)?;
-    timers::end_due(cx, None, cx.meta.sweep_ms, limit)?;
     objects::sweep(cx, limit)
 }
 

@@ -86,7 +86,7 @@ pub(super) fn end_due(
 ) -> KvResult<()> {
     let (mut removals, mut bytes) = (BTreeMap::<ChatId, Removal>::new(), 0);
     for (at_ms, timer) in due(cx.kv, chat, now_ms, limit)? {
-        if bytes >= COMMAND_BYTES_MAX {
+        if bytes >= COMMAND_BYTES_MAX || cx.is_step_full() {
             break;
         }
         timer.stop(cx.kv, at_ms)?;

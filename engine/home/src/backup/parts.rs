@@ -8,9 +8,11 @@ use crate::rows::rules::Backup;
 use crate::rows::{KvResult, table};
 use quorate_core::crypto::blob::sealed_chunk_len;
 use quorate_core::types::kv::{KvRead, Row};
+use quorate_core::types::table::KEY_BYTES_MAX;
 use quorate_core::types::{ChatId, codec};
 use quorate_protocol::backup::{
-    BACKUP_VERSION, ChunkInfo, ChunkName, IndexPage, PartInfo, PartRows, REMOVED_ROW,
+    BACKUP_FILE_BYTES_MAX, BACKUP_VERSION, ChunkInfo, ChunkName, IndexPage, PartInfo, PartRows,
+    REMOVED_ROW,
 };
 use quorate_protocol::binary::Binary;
 
@@ -23,6 +25,17 @@ const PAGE_PARTS_MAX: usize = 64;
 const PAGE_ITEMS_MAX: usize = 16_384;
 /// Rows read at once. Each can have a mebibyte.
 const STEP: usize = 32;
+
+// A restore gets each part as base64, in one request. So every row that a shard can store fits.
+const _: () = {
+    let mut tables = table::TABLES;
+    while let [first, others @ ..] = tables {
+        // The half is for the lengths of short rows, and for the signature.
+        let part_bytes = PART_BYTES_MAX * 3 / 2 + KEY_BYTES_MAX + first.id.row_bytes_max;
+        assert!(part_bytes / 3 * 4 < BACKUP_FILE_BYTES_MAX, "a restore could not load this row");
+        tables = others;
+    }
+};
 
 /// Whether a backup has the row with this stored key.
 pub fn is_backed_up(key: &[u8]) -> bool {

@@ -126,3 +126,10 @@ pub fn announced(kv: &dyn KvRead, cursor: &mut Vec<u8>) -> KvResult<Vec<Envelope
     }
     Ok(found.into_iter().map(|(_, statement)| statement).collect())
 }
+
+/// Like [`announced`], but returns only the cancellations.
+pub fn announced_cancellations(kv: &dyn KvRead, cursor: &mut Vec<u8>) -> KvResult<Vec<Envelope>> {
+    let mut statements = announced(kv, cursor)?;
+    statements.retain(|statement| pending::Cancellation::read(statement).is_ok());
+    Ok(statements)
+}

@@ -45,6 +45,8 @@ pub struct Plan {
     pub bytes: usize,
     /// For `me`: the ranges that leave the account's view.
     pub hidden: Vec<(MessageId, MessageId)>,
+    /// For `me`: the ranges that the account or its partner hid earlier, and that this one spans.
+    pub spanned: usize,
     /// For `me`: other members still see some of the messages.
     pub kept_by_others: bool,
     /// How many of the messages and objects other accounts wrote.
@@ -62,7 +64,7 @@ pub enum PlanError {
     #[error("nothing to delete")]
     NotFound,
     #[error(
-        "one statement can delete {DELETED_AT_ONCE_MAX} messages in {DELETION_EPOCHS_MAX} key epochs at most, and {} MiB of your own texts in a group or channel; delete fewer at a time",
+        "one statement can delete {DELETED_AT_ONCE_MAX} messages or hidden ranges in {DELETION_EPOCHS_MAX} key epochs at most, and {} MiB of your own texts in a group or channel; delete fewer at a time",
         COMMAND_BYTES_MAX >> 20
     )]
     TooLarge,
@@ -144,10 +146,12 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
     }
     // These texts are copied to the admin list.
     let are_listed = s.what == DeletionScope::Own && !chat.summary.kind.has_fixed_members();
-    if plan.messages.len() > DELETED_AT_ONCE_MAX || (are_listed && plan.bytes > COMMAND_BYTES_MAX) {
+    if plan.is_too_long() || (are_listed && plan.bytes > COMMAND_BYTES_MAX) {
         return Ok(Err(PlanError::TooLarge));
     }
-    plan.add_copies(kv, s)?;
+    if !plan.add_copies(kv, s)? {
+        return Ok(Err(PlanError::TooLarge));
+    }
     if s.what == DeletionScope::Former && plan.epochs.is_empty() {
         // An admin may replace a profile from before its time, and a statement names an epoch.
         plan.epochs.extend(last);
@@ -156,6 +160,10 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
 }
 
 impl Plan {
+    fn is_too_long(&self) -> bool {
+        self.messages.len().max(self.spanned) > DELETED_AT_ONCE_MAX
+    }
+
     fn add(&mut self, s: &Selection, id: MessageId, row: &RecordHeader) {
         self.messages.push(id);
         self.bytes += row.bytes;
@@ -189,41 +197,58 @@ impl Plan {
             }
             if !hides(kv, &s.chat, &s.account, (first, end - 1))? {
                 self.hidden.push((first, end - 1));
+                let own =
+                    table::HIDDEN.between((s.chat, s.account, first), (s.chat, s.account, end));
+                self.spanned += own.raw(kv, DELETED_AT_ONCE_MAX + 1)?.len();
             }
             let mut at = first;
-            while at < end && self.messages.len() <= DELETED_AT_ONCE_MAX {
+            while at < end && !self.is_too_long() {
                 let hidden_by = |partner: &AccountId| hidden_range(kv, &s.chat, partner, at);
                 let unseen = others.first_unseen(at..end, hidden_by)?;
                 let Range { start: from, end: to } = unseen.unwrap_or(end..end);
                 self.kept_by_others |= !read::headers(kv, &s.chat, at..from, 1)?.is_empty();
                 let step = read::headers(kv, &s.chat, from..to, STEP)?;
+                // A range with messages counts with those.
+                self.spanned += usize::from(from < to && step.is_empty());
                 at = step.get(STEP - 1).map_or(to, |(id, _)| id + 1);
                 step.iter().for_each(|(id, row)| self.add(s, *id, row));
             }
         }
-        Ok(!self.hidden.is_empty() || !self.messages.is_empty())
+        Ok(!self.hidden.is_empty() || !self.messages.is_empty() || self.is_too_long())
     }
 
     /// Adds the epochs of former revisions, and those that may hold refused copies.
-    fn add_copies(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<()> {
+    ///
+    /// Returns false if there are too many to look at.
+    fn add_copies(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<bool> {
         let mut former = BTreeSet::new();
         if s.what == DeletionScope::Former {
             former = std::mem::take(&mut self.epochs);
         }
         // An edit finds older revisions deleted already, but a resealed profile leaves copies.
+        let mut copies = BTreeSet::new();
         for id in self.messages.iter().filter(|id| s.what != DeletionScope::Former || **id == 0) {
-            for epoch in former_epochs(kv, &s.chat, *id)? {
-                if !former.contains(&epoch) && has_old_key(kv, &s.chat, epoch)? {
-                    former.insert(epoch);
-                }
+            copies.extend(former_epochs(kv, &s.chat, *id)?);
+        }
+        if copies.len() > DELETED_AT_ONCE_MAX {
+            return Ok(false);
+        }
+        for epoch in copies {
+            if has_old_key(kv, &s.chat, epoch)? {
+                former.insert(epoch);
             }
         }
         let joined = read::member(kv, &s.chat, &s.account)?.map_or(0, |member| member.from_epoch);
         self.epochs.extend(former.split_off(&joined));
         self.out_of_reach = former;
-        let mut stained = BTreeSet::new();
+        let (mut stained, mut from) = (BTreeSet::new(), joined);
         for epoch in self.epochs.iter().take(DELETION_EPOCHS_MAX) {
-            stained.extend(stained_before(kv, &s.chat, joined, *epoch)?);
+            stained.extend(stained_before(kv, &s.chat, from, *epoch)?);
+            // The search for a later epoch would find nothing new before this one.
+            from = from.max(*epoch);
+            if stained.len() > DELETED_AT_ONCE_MAX && self.messages.len() > 1 {
+                return Ok(false);
+            }
         }
         // However many epochs are stained, a single message must remain deletable.
         let most = EXTRA_EPOCHS_MAX * (self.messages.len() + s.objects.len());
@@ -233,7 +258,7 @@ impl Plan {
             let unnamed = table::UNNAMED_EPOCH.between((s.chat, joined), (s.chat, EpochNo::MAX));
             self.epochs.extend(unnamed.keys(kv, room)?.into_iter().map(|(_, epoch)| epoch));
         }
-        Ok(())
+        Ok(true)
     }
 }
 

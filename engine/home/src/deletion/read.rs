@@ -73,15 +73,31 @@ pub fn page_for<T>(
     shown_page(kv, chat, Some(account), ids, limit, read)
 }
 
-/// Like [`page_for`] with [`read::records`], but returns `None` if many hidden ranges are in the way.
-pub fn short_page_for(
+/// Like [`page_for`], but returns `None` if many hidden ranges are in the way.
+pub fn short_page_for<T>(
     kv: &dyn KvRead,
     chat: &ChatId,
     account: &AccountId,
     ids: Range<MessageId>,
     limit: usize,
-) -> KvResult<Option<Vec<(MessageId, rows::RecordRow)>>> {
-    bounded_page(kv, chat, Some(account), ids, limit, WALKED_RANGES_MAX, read::records)
+    read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
+) -> KvResult<Option<Vec<T>>> {
+    bounded_page(kv, chat, Some(account), ids, limit, WALKED_RANGES_MAX, read)
+}
+
+/// Returns the id at which a page must end, so that it passes a limited number of hidden ranges.
+pub fn end_of_hidden(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    from: MessageId,
+) -> KvResult<MessageId> {
+    const ROWS_MAX: usize = 2048;
+    let own = table::HIDDEN.under((chat, account)).from((chat, account, from));
+    let own = own.keys(kv, ROWS_MAX)?.get(ROWS_MAX - 1).map(|(.., last)| last + 1);
+    let withheld = table::WITHHELD_MESSAGE.under(chat).from((chat, from));
+    let withheld = withheld.values(kv, ROWS_MAX)?.get(ROWS_MAX - 1).map(|last| last + 1);
+    Ok(own.into_iter().chain(withheld).min().unwrap_or(MessageId::MAX))
 }
 
 /// Hidden ranges that one walk over a chat's messages passes.

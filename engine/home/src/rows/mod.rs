@@ -510,3 +510,24 @@ pub struct ProofRow {
     pub hashes: PathHashes,
     pub receipts: Vec<Receipt>,
 }
+
+/// What an account has used of its quota.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaRow {
+    /// Bytes times the milliseconds of an hour, so that refilling by the millisecond loses nothing.
+    pub used: u64,
+    pub time_ms: WallMs,
+}
+
+/// The size of each account's quota, and the accounts without one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaSetting {
+    pub bytes: u64,
+    pub unlimited: Vec<AccountId>,
+}
+
+impl Default for QuotaSetting {
+    fn default() -> Self {
+        Self { bytes: quorate_authz::budget::QUOTA.capacity, unlimited: Vec::new() }
+    }
+}

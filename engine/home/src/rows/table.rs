@@ -6,23 +6,23 @@
 use super::rules::{Backup, Expiry, LogIndex, Owner, Properties, Rules};
 use super::{
     ChatEvent, ChatRow, ClearedRow, EpochRow, IdempotencyKey, IdempotencyRow, Incarnation, KeyList,
-    KeySplitRow, Meta, OutboxRow, PolicyRow, PrecedenceRow, ProofRow, ReceiptKey, RecordHeader,
-    RecordRow, RegisterMarks, RestoreRow, ServiceRow, TakedownRow,
+    KeySplitRow, Meta, OutboxRow, PolicyRow, PrecedenceRow, ProofRow, QuotaRow, QuotaSetting,
+    ReceiptKey, RecordHeader, RecordRow, RegisterMarks, RestoreRow, ServiceRow, TakedownRow,
 };
 use crate::command::RetiredKeyId;
 use crate::deletion::rows::{
-    Deadline, DeletionRow, EndingKeys, EraseQueue, ListPartRow, PendingRow, RekeyRow, RemovedRow,
-    RetiredRow, Timer,
+    Deadline, DeletionId, DeletionRow, EndingKeys, EraseQueue, ListPartRow, PendingRow, RekeyRow,
+    RemovedRow, RetiredRow, Timer,
 };
-use crate::limits::METADATA_MS_MAX;
+use crate::limits::{METADATA_MS_MAX, SEALED_BYTES_MAX};
 use crate::moves::rows::{KeyClass, MoveRow, OldSharesRow};
 use crate::objects::{ObjectRef, ObjectRow, Placement, UploadRow};
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::deletion::pending::PENDING_MS;
-use quorate_authz::envelope::Envelope;
+use quorate_authz::envelope::{ENVELOPE_BYTES_MAX, Envelope};
 use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
 use quorate_core::crypto::message::record_keys::ListItem;
-use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, Table};
+use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, RowLimits, Table};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, NodeId, PolicyId,
     PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
@@ -45,6 +45,11 @@ pub const CLOSURES: ClosureTables = ClosureTables {
 const RECENT_MS: u64 = 7 * 24 * 3600 * 1000;
 /// How long the report of a restore is kept.
 const REPORT_MS: u64 = 30 * 24 * 3600 * 1000;
+
+const RECORD_BYTES_MAX: usize = SEALED_BYTES_MAX + 1024;
+
+/// The largest row of each table.
+pub static ROW_LIMITS: RowLimits = RowLimits::new(TABLES);
 
 /// Returns the declaration of the table that a stored key belongs to. It does not search.
 pub fn properties(key: &[u8]) -> Option<Properties> {
@@ -78,19 +83,19 @@ quorate_core::tables! {
         expiry: Expiry::never(),
     };
     /// Every policy that was ever set.
-    pub POLICY: Table<PolicyId, PolicyRow> = Table::new(0x02, "policy"), {
+    pub POLICY: Table<PolicyId, PolicyRow> = Table::new(0x02, "policy").up_to(256 << 10), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
         expiry: Expiry::never(),
     };
     /// Service credentials, including revoked ones.
-    pub SERVICE: Table<ServiceId, ServiceRow> = Table::new(0x17, "service"), {
+    pub SERVICE: Table<ServiceId, ServiceRow> = Table::new(0x17, "service").up_to(256 << 10), {
         owner: Owner::shard("an operator enrols and revokes it"),
         backup: Backup::included(),
         expiry: Expiry::never(),
     };
     /// The [register](crate::register), by number.
-    pub REGISTER: Table<u64, RegisterEntry> = Table::new(0x43, "register"), {
+    pub REGISTER: Table<u64, RegisterEntry> = Table::new(0x43, "register").up_to(256 << 10), {
         owner: Owner::shard("nobody may change the register"),
         backup: Backup::included(),
         expiry: Expiry::never(),
@@ -126,7 +131,7 @@ quorate_core::tables! {
         expiry: Expiry::custom("`timers::end_due`, when the timer ends"),
     };
     /// Ranges of rows to drop: the first stored key, and the first one after the range.
-    pub GARBAGE: Table<Vec<u8>, Raw> = Table::new(0x67, "garbage"), {
+    pub GARBAGE: Table<Vec<u8>, Raw> = Table::new(0x67, "garbage").up_to(4 << 10), {
         owner: Owner::shard("it drops the rows of deleted chats and closed accounts"),
         backup: Backup::included(),
         expiry: Expiry::never(),
@@ -139,11 +144,12 @@ quorate_core::tables! {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// A chat's chain, by number. The genesis is 0.
-    pub STATEMENT: Table<(ChatId, u64), Envelope> = Table::new(0x13, "statement"), {
+    pub STATEMENT: Table<(ChatId, u64), Envelope> =
+        Table::new(0x13, "statement").up_to(ENVELOPE_BYTES_MAX), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// What reverts a chat's newest statement.
-    pub UNDO: Table<ChatId, MembershipDelta> = Table::new(0x14, "undo"), {
+    pub UNDO: Table<ChatId, MembershipDelta> = Table::new(0x14, "undo").up_to(64 << 10), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// A chat's newest statement, until custodians have answered it.
@@ -193,8 +199,21 @@ quorate_core::tables! {
     };
     /// An account's newest statement that got its number here, with that number.
     pub ACCOUNT_STATEMENT: Table<AccountId, (u64, Envelope)> =
-        Table::new(0x50, "account-statement"), {
+        Table::new(0x50, "account-statement").up_to(ENVELOPE_BYTES_MAX), {
         owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// What each account has used of its [quota](crate::quota). It shows when the account wrote.
+    pub QUOTA: Table<AccountId, QuotaRow> = Table::new(0x52, "quota"), {
+        owner: Owner::account(),
+        backup: Backup::included(),
+        expiry: Expiry::after_ms(METADATA_MS_MAX),
+    };
+    /// The size of the quotas, from the leader's configuration.
+    pub QUOTA_SETTING: Table<(), QuotaSetting> =
+        Table::new(0x53, "quota-setting").up_to(64 << 10), {
+        owner: Owner::shard("an operator sets it"),
+        backup: Backup::omitted(),
+        expiry: Expiry::never(),
     };
     /// The accounts that are closed.
     pub CLOSED_ACCOUNT: Table<AccountId, Nothing> = Table::new(0x78, "closed-account"), {
@@ -213,10 +232,6 @@ quorate_core::tables! {
     pub BANNED_FROM: Table<(AccountId, ChatId), Nothing> = Table::new(0x37, "banned-from"), {
         owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
     };
-    /// The number of a chat's bans.
-    pub BAN_COUNT: Table<ChatId, u32> = Table::new(0x38, "ban-count"), {
-        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
-    };
     /// An account, and one that it has blocked. Every shard has all rows.
     pub BLOCK: Table<(AccountId, AccountId), Nothing> = Table::new(0x39, "block"), {
         owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
@@ -232,7 +247,7 @@ quorate_core::tables! {
         expiry: Expiry::like_receipts(),
     };
     /// The chats that an operator has taken down.
-    pub TAKEDOWN: Table<ChatId, TakedownRow> = Table::new(0x3b, "takedown"), {
+    pub TAKEDOWN: Table<ChatId, TakedownRow> = Table::new(0x3b, "takedown").up_to(4 << 10), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
 
@@ -261,7 +276,7 @@ quorate_core::tables! {
 
     /// Messages and profiles.
     pub RECORD: Table<(ChatId, MessageId), RecordRow> =
-        Table::new(0x04, "record").migrated_by_simulated_version(), {
+        Table::new(0x04, "record").up_to(RECORD_BYTES_MAX).migrated_by_simulated_version(), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// Describes each large record, so that its ciphertext need not be loaded.
@@ -276,7 +291,8 @@ quorate_core::tables! {
         expiry: Expiry::custom("`sweep::idempotency`, after `IDEMPOTENCY_MS_MAX`"),
     };
     /// The idempotency keys that one command wrote. Its log index makes the key unique.
-    pub IDEMPOTENCY_TIME: Table<(WallMs, u64), KeyList> = Table::new(0x0a, "idempotency-time"), {
+    pub IDEMPOTENCY_TIME: Table<(WallMs, u64), KeyList> =
+        Table::new(0x0a, "idempotency-time").up_to(512 << 10), {
         owner: Owner::shard("it is ordered by time, and expires within a week"),
         backup: Backup::included(),
         expiry: Expiry::custom("`sweep::idempotency`, after `IDEMPOTENCY_MS_MAX`"),
@@ -286,7 +302,7 @@ quorate_core::tables! {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// A chat's latest edits and deletions, by number.
-    pub EDIT: Table<(ChatId, u64), ChatEvent> = Table::new(0x40, "edit"), {
+    pub EDIT: Table<(ChatId, u64), ChatEvent> = Table::new(0x40, "edit").up_to(256 << 10), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// When the timer of a message ends.
@@ -305,7 +321,7 @@ quorate_core::tables! {
     // ---- Large objects
 
     /// Uploads in progress.
-    pub UPLOAD: Table<ObjectRef, UploadRow> = Table::new(0x18, "upload"), {
+    pub UPLOAD: Table<ObjectRef, UploadRow> = Table::new(0x18, "upload").up_to(16 << 10), {
         owner: Owner::chat(),
         backup: Backup::included(),
         expiry: Expiry::custom("`objects::sweep`, when the upload expires"),
@@ -329,25 +345,26 @@ quorate_core::tables! {
         expiry: Expiry::never(),
     };
     /// Complete objects.
-    pub OBJECT: Table<ObjectRef, ObjectRow> = Table::new(0x1c, "object"), {
+    pub OBJECT: Table<ObjectRef, ObjectRow> = Table::new(0x1c, "object").up_to(16 << 10), {
         owner: Owner::custom("`remove::remove_object`, which also discards the chunks"),
         backup: Backup::included(),
         expiry: Expiry::never(),
     };
     /// Each object's encrypted manifest.
-    pub MANIFEST: Table<ObjectRef, Raw> = Table::new(0x1d, "manifest"), {
+    pub MANIFEST: Table<ObjectRef, Raw> = Table::new(0x1d, "manifest").up_to(2 << 20), {
         owner: Owner::custom("`remove::remove_object`, which also discards the chunks"),
         backup: Backup::included(),
         expiry: Expiry::never(),
     };
     /// When a seen object is deleted, and its recipient's statement.
-    pub SEEN: Table<ObjectRef, (WallMs, Envelope)> = Table::new(0x82, "seen"), {
+    pub SEEN: Table<ObjectRef, (WallMs, Envelope)> =
+        Table::new(0x82, "seen").up_to(ENVELOPE_BYTES_MAX), {
         owner: Owner::chat(),
         backup: Backup::included(),
         expiry: Expiry::custom("`timers::end_due`, when the timer ends"),
     };
     /// Whether chunks are on the nodes' disks or in a bucket.
-    pub PLACEMENT: Table<(), Placement> = Table::new(0x1e, "placement"), {
+    pub PLACEMENT: Table<(), Placement> = Table::new(0x1e, "placement").up_to(16 << 10), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::omitted(),
         expiry: Expiry::never(),
@@ -356,7 +373,7 @@ quorate_core::tables! {
     // ---- Epochs and their shares
 
     /// Each epoch with the split of its current key.
-    pub EPOCH: Table<(ChatId, EpochNo), EpochRow> = Table::new(0x05, "epoch"), {
+    pub EPOCH: Table<(ChatId, EpochNo), EpochRow> = Table::new(0x05, "epoch").up_to(256 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
         expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
@@ -379,7 +396,7 @@ quorate_core::tables! {
         expiry: Expiry::custom("a timer, a year after the key was retired or abandoned"),
     };
     /// The encapsulations that shares may be sealed under.
-    pub SESSION: Table<SessionId, SealSession> = Table::new(0x07, "session"), {
+    pub SESSION: Table<SessionId, SealSession> = Table::new(0x07, "session").up_to(16 << 10), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
         expiry: Expiry::custom("`sweep::sessions`, when the session expires"),
@@ -391,7 +408,8 @@ quorate_core::tables! {
         expiry: Expiry::custom("`sweep::sessions`, when the session expires"),
     };
     /// Sealed shares that are not delivered yet.
-    pub OUTBOX: Table<(CustodianId, SessionId, KeyId), OutboxRow> = Table::new(0x08, "outbox"), {
+    pub OUTBOX: Table<(CustodianId, SessionId, KeyId), OutboxRow> =
+        Table::new(0x08, "outbox").up_to(64 << 10), {
         owner: Owner::custom("`erasure::retire`, with the key"),
         backup: Backup::included(),
         expiry: Expiry::custom("`sweep::sessions`, when the session expires"),
@@ -413,7 +431,7 @@ quorate_core::tables! {
     // ---- Receipts
 
     /// Custodians' receipts.
-    pub RECEIPT: Table<ReceiptKey, Receipt> = Table::new(0x0b, "receipt"), {
+    pub RECEIPT: Table<ReceiptKey, Receipt> = Table::new(0x0b, "receipt").up_to(4 << 10), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
         expiry: Expiry::like_receipts(),
@@ -425,7 +443,8 @@ quorate_core::tables! {
         expiry: Expiry::like_receipts(),
     };
     /// Inclusion proofs, by the size of their checkpoint and their first entry.
-    pub PROOF: Table<(CustodianId, u64, u64), ProofRow> = Table::new(0x49, "proof"), {
+    pub PROOF: Table<(CustodianId, u64, u64), ProofRow> =
+        Table::new(0x49, "proof").up_to(4 << 20), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
         expiry: Expiry::custom("`receipts::sweep`, after `RECEIPT_MS_MAX`"),
@@ -442,14 +461,20 @@ quorate_core::tables! {
 
     /// Deletion statements, by signer.
     pub DELETION: Table<(ChatId, AccountId, StatementHash), DeletionRow> =
-        Table::new(0x15, "deletion"), {
+        Table::new(0x15, "deletion").up_to(2 << 20), {
         owner: Owner::shard("the proof of a deletion needs it"),
+        backup: Backup::included(),
+        expiry: Expiry::after_ms(METADATA_MS_MAX),
+    };
+    /// The deletions that ended a chat's epochs, by date. A `chat` (1) sorts after each `clear` (0).
+    pub ENDED_BY: Table<(ChatId, u8, WallMs), DeletionId> = Table::new(0x16, "ended-by"), {
+        owner: Owner::shard("keys of a deleted chat can be found later"),
         backup: Backup::included(),
         expiry: Expiry::after_ms(METADATA_MS_MAX),
     };
     /// Statements that repeat one of their signer's deletions, by date.
     pub RETRIED_DELETION: Table<(ChatId, AccountId, WallMs, StatementHash), Envelope> =
-        Table::new(0x6f, "retried-deletion"), {
+        Table::new(0x6f, "retried-deletion").up_to(ENVELOPE_BYTES_MAX), {
         owner: Owner::shard("custodians must still destroy the key"),
         backup: Backup::included(),
         expiry: Expiry::after_ms(METADATA_MS_MAX),
@@ -472,7 +497,7 @@ quorate_core::tables! {
     };
     /// The epochs that hold former or refused revisions of a message.
     pub FORMER_EPOCHS: Table<(ChatId, MessageId), BTreeSet<EpochNo>> =
-        Table::new(0x64, "former-epochs"), {
+        Table::new(0x64, "former-epochs").up_to(4 << 10), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// An epoch's objects, and the records that were edited in it.
@@ -488,10 +513,15 @@ quorate_core::tables! {
 
     /// Pending and cancelled deletions.
     pub PENDING_DELETION: Table<(ChatId, StatementHash), PendingRow> =
-        Table::new(0xa8, "pending-deletion"), {
+        Table::new(0xa8, "pending-deletion").up_to(2 << 20), {
         owner: Owner::shard("a pending deletion continues if its chat ends"),
         backup: Backup::included(),
         expiry: Expiry::after_ms(METADATA_MS_MAX),
+    };
+    /// The accounts of which a deletion was cancelled. Their next pending one needs quota.
+    pub CANCELLED_SIGNER: Table<(ChatId, AccountId), Nothing> =
+        Table::new(0xa4, "cancelled-signer"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::after_ms(METADATA_MS_MAX),
     };
     /// When each pending deletion is due.
     pub PENDING_DUE: Table<(ChatId, WallMs, StatementHash), Nothing> =
@@ -527,7 +557,7 @@ quorate_core::tables! {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::after_ms(PENDING_MS),
     };
     /// Pending deletions and cancellations, which every custodian must get.
-    pub ANNOUNCED: Table<u64, Envelope> = Table::new(0xab, "announced"), {
+    pub ANNOUNCED: Table<u64, Envelope> = Table::new(0xab, "announced").up_to(ENVELOPE_BYTES_MAX), {
         owner: Owner::shard("custodians must get it even if the chat has ended"),
         backup: Backup::included(),
         expiry: Expiry::after_ms(ERASURE_LIFE_MS),
@@ -536,14 +566,15 @@ quorate_core::tables! {
     // ---- The admin list
 
     /// Describes each text that is or was on the list.
-    pub REMOVED: Table<(ChatId, MessageId, Revision), RemovedRow> = Table::new(0x83, "removed"), {
+    pub REMOVED: Table<(ChatId, MessageId, Revision), RemovedRow> =
+        Table::new(0x83, "removed").up_to(4 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
         expiry: Expiry::after_ms(METADATA_MS_MAX),
     };
     /// The texts on the list.
     pub REMOVED_TEXT: Table<(ChatId, MessageId, Revision), RecordRow> =
-        Table::new(0x84, "removed-text"), {
+        Table::new(0x84, "removed-text").up_to(RECORD_BYTES_MAX), {
         owner: Owner::chat(),
         backup: Backup::included(),
         expiry: Expiry::custom("`admin_list::keep` sets a timer"),
@@ -556,7 +587,7 @@ quorate_core::tables! {
         expiry: Expiry::custom("`admin_list::keep` sets a timer"),
     };
     /// The splits of admin keys that are not retired.
-    pub ADMIN_KEY: Table<RetiredKeyId, EpochRow> = Table::new(0x86, "admin-key"), {
+    pub ADMIN_KEY: Table<RetiredKeyId, EpochRow> = Table::new(0x86, "admin-key").up_to(256 << 10), {
         owner: Owner::custom("`admin_list::clear`, which retires the key"),
         backup: Backup::included(),
         expiry: Expiry::custom("`timers::end_due`, when the timer ends"),
@@ -565,7 +596,7 @@ quorate_core::tables! {
     // ---- Replacing and destroying keys
 
     /// The removals from each epoch, and the replacement of its key.
-    pub REKEY: Table<(ChatId, EpochNo), RekeyRow> = Table::new(0x60, "rekey"), {
+    pub REKEY: Table<(ChatId, EpochNo), RekeyRow> = Table::new(0x60, "rekey").up_to(256 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
         expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
@@ -577,13 +608,14 @@ quorate_core::tables! {
         expiry: Expiry::never(),
     };
     /// The parts of each list of record keys, by their last item.
-    pub KEY_LIST: Table<(KeyId, ListItem), ListPartRow> = Table::new(0x63, "key-list"), {
+    pub KEY_LIST: Table<(KeyId, ListItem), ListPartRow> =
+        Table::new(0x63, "key-list").up_to(16 << 10), {
         owner: Owner::custom("`erasure::retire`, with the key"),
         backup: Backup::included(),
         expiry: Expiry::never(),
     };
     /// The keys that custodians must destroy, or have destroyed.
-    pub RETIRED: Table<RetiredKeyId, RetiredRow> = Table::new(0x68, "retired"), {
+    pub RETIRED: Table<RetiredKeyId, RetiredRow> = Table::new(0x68, "retired").up_to(256 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
         expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
@@ -610,13 +642,14 @@ quorate_core::tables! {
     };
     /// Each custodian's latest answer about a retired key.
     pub ERASE_ANSWER: Table<(KeyId, CustodianId), EraseOutcome> =
-        Table::new(0x6b, "erase-answer"), {
+        Table::new(0x6b, "erase-answer").up_to(64 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
         expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
     };
     /// Keys that a lost or replaced cluster split, with the policies that their shares may have.
-    pub ORPHAN: Table<(ChatId, EpochNo, KeyId), Vec<PolicyId>> = Table::new(0xb3, "orphan"), {
+    pub ORPHAN: Table<(ChatId, EpochNo, KeyId), Vec<PolicyId>> =
+        Table::new(0xb3, "orphan").up_to(256 << 10), {
         owner: Owner::shard("custodians must still destroy the key"),
         backup: Backup::included(),
         expiry: Expiry::never(),
@@ -625,7 +658,7 @@ quorate_core::tables! {
     // ---- Moves
 
     /// The latest move.
-    pub MOVE: Table<(), MoveRow> = Table::new(0x90, "move"), {
+    pub MOVE: Table<(), MoveRow> = Table::new(0x90, "move").up_to(2 << 20), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
         expiry: Expiry::never(),
@@ -637,20 +670,22 @@ quorate_core::tables! {
         expiry: Expiry::never(),
     };
     /// Who may still hold old shares of each batch.
-    pub OLD_SHARES: Table<Generation, OldSharesRow> = Table::new(0x92, "old-shares"), {
+    pub OLD_SHARES: Table<Generation, OldSharesRow> =
+        Table::new(0x92, "old-shares").up_to(2 << 20), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
         expiry: Expiry::never(),
     };
     /// The request to destroy a batch's old shares.
-    pub RETIRE_REQUEST: Table<Generation, RetireRequest> = Table::new(0x93, "retire-request"), {
+    pub RETIRE_REQUEST: Table<Generation, RetireRequest> =
+        Table::new(0x93, "retire-request").up_to(2 << 20), {
         owner: Owner::shard("custodians must still destroy the old shares"),
         backup: Backup::included(),
         expiry: Expiry::never(),
     };
     /// The batches whose request each custodian must get.
     pub RETIRE_QUEUE: Table<(CustodianId, Generation), CustodianId> =
-        Table::new(0x94, "retire-queue"), {
+        Table::new(0x94, "retire-queue").up_to(4 << 10), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
         expiry: Expiry::never(),

@@ -110,8 +110,8 @@ fn an_upload_becomes_an_object_when_its_manifest_is_of_the_chunks_that_are_there
     }
     let object = read::object(&shard.kv, &at).unwrap().unwrap();
     assert_eq!((object.at_ms, object.header.epoch), (36, 0));
-    assert_eq!(read::objects(&shard.kv, &key.chat, None, 9).unwrap(), [(at.blob, object)]);
-    assert_eq!(read::objects(&shard.kv, &key.chat, Some(&at.blob), 9).unwrap(), []);
+    assert_eq!(read::objects(&shard.kv, &key.chat, None, 9).unwrap().rows, [(at.blob, object)]);
+    assert_eq!(read::objects(&shard.kv, &key.chat, Some(&at.blob), 9).unwrap().rows, []);
     assert_eq!(read::chunks(&shard.kv, &at, 0, 9).unwrap(), [(0, [4; 16]), (1, [6; 16])]);
     assert_eq!(read::tag(&shard.kv, &at, 1).unwrap(), Some([6; 16]));
     assert_eq!(read::tag(&shard.kv, &at, 2).unwrap(), None);
@@ -336,7 +336,7 @@ proptest! {
                 let chunks: Vec<_> = known.chunks.iter().map(|(i, t)| (*i, [*t; 16])).collect();
                 prop_assert_eq!(found, chunks);
             }
-            let objects = read::objects(&shard.kv, &key.chat, None, 99).unwrap().len();
+            let objects = read::objects(&shard.kv, &key.chat, None, 99).unwrap().rows.len();
             prop_assert_eq!(objects, model.values().filter(|k| k.ends.is_none()).count());
         }
         // Replay the serialised commands on another node.

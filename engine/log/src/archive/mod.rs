@@ -32,7 +32,8 @@ use std::ops::Range;
 /// The first entry that has rows again. It is inside a bundle only while that one is restored.
 pub const ARCHIVED_UNTIL: Table<(), u64> = Table::new(0x06, "log-archived-until");
 /// The archived bundles by number, until their encrypted files are deleted.
-pub const BUNDLES: Table<u64, ArchivedBundle> = Table::new(0x07, "log-archived-bundle");
+pub const BUNDLES: Table<u64, ArchivedBundle> =
+    Table::new(0x07, "log-archived-bundle").up_to(64 << 10);
 /// The bundles that could not come back, with the entry that declared them lost.
 ///
 /// They count as archived and keep their keys, so that files which turn up can still be read.

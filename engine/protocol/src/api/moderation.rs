@@ -8,11 +8,11 @@ use quorate_core::types::{AccountId, ChatId};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// Accounts that one account can block.
-pub const BLOCKS_MAX: usize = 1_000;
+/// Accounts in one page of blocks.
+pub const BLOCKS_PER_PAGE: usize = 1_000;
 const REASON_BYTES_MAX: usize = 500;
 
-/// `GET /v1/blocks`
+/// `GET /v1/blocks?after=ACCOUNT`
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Blocks {
     /// The blocked accounts, in order of id.
@@ -21,14 +21,28 @@ pub struct Blocks {
     /// Accounts that are blocked in only some chats, because a request failed. Repeat it.
     #[schema(value_type = Vec<schema::Hex32>)]
     pub incomplete: Vec<AccountId>,
+    /// Pass as `after` for the next page; absent at the end.
+    #[schema(value_type = Option<schema::Hex32>)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<AccountId>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct BlocksQuery {
+    /// Start after this account id. Use `next` from the previous page.
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{64}$")]
+    pub after: Option<AccountId>,
 }
 
 operation! {
     /// List the accounts that the caller has blocked.
     ListBlocks "blocks" GET "/v1/blocks" {}
     tag: "moderation",
+    query: BlocksQuery,
     grant: Read, |_| Vec::new(),
-    reply: 200 Blocks, "All blocked accounts",
+    reply: 200 Blocks, "A page of up to 1,000 blocked accounts",
 }
 
 operation! {

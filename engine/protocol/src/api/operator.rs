@@ -39,6 +39,9 @@ pub struct OperatorStatus {
     pub programs: Vec<ProgramStatus>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<WaitingStatus>,
+    /// Each home's erasures and storage, and the other shared budgets that are partly used.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub budgets: Vec<BudgetStatus>,
     /// The log entry at which this custodian closed, because it lost a part of its log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<u64>,
@@ -56,6 +59,20 @@ pub struct OperatorStatus {
     /// Facts about the setup that need no action.
     #[serde(default)]
     pub notes: Vec<String>,
+}
+
+/// What is left of one budget. `docs/budgets.md` explains each.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BudgetStatus {
+    pub name: String,
+    /// Whose budget it is, in words.
+    pub spender: String,
+    /// What the numbers count: `keys`, `bytes` or `entries`.
+    pub unit: String,
+    pub left: u64,
+    pub capacity: u64,
+    /// How much comes back in an hour, on average.
+    pub per_hour: u64,
 }
 
 /// A certificate, key or admission that expires.

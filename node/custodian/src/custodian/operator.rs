@@ -19,6 +19,7 @@ use quorate_protocol::api::archive::{ArchiveTarget, ArchiveView, VerifiedBundles
 use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::api::keys::{KeysReply, KeysStep, KeysView};
 use quorate_protocol::api::officers::TrustedView;
+use quorate_protocol::api::operator::BudgetStatus;
 use quorate_protocol::api::registry::AccountFork;
 use quorate_protocol::peer::FreezeScope;
 
@@ -54,6 +55,7 @@ pub struct CustodianStatus {
     /// Describes whose cosignatures permissions wait for.
     pub cosignatures: String,
     pub waiting: Vec<Waiting>,
+    pub budgets: Vec<BudgetStatus>,
     pub witnesses: Vec<WitnessLag>,
     /// The program that each node reported at its start.
     pub programs: Vec<(NodeId, StartedRow)>,
@@ -221,7 +223,10 @@ impl Custodian {
         if overview.policies.is_empty() {
             notes.push("no policy is approved: shares are refused until officers approve one (docs/lawful-access.md)".into());
         }
+        let (storage, now_ms) = (&self.replica.storage, self.replica.now());
+        let budgets = self.replica.view(|kv| quorate_custody::used_budgets(kv, storage, now_ms));
         Ok(CustodianStatus {
+            budgets: budgets.map_err(|e| e.0)?,
             serves: self.readiness.serves(),
             wrapping_loaded: ring.versions(KeyKind::Wrapping),
             sealing_loaded: ring.versions(KeyKind::Sealing),

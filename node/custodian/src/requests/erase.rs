@@ -78,11 +78,13 @@ impl Erasures {
         who: &AuthorisedPeer,
         statements: Vec<HandedStatement>,
     ) -> RequestResult<Vec<bool>> {
-        let command =
-            Command::KeepDeletions(KeepDeletions { home: who.home().clone(), statements });
+        let kept = KeepDeletions { home: who.home().clone(), statements };
+        let (only_cancels, command) = (kept.only_cancels(), Command::KeepDeletions(kept));
         command.within_limits().map_err(invalid)?;
         self.chains.require_current([], None)?;
-        self.replica.consensus.check_space()?;
+        if !only_cancels {
+            self.replica.consensus.check_space()?;
+        }
         match proposer.submit(command).await?.into_value().effect {
             Effect::DeletionsKept(kept) => Ok(kept),
             Effect::OverBudget { .. } => Err(busy("the budget for kept deletions is exhausted")),

@@ -272,6 +272,8 @@ fn check_ranges(c: &Config, out: &mut Problems) {
     if let Some(bytes) = l.home_storage_bytes_max {
         out.range("limits.home_storage_bytes_max", bytes, 1, 1 << 60);
     }
+    out.range("limits.account_quota_bytes", l.account_quota_bytes, 1 << 20, 1 << 42);
+    out.range("the length of limits.unlimited_accounts", l.unlimited_accounts.len() as u64, 0, 256);
     out.range("limits.cert_warn_days", l.cert_warn_days, 1, 365);
     out.range("limits.idle_s_max", l.idle_s_max, 1, 3_600);
 }

@@ -487,6 +487,11 @@ pub struct Limits {
     pub grant_cache_bytes_max: Option<usize>,
     /// The state store's cache, for all shards together. Up to half of it buffers writes.
     pub store_cache_bytes_max: usize,
+    /// Bytes that each account may store in each shard at once, and again in every 30 days; home only.
+    /// Set the same on all nodes, because the leader's value counts.
+    pub account_quota_bytes: u64,
+    /// Ids of accounts without a quota, such as bots and large imports; home only.
+    pub unlimited_accounts: Vec<quorate_core::types::AccountId>,
     /// Concurrent requests of each home; custodian only.
     pub home_requests_max: usize,
     /// Bytes that each home may store in total, apart from releases; custodian only.
@@ -520,6 +525,8 @@ impl Default for Limits {
             search_cache_bytes_max: 128 << 20,
             grant_cache_bytes_max: None,
             store_cache_bytes_max: 128 << 20,
+            account_quota_bytes: quorate_authz::budget::QUOTA.capacity,
+            unlimited_accounts: Vec::new(),
             home_requests_max: 2_048,
             home_storage_bytes_max: None,
             cert_warn_days: 14,

@@ -8,7 +8,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::types::Mono;
 use quorate_core::types::kv::KvRead;
 use quorate_home::deletion::hand_over::{recent_deletions, with_keys};
-use quorate_home::deletion::pending::announced;
+use quorate_home::deletion::pending::{announced, announced_cancellations};
 use quorate_home::rows::{KvResult, table};
 use quorate_net::workers::Workers;
 use quorate_protocol::backup::DELETIONS_PER_PAGE;
@@ -46,6 +46,8 @@ pub fn start(to: &Recipient, workers: &Workers) {
     to.deliver(workers, "hand-over-deletions", changes, queue(recent_deletions));
     let changes = (&[table::ANNOUNCED.id][..], 0);
     to.deliver(workers, "hand-over-pending", changes, queue(announced));
+    // A budget or a full disk can hold up that queue, but refuses no cancellation that comes alone.
+    to.deliver(workers, "hand-over-cancellations", changes, queue(announced_cancellations));
 }
 
 impl Queue for Statements {

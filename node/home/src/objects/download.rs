@@ -59,7 +59,8 @@ pub async fn list(
     after: Option<BlobId>,
     limit: usize,
 ) -> Result<ObjectList> {
-    let rows = shard.view(|kv| read::objects(kv, chat, after.as_ref(), limit))?;
+    let read::ObjectPage { rows, next } =
+        shard.view(|kv| read::objects(kv, chat, after.as_ref(), limit))?;
     let epochs = rows.iter().map(|(_, row)| (row.header.key_id, row.header.epoch)).collect();
     let mut leases = BTreeMap::new();
     for (key_id, lease) in data_keys.keys(*chat, epochs, who).await {
@@ -68,7 +69,7 @@ pub async fn list(
             leases.insert(key_id, lease?);
         }
     }
-    let next = rows.last().filter(|_| rows.len() == limit).map(|(blob, _)| blob.to_string());
+    let next = next.map(|blob| blob.to_string());
     let objects = rows.iter().map(|(blob, row)| {
         let of = ObjectRef { chat: *chat, blob: *blob };
         let lease = leases.get(&row.header.key_id);

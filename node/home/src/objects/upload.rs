@@ -78,6 +78,11 @@ pub async fn begin(
             return Err(no_chat(&chat));
         }
         require_right(shard, &chat, who.account(), ChatAction::Write).await?;
+        if let Some(why) =
+            shard.view(|kv| quorate_home::quota::refusal(kv, &who.account(), layout.length()))?
+        {
+            return Err(HomeError::Forbidden { why }.into());
+        }
         if about.seen_ttl_s.is_some() && shard.chat(&chat)?.summary.kind.partner().is_none() {
             return Err(invalid("only objects in a dialogue can expire after being seen"));
         }

@@ -6,6 +6,7 @@ use crate::access;
 use crate::error::{OperationError, Result, no_chat, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_authz::grant::GrantAction;
+use quorate_authz::membership::ChatRefusal;
 use quorate_core::types::{AccountId, ChatId};
 use quorate_home::Command;
 use quorate_home::command::{NewMark, Reply};
@@ -36,6 +37,9 @@ impl LeaderOperation for SetMark {
         match effect()? {
             MarkEffect::Stays(id) => Ok((index, ReadMark { id })),
             MarkEffect::BeyondLast(last) => Err(HomeError::MarkBeyondLast { last }.into()),
+            MarkEffect::QuotaExhausted => {
+                Err(HomeError::Forbidden { why: ChatRefusal::QuotaExhausted }.into())
+            }
             MarkEffect::NotReader => Err(no_chat(&chat)),
             MarkEffect::Moves(_) => Err(OperationError::Unknown("the mark changed again".into())),
         }

@@ -65,19 +65,25 @@ impl LeaderOperation for ChangeShardBlock {
     }
 }
 
-/// Lists the accounts that the caller has blocked in the shard with this number.
+/// Lists a page of the accounts that the caller has blocked in one shard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ListShardBlocks(pub u32);
+pub struct ListShardBlocks {
+    pub shard: u32,
+    pub after: Option<AccountId>,
+}
 
 impl LeaderOperation for ListShardBlocks {
     type Reply = Vec<AccountId>;
     const WRITES: bool = false;
     fn shard(&self) -> ShardRef {
-        ShardRef::Shard(self.0)
+        ShardRef::Shard(self.shard)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = access::admit(&leader.access, &leader.caller, GrantAction::Read, None).await?;
-        Ok((leader.index, leader.shard.view(|kv| moderation::blocks(kv, &who.account()))?))
+        Ok((
+            leader.index,
+            leader.shard.view(|kv| moderation::blocks(kv, &who.account(), self.after))?,
+        ))
     }
 }
 

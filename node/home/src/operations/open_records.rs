@@ -15,7 +15,8 @@ use quorate_core::crypto::message::{MessageKey, RECORD_OVERHEAD};
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
 use quorate_home::deletion::list::{Ciphertext, Opener};
 use quorate_home::deletion::read::{
-    LastRecords, last_records, page_for, record_for, short_page_for, small_record_for,
+    LastRecords, end_of_hidden, last_records, page_for, record_for, short_page_for,
+    small_record_for,
 };
 use quorate_home::rows::{RecordHeader, RecordRow};
 use quorate_home::{PAGE_BYTES_MAX, marks, read};
@@ -270,7 +271,9 @@ pub fn prefetch(
         let cx = &data_keys.cx;
         let headers = cx.shard(&chat).view(|kv| {
             let ids = from..read::page_end(kv, &chat, from, limit, PAGE_BYTES_MAX)?;
-            page_for(kv, &chat, &grant.claims().account, ids, limit, read::headers)
+            let found =
+                short_page_for(kv, &chat, &grant.claims().account, ids, limit, read::headers)?;
+            Ok(found.unwrap_or_default())
         });
         let epochs: BTreeSet<_> =
             headers.iter().flatten().map(|(_, header)| header.epoch).collect();
@@ -301,10 +304,13 @@ pub fn load(
         let Some(row) = read::chat(kv, chat)?.filter(|r| r.next > 0) else {
             return Ok(None);
         };
-        let end = read::page_end(kv, chat, from, limit, bytes_max)?.min(row.next);
+        let mut end = read::page_end(kv, chat, from, limit, bytes_max)?.min(row.next);
         let records = match turn {
-            Some(_) => Some(page_for(kv, chat, reader, from..end, limit, read::records)?),
-            None => short_page_for(kv, chat, reader, from..end, limit)?,
+            Some(_) => {
+                end = end.min(end_of_hidden(kv, chat, reader, from)?);
+                Some(page_for(kv, chat, reader, from..end, limit, read::records)?)
+            }
+            None => short_page_for(kv, chat, reader, from..end, limit, read::records)?,
         };
         Ok(Some((records, end, row.next)))
     })?;

@@ -54,7 +54,7 @@ pub struct NewRecords {
 
 impl NewRecords {
     fn action(&self) -> ChatAction {
-        if self.profile { ChatAction::Administer } else { ChatAction::Write }
+        if self.profile { ChatAction::WriteProfile } else { ChatAction::Write }
     }
 }
 

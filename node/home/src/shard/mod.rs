@@ -164,7 +164,11 @@ impl Shard {
         let (index, reply) = self.proposals.propose(bytes, needs_space).await?;
         let reply = Reply::decode(&reply)
             .map_err(|e| OperationError::Unknown(format!("malformed reply from the shard: {e}")))?;
-        Ok((index, reply))
+        match reply {
+            // As an error, it also reaches the status from workers that expect only `Done`.
+            Reply::RowTooLarge { reason } => Err(not_done(reason).without_retry()),
+            reply => Ok((index, reply)),
+        }
     }
 
     /// Delays new commands until `ms` from now. Replaces an earlier delay.

@@ -22,6 +22,9 @@ pub const EXT: &str = "snap";
 /// Row bytes gathered before a block is written.
 const BLOCK_BYTES: usize = 128 << 10;
 const BLOCK_BYTES_MAX: usize = 64 << 20;
+// A block ends with the row that fills it.
+const _: () =
+    assert!(2 * BLOCK_BYTES + quorate_core::types::table::ROW_BYTES_MAX <= BLOCK_BYTES_MAX);
 const HEADER_BYTES_MAX: usize = 1 << 20;
 const HEADER_FIXED_BYTES: usize = 24;
 const HEADER_VERSION: u8 = 1;

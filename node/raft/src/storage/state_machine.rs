@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use quorate_core::migration;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::machine::{Machine, Position};
+use quorate_core::types::transaction::count_rows;
 use quorate_net::workers::{ChangeSignals, ChangedRows};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -199,7 +200,7 @@ impl StateMachine {
 impl StateReader {
     /// Runs `f` on a consistent view of the applied state.
     pub fn view<R>(&self, f: impl FnOnce(&dyn KvRead) -> R) -> Result<R, KvError> {
-        read(&*self.0.store, |view| f(view))
+        read(&*self.0.store, |view| count_rows(view, f))
     }
 
     /// Returns a view that later entries do not change, and that does not delay them.

@@ -2,7 +2,7 @@
 
 use super::taken::{Dealt, Hostile, draw, share};
 use crate::world::{World, topology};
-use quorate_authz::budget::REFUSED_RELEASE_BUDGET;
+use quorate_authz::budget::REFUSED_REQUEST_BUDGET;
 use quorate_authz::membership::chat_id;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::types::KeyId;
@@ -20,7 +20,7 @@ fn refused_releases_are_logged_within_a_budget_and_get_no_receipt_beyond_it() {
         CustodianReply::Release(reply) => reply,
         other => panic!("{other:?}"),
     };
-    let budget = REFUSED_RELEASE_BUDGET.capacity;
+    let budget = REFUSED_REQUEST_BUDGET.capacity;
     let refusals: Vec<_> = (0..budget + 200).map(|_| ask("forged")).collect();
     assert!(refusals.iter().all(|r| matches!(r.shares[..], [ShareResult::Refused(_)])));
     let signed = refusals.iter().filter(|r| !r.receipt.signature.is_empty()).count() as u64;

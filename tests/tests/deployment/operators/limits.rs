@@ -100,6 +100,42 @@ fn a_home_at_its_limit_of_storage_reads_but_creates_no_chat_until_it_is_raised()
     world.chat("after");
 }
 
+#[test]
+fn an_account_without_quota_reads_and_deletes_while_others_write_until_it_is_raised() {
+    let mut world = World::start(&topology(1, [1; 3], ""));
+    let (chat, home) = (world.chat("full"), node(HOME, 1));
+    world.send(&chat, &Vec::from_iter((0..200).map(|n| format!("text {n}"))));
+    let restart_with = |world: &mut World, account_quota_bytes| {
+        let path = world.d.node(&home).config.clone();
+        let mut config = Config::load(&path).unwrap();
+        config.limits.account_quota_bytes = account_quota_bytes;
+        std::fs::write(&path, config.to_toml()).unwrap();
+        world.d.stop(&home).unwrap();
+        world.d.start_node(&home).unwrap();
+        world.wait_ready();
+        let is_set = eventually(WAIT, || {
+            let log = std::fs::read_to_string(world.d.log_of(&home))?;
+            let mut lines = log.lines().filter(|line| line.contains("quota set"));
+            ensure!(lines.any(|line| line.contains(&account_quota_bytes.to_string())), "{log}");
+            Ok(())
+        });
+        is_set.unwrap();
+    };
+    restart_with(&mut world, 1 << 20);
+    let refused = world.quorate(&["message", "send", &chat, "refused"]);
+    assert!(refused.err.contains("quota") && refused.err.contains("operator"), "{refused:?}");
+    world.quorate_ok(&["message", "delete", &chat, "1", "--now", "--wait", "unreadable"]);
+    assert_eq!(world.texts(&chat).len(), 199);
+    world.quorate_ok(&["login", "--name", "bo"]);
+    let other = world.quorate_as("bo", &["chat", "create", "other"]);
+    assert_eq!(other.code, Some(0), "{other:?}");
+    let status = world.quorate_ok(&["custodian", "status", "ch"]);
+    assert!(status.contains("budget `erasures` of home"), "{status}");
+
+    restart_with(&mut world, 4 << 20);
+    world.quorate_ok(&["message", "send", &chat, "accepted"]);
+}
+
 /// Reads the same keys at each custodian until it refuses, and returns how many it released.
 fn drain(world: &World, keys: &[KeyRef]) -> [usize; 3] {
     let claims = world.person().claims(&Access::read(keys.iter().map(|key| key.chat).collect()));

@@ -6,7 +6,8 @@ use crate::version::OLDEST_LEVEL;
 use serde::{Deserialize, Serialize};
 
 /// One row in every state machine, which exists once its level has been raised.
-pub const PROGRESS: Table<(), Progress> = Table::new(0xfd, "migration");
+pub const PROGRESS: Table<(), Progress> =
+    Table::new(0xfd, "migration").up_to(2 * super::KEY_BYTES_MAX);
 
 /// A group's feature level, and how far its rows have followed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

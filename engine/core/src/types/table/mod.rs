@@ -35,6 +35,7 @@ pub use scan::Scan;
 pub(crate) use versions::Simulated;
 pub use versions::{First, Migrate, RowVersion, Versions};
 
+use crate::types::codec::DECODE_BYTES_MAX;
 use crate::types::kv::{Kv, KvError, KvRead, Row};
 use crate::version::NEWEST_LEVEL;
 use serde::Serialize;
@@ -42,6 +43,10 @@ use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 use std::marker::PhantomData;
 
+/// The longest stored key of any table.
+pub const KEY_BYTES_MAX: usize = 1 << 10;
+/// The largest row that a table can declare. Snapshots and the codec read at least this much.
+pub const ROW_BYTES_MAX: usize = DECODE_BYTES_MAX / 4 * 3;
 /// Almost every key fits, so its buffer never grows.
 const KEY_BYTES_TYPICAL: usize = 112;
 
@@ -54,6 +59,8 @@ pub struct TableId {
     pub name: &'static str,
     /// The format version of the row type. Stored rows can have another one.
     pub version: u8,
+    /// The largest stored value, or 0 until a table with rows of variable size has declared it.
+    pub row_bytes_max: usize,
     /// Set if the rows have had more than one version.
     versions: Option<Versions>,
 }
@@ -120,7 +127,21 @@ impl<K: Key, R: RowFormat> Table<K, R> {
     /// If `number` is 0xff, because a scan needs a key that sorts after the table.
     pub const fn new(number: u8, name: &'static str) -> Self {
         assert!(number < u8::MAX, "0xff is not a table number");
-        Self { id: TableId { number, name, version: 1, versions: None }, types: PhantomData }
+        // A type without a heap allocation is bounded by its size, even if it is encoded as hex.
+        let is_variable = std::mem::needs_drop::<R::Owned>();
+        let row_bytes_max = if is_variable { 0 } else { 3 * size_of::<R::Owned>() + 32 };
+        let id = TableId { number, name, version: 1, row_bytes_max, versions: None };
+        Self { id, types: PhantomData }
+    }
+
+    /// Declares the largest row. A table whose rows contain a list, a map or a text needs this.
+    ///
+    /// A [transaction](crate::types::transaction) refuses the command that would exceed it. That is
+    /// a last defence: no removal and no worker's step may ever reach it, so leave room.
+    pub const fn up_to(mut self, row_bytes_max: usize) -> Self {
+        assert!(row_bytes_max <= ROW_BYTES_MAX, "divide such a row into several");
+        self.id.row_bytes_max = row_bytes_max;
+        self
     }
 
     pub fn get(&self, kv: &dyn KvRead, key: impl AsKey<K>) -> Result<Option<R::Owned>, KvError> {
@@ -294,6 +315,25 @@ impl<Properties> Declared<Properties> {
     }
 }
 
+/// The name and the largest row of each table of a state machine, by its number.
+pub struct RowLimits([(&'static str, usize); 256]);
+
+impl RowLimits {
+    pub const fn new<Properties>(mut tables: &[Declared<Properties>]) -> Self {
+        let mut all = [("without a declaration", 0); 256];
+        while let [Declared { id, .. }, others @ ..] = tables {
+            all[id.number as usize] = (id.name, id.row_bytes_max);
+            tables = others;
+        }
+        Self(all)
+    }
+
+    /// Returns those of the table that a stored key belongs to.
+    pub fn of(&self, key: &[u8]) -> (&'static str, usize) {
+        self.0[usize::from(*key.first().unwrap_or(&u8::MAX))]
+    }
+}
+
 /// Declares a state machine's tables: a constant for each, and the list of all.
 ///
 /// The braces after a table are the fields of the struct that follows `from`, so the compiler asks
@@ -321,7 +361,7 @@ impl<Properties> Declared<Properties> {
 /// assert!(TABLES[1].properties.in_backups);
 /// ```
 ///
-/// Two tables with the same number do not compile.
+/// Two tables with the same number do not compile. Nor does one that lacks a needed [`Table::up_to`].
 #[macro_export]
 macro_rules! tables {
     (
@@ -342,11 +382,15 @@ macro_rules! tables {
             },
         )+];
 
-        const _: () = {$(
+        $(const _: () = {
+            assert!(
+                $name.id.row_bytes_max > 0,
+                concat!("declare the largest row of ", stringify!($name), " with `up_to`"),
+            );
             assert!(
                 $crate::types::table::Declared::is_unique($list, $name.id.number),
                 concat!("another table has the number of ", stringify!($name)),
             );
-        )+};
+        };)+
     };
 }

@@ -40,7 +40,7 @@ crate::tables! {
 
     ONE: Table<(), u64> = Table::new(1, "one"), { in_backups: true };
     PAIRS: Table<(u8, u8), Nothing> = Table::new(2, "pairs"), { in_backups: false };
-    BYTES: Table<ChatId, Raw> = Table::new(3, "bytes"), { in_backups: true };
+    BYTES: Table<ChatId, Raw> = Table::new(3, "bytes").up_to(64), { in_backups: true };
     MIXED: Table<MixedKey, RawArray<2>> = Table::new(0xfe, "mixed"), { in_backups: true };
 }
 

@@ -10,7 +10,7 @@ use crate::state::erasure::{ErasePlan, EraseStep, blocked};
 use crate::state::moves;
 use crate::state::rows::{AcceptedErasure, PendingRow, ShareRow, TombstoneCause};
 use crate::state::{chains, tables};
-use quorate_authz::budget::{ERASE_REFUSAL_BUDGET, Spender};
+use quorate_authz::budget::{REFUSED_REQUEST_BUDGET, Spender};
 use quorate_authz::deletion::Mandate;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{KeyId, StatementHash, WallMs};
@@ -231,8 +231,8 @@ impl Run<'_> {
         draft: &Draft<'_>,
         c: &Erase,
     ) -> Result<bool, KvError> {
-        let home = Spender::Home(c.home.clone());
+        let home = Spender::Erasures(c.home.clone());
         Ok(changes_state(draft)
-            || ERASE_REFUSAL_BUDGET.spend_for(self.kv, &home, draft.time_ms(), 1)?.is_ok())
+            || REFUSED_REQUEST_BUDGET.spend_for(self.kv, &home, draft.time_ms(), 1)?.is_ok())
     }
 }

@@ -7,12 +7,11 @@
 use crate::apply::{Draft, Run};
 use crate::command::KeepDeletions;
 use crate::command::reply::Effect;
-use crate::state::erasure::kept_deletions::kept_deletions_are_due;
 use crate::state::erasure::pending::accepted;
 use crate::state::erasure::pending_deletions::{PERIOD_KEPT_MS, cancel, obstacle};
 use crate::state::erasure::{ValidDeletion, verify_deletion};
 use crate::state::homes::is_foreign_chat;
-use crate::state::retention::prune;
+use crate::state::retention::remove_listed;
 use crate::state::rows::{KeptDeletionKey, PendingPeriod, PeriodKey};
 use crate::state::tables;
 use crate::state::view::{self, Held};
@@ -22,7 +21,7 @@ use quorate_authz::deletion::{ERASURE_LIFE_MS, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::evidence;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{KeyId, WallMs};
+use quorate_core::types::{KeyId, StatementHash, WallMs};
 use quorate_log::{DisclosedKind, EntryRandomness, Event, HexBytes, KeyOutcome};
 use quorate_protocol::backup::{DeletionCursor, HandedStatement};
 use quorate_protocol::erasure::KeptReason;
@@ -31,13 +30,12 @@ use std::collections::BTreeSet;
 /// The approximate size of a deletion's entry with its fields, and of each key in it.
 const ENTRY_BYTES: usize = 1536;
 const LINE_BYTES: usize = 80;
-/// Calls of `prune` in one command.
-const PRUNE_STEPS_MAX: usize = 1024;
-const EXPIRED_PER_STEP: usize = 2;
+/// Statements, and pending deletions, that one command forgets.
+const FORGOTTEN_MAX: usize = 2048;
 
-/// Returns what a statement's entry costs, in tokens of 512 bytes.
-fn tokens(HandedStatement { statement, keys }: &HandedStatement) -> u64 {
-    ((ENTRY_BYTES + statement.payload.len() + LINE_BYTES * keys.len()) / 512) as u64
+/// Returns the bytes that a statement's entry costs.
+fn cost(HandedStatement { statement, keys }: &HandedStatement) -> u64 {
+    (ENTRY_BYTES + statement.payload.len() + LINE_BYTES * keys.len()) as u64
 }
 
 /// Begins the 24 hours of a valid statement that is pending, unless they have begun.
@@ -55,13 +53,15 @@ fn begin_period(kv: &mut dyn Kv, mandate: &Mandate, now_ms: WallMs) -> Result<()
     )
 }
 
-/// Whether a statement cancels a deletion that is in the log, and that is not cancelled yet.
-fn cancels_logged(kv: &dyn KvRead, statement: &Envelope) -> Result<bool, KvError> {
-    let Ok(c) = Cancellation::read(statement) else { return Ok(false) };
+/// Returns the deletion that a statement cancels, if that is pending and not cancelled yet.
+fn newly_cancelled(
+    kv: &dyn KvRead,
+    statement: &Envelope,
+) -> Result<Option<StatementHash>, KvError> {
+    let Ok(c) = Cancellation::read(statement) else { return Ok(None) };
     let period =
         tables::PENDING_PERIOD.get(kv, PeriodKey { chat: c.chat, statement: c.cancels })?;
-    Ok(period.is_some_and(|period| !period.is_cancelled)
-        && tables::EVIDENCE.contains(kv, c.cancels)?)
+    Ok(period.filter(|period| !period.is_cancelled).map(|_| c.cancels))
 }
 
 fn record_cancellation(draft: &mut Draft<'_>, statement: &Envelope) {
@@ -113,7 +113,8 @@ impl Run<'_> {
         randomness: &EntryRandomness,
         now_ms: WallMs,
     ) -> Result<Effect, KvError> {
-        let (home, all) = (Spender::Home(c.home.clone()), c.statements.iter().map(tokens).sum());
+        let home = Spender::Home(c.home.clone());
+        let all = if c.only_cancels() { 0 } else { c.statements.iter().map(cost).sum() };
         if let Err(retry_ms) = KEPT_DELETION_BUDGET.spend_for(self.kv, &home, now_ms, all)? {
             return Ok(Effect::OverBudget { retry_ms });
         }
@@ -127,7 +128,7 @@ impl Run<'_> {
             }
             let shown = (deployment, &c.home, now_ms);
             let deletion = verify_deletion(self.kv, standings, shown, statement)?.ok();
-            let is_cancellation_logged = deletion.is_none() && cancels_logged(self.kv, statement)?;
+            let cancelled = newly_cancelled(self.kv, statement)?;
             let is_valid = match &deletion {
                 Some(valid) => {
                     begin_period(self.kv, &valid.mandate, now_ms)?;
@@ -139,7 +140,9 @@ impl Run<'_> {
             kept.push(place.is_some());
             let Some((chat, at)) = place else { continue };
             let key = KeptDeletionKey::new(&c.home, &chat, at);
-            if tables::KEPT_DELETION.contains(self.kv, &key)? {
+            // A deletion pays for one cancellation, and a restore needs no more.
+            let is_cancelled_again = deletion.is_none() && cancelled.is_none();
+            if is_cancelled_again || tables::KEPT_DELETION.contains(self.kv, &key)? {
                 continue;
             }
             tables::KEPT_DELETION_AGE.insert(self.kv, (at.at_ms + ERASURE_LIFE_MS, &key))?;
@@ -148,11 +151,11 @@ impl Run<'_> {
                 Some(valid) => {
                     let signer = Spender::Account(valid.mandate.deletion().account);
                     LOGGED_DELETION_BUDGET
-                        .spend_for(self.kv, &signer, now_ms, tokens(handed))?
+                        .spend_for(self.kv, &signer, now_ms, cost(handed))?
                         .is_ok()
                 }
                 // It needs no budget: without its entry, audits would report the home.
-                None => is_cancellation_logged,
+                None => cancelled.map_or(Ok(false), |id| tables::EVIDENCE.contains(self.kv, id))?,
             };
             if !is_logged {
                 continue;
@@ -170,18 +173,14 @@ impl Run<'_> {
     }
 
     pub(in crate::apply) fn forget_deletions(&mut self, now_ms: WallMs) -> Result<Effect, KvError> {
-        for _ in 0..PRUNE_STEPS_MAX {
-            if !kept_deletions_are_due(self.kv, now_ms)? {
-                break;
-            }
-            let expired = tables::KEPT_DELETION_AGE.all().before::<WallMs>(now_ms);
-            for listed in expired.keys(self.kv, EXPIRED_PER_STEP)? {
-                let key = &listed.1;
-                self.remove_paid(&key.home, &tables::KEPT_DELETION.key(key))?;
-                self.remove_paid(&key.home, &tables::KEPT_DELETION_AGE.key(&listed))?;
-            }
-            prune(self.kv, tables::PENDING_PERIOD, tables::PENDING_PERIOD_AGE, now_ms)?;
+        let expired = tables::KEPT_DELETION_AGE.all().before::<WallMs>(now_ms);
+        for listed in expired.keys(self.kv, FORGOTTEN_MAX)? {
+            let key = &listed.1;
+            self.remove_paid(&key.home, &tables::KEPT_DELETION.key(key))?;
+            self.remove_paid(&key.home, &tables::KEPT_DELETION_AGE.key(&listed))?;
         }
+        let periods = (tables::PENDING_PERIOD, tables::PENDING_PERIOD_AGE);
+        remove_listed(self.kv, periods, now_ms, FORGOTTEN_MAX)?;
         Ok(Effect::Done)
     }
 }

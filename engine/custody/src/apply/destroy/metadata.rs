@@ -7,11 +7,12 @@
 
 use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::state::log::audits::{due_sweep, entry_time, fields_kept_from};
+use crate::state::log::audits::{due_sweep, entry_time, fields_are_due, fields_kept_from};
 use crate::state::retention::{Age, Expiry, Named, Retention};
 use crate::state::rows::SweepRow;
 use crate::state::tables;
 use quorate_core::types::kv::KvError;
+use quorate_core::types::kv::KvRead;
 use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, WallMs};
 use quorate_log::{DisclosedField, DisclosedKind, Event, FIELDS_KEEP_MS};
@@ -55,12 +56,14 @@ impl Run<'_> {
         // Pruned entries can be young, so the log must not claim that they expired.
         let mut expired = tables::FIELDS_KEPT.get(self.kv, ())?.unwrap_or(0);
         let (metadata, mut accounts) = (metadata_tables(), 0);
-        while next < end
+        // While old rows are left, the entries stay due, so that the command is repeated.
+        let may_advance = fields_are_due(self.kv, now_ms)? && self.forget_oldest(now_ms)?;
+        while may_advance
+            && next < end
             && accounts < ACCOUNTS_MAX
             && entry_time(self.kv, next)? + FIELDS_KEEP_MS <= now_ms
         {
             let fields = quorate_log::disclosed_fields(self.kv, next)?;
-            // An entry without fields can still have added rows that are ordered by date.
             let (named, age) = (subjects(&fields), Age { now_ms, first_entry: next + 1 });
             for (table, expiry) in &metadata {
                 expiry.forget_named(self.kv, *table, &named, age)?;
@@ -75,8 +78,19 @@ impl Run<'_> {
         quorate_log::archive::erase_field_keys(self.kv, first..next)?;
         draft.record(Event::FieldsExpired { kept_from: expired });
         tables::FIELDS_KEPT.put(self.kv, (), &expired)?;
-        self.sweep_rows(now_ms)?;
+        if may_advance && self.forget_oldest(now_ms)? {
+            self.sweep_rows(now_ms)?;
+        }
         Ok(Effect::Done)
+    }
+
+    /// Removes old rows of the tables that are ordered by date. Returns whether none is left.
+    fn forget_oldest(&mut self, now_ms: WallMs) -> Result<bool, KvError> {
+        let (age, mut is_all) = (Age { now_ms, first_entry: fields_kept_from(self.kv)? }, true);
+        for (table, expiry) in metadata_tables() {
+            is_all &= expiry.forget_oldest(self.kv, table, age)?;
+        }
+        Ok(is_all)
     }
 
     /// Schedules sweeps for the entries before `kept_from`, which lose their fields early.

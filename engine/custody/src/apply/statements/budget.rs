@@ -8,9 +8,11 @@ use quorate_authz::membership::ChatPayload;
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
 
-/// Tokens for the log entry and the rows that every statement has.
-const BASE_TOKENS: usize = 3;
-const TOKEN_BYTES: usize = 512;
+/// The log entry and the rows that every statement has.
+const BASE_BYTES: usize = 1536;
+const SIGNATURE_BYTES: usize = 200;
+/// The rows of one right, and the largest free statement that takes it away again.
+const RIGHT_BYTES: usize = 3456;
 
 impl Run<'_> {
     /// Charges a valid, new statement to its signer. Returns whether the budget allows it.
@@ -20,22 +22,22 @@ impl Run<'_> {
         source: Source,
         now_ms: WallMs,
     ) -> Result<bool, KvError> {
-        let (signer, added) = match payload {
+        let (signer, rights) = match payload {
             // Other custodians have charged it, and this one must catch up with them.
             _ if source == Source::Vouched => return Ok(true),
             ChatPayload::Statement(s) if !s.is_charged(envelope) => return Ok(true),
-            ChatPayload::Statement(s) => (s.account, s.change.added().len()),
+            ChatPayload::Statement(s) => (s.account, s.change.rights_given()),
             ChatPayload::Genesis(g) => {
                 // A home does not ask before a genesis, which must not use up the reserve.
                 if source == Source::Client && !has_statement_budget(self.kv, g.creator, now_ms)? {
                     return Ok(false);
                 }
-                (g.creator, 0)
+                (g.creator, 1 + usize::from(g.public || g.kind.partner().is_some()))
             }
         };
-        let tokens =
-            BASE_TOKENS + envelope.signatures.len() + envelope.payload.len() / TOKEN_BYTES + added;
+        let signed = envelope.payload.len() + SIGNATURE_BYTES * envelope.signatures.len();
+        let bytes = BASE_BYTES + signed + RIGHT_BYTES * rights;
         let spender = Spender::Account(signer);
-        Ok(STATEMENT_BUDGET.spend_for(self.kv, &spender, now_ms, tokens as u64)?.is_ok())
+        Ok(STATEMENT_BUDGET.spend_for(self.kv, &spender, now_ms, bytes as u64)?.is_ok())
     }
 }

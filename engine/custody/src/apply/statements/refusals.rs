@@ -6,7 +6,7 @@ use crate::command::{Audits, Command};
 use crate::state::rows::{RequestKey, UnloggedRow};
 use crate::state::{chains, tables};
 use quorate_authz::budget::{
-    Budget, REFUSAL_BUDGET, REFUSED_RELEASE_BUDGET, REPETITION_BUDGET, Spender,
+    Budget, REFUSAL_BUDGET, REFUSED_REQUEST_BUDGET, REPETITION_BUDGET, Spender,
 };
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
@@ -36,7 +36,7 @@ impl Run<'_> {
             && !matches!(command, Command::Move(_))
         {
             let sender = Spender::Home(home.clone());
-            return self.admit_refusal(draft, REFUSED_RELEASE_BUDGET, &sender);
+            return self.admit_refusal(draft, REFUSED_REQUEST_BUDGET, &sender);
         }
         if let Command::Erase(c) = command {
             return self.admit_erasure(draft, c);
@@ -60,7 +60,7 @@ impl Run<'_> {
             let home = home.clone();
             let request = RequestKey { home: home.clone(), id: release.request };
             let sender = if is_drill { Spender::Drills(home) } else { Spender::Home(home) };
-            let logged = self.admit_refusal(draft, REFUSED_RELEASE_BUDGET, &sender)?;
+            let logged = self.admit_refusal(draft, REFUSED_REQUEST_BUDGET, &sender)?;
             if !logged {
                 self.unbind_request(&request, draft.time_ms())?;
             }

@@ -98,7 +98,7 @@ impl Run<'_> {
         self.write_membership(draft, &undo)?;
         // A role from a discarded statement was never valid, so it authorises no deletion.
         for (account, member) in &undo.members {
-            memberships::discard_former_writer(self.kv, (account, chat), number)?;
+            tables::FORMER_WRITER.delete(self.kv, (chat, account, number))?;
             let restored = member.as_ref().map(|member| member.role);
             memberships::retain_former_roles(self.kv, (account, chat), |role| {
                 Some(role) <= restored

@@ -316,9 +316,14 @@ fn one_account_cannot_fill_the_log_with_deletions_and_a_restore_still_gets_them(
     assert_eq!(hand(&mut b, 1), 1);
     let (budget, signer) =
         (LOGGED_DELETION_BUDGET, quorate_authz::budget::Spender::Account(person()));
-    // With 256 keys, a statement costs more than 40 tokens.
-    assert!(budget.spend_for(&mut b.kv, &signer, b.clock, budget.capacity - 40).unwrap().is_err());
-    budget.spend_for(&mut b.kv, &signer, b.clock, budget.capacity - 80).unwrap().unwrap();
+    // With 256 keys, a statement costs more than 20 KiB.
+    assert!(
+        budget
+            .spend_for(&mut b.kv, &signer, b.clock, budget.capacity - (20 << 10))
+            .unwrap()
+            .is_err()
+    );
+    budget.spend_for(&mut b.kv, &signer, b.clock, budget.capacity - (40 << 10)).unwrap().unwrap();
     assert_eq!(hand(&mut b, 2), 0);
     b.clock += 60_000;
     assert_eq!(hand(&mut b, 3), 1);
@@ -331,7 +336,7 @@ fn a_home_that_has_filled_its_part_of_the_log_must_repeat_a_deletion_later() {
         quorate_authz::budget::KEPT_DELETION_BUDGET,
         quorate_authz::budget::Spender::Home(home("ae")),
     );
-    budget.spend_for(&mut b.kv, &spender, b.clock, budget.capacity - 40).unwrap().unwrap();
+    budget.spend_for(&mut b.kv, &spender, b.clock, budget.capacity - (20 << 10)).unwrap().unwrap();
     let handed = quorate_protocol::backup::HandedStatement {
         statement: statement.clone(),
         keys: vec![key(1); 256],

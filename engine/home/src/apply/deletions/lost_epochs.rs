@@ -3,7 +3,6 @@
 use super::{erasure, id_of, rekey};
 use crate::apply::context::Context;
 use crate::deletion::rows::{ALL_REMOVED, DeletionRow};
-use crate::limits::BATCH_ITEMS_MAX;
 use crate::read;
 use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
@@ -64,18 +63,12 @@ pub(crate) fn retire_late_orphans(cx: &mut Context<'_>, chat: &ChatId) -> KvResu
     if read::cleared(cx.kv, chat)?.is_none() {
         return Ok(());
     }
-    let (mut rows, mut endings) = (table::DELETION.under(chat), Vec::new());
-    loop {
-        let page = rows.next_page(cx.kv, BATCH_ITEMS_MAX)?;
-        if page.is_empty() {
-            break;
-        }
-        endings.extend(page.into_iter().map(|(_, row)| row).filter(|row| row.ends_before > 0));
-    }
-    let mandates = endings.iter().filter_map(|row| Mandate::read(&row.statement).ok());
-    let mandates = mandates.filter(|mandate| mandate.deletion().what.ends_epochs());
+    let last = match table::ENDED_BY.under(chat).reverse().first(cx.kv)? {
+        Some((_, id)) => table::DELETION.get(cx.kv, id.key(chat))?,
+        None => None,
+    };
+    let last = last.and_then(|row| Mandate::read(&row.statement).ok());
     let ends_chat = |mandate: &Mandate| mandate.deletion().what == DeletionScope::Chat;
-    let last = mandates.max_by_key(|mandate| (ends_chat(mandate), mandate.deletion().at_ms));
     if let Some(mandate) = &last {
         let lost = retire_lost_epochs(cx, mandate)?;
         add_lost_epochs(cx, mandate, &lost)?;

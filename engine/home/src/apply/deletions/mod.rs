@@ -4,6 +4,7 @@ pub(super) mod admin_list;
 pub(super) mod erasure;
 pub(super) mod lost_epochs;
 pub(super) mod pending;
+mod price;
 pub(super) mod rekey;
 pub(super) mod remove;
 mod retry;
@@ -100,6 +101,7 @@ fn edit_and_delete(
         if planted(Fault::EditKeepsFormer) {
             return Ok(None);
         }
+        cx.pay(&former.account, price::unpaid_bytes(&checked.mandate, &checked.plan))?;
         carry_out(cx, checked, former.now).map(|_| None)
     })
 }
@@ -201,8 +203,6 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
 }
 
 /// Hides the content, and schedules the destruction of the keys that open it.
-///
-/// A chat needs no limit on deletions, because each one removes or hides something.
 pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResult<Reply> {
     let (d, id) = (checked.mandate.deletion(), id_of(&checked.mandate));
     let last = cx.chat(&d.chat)?.and_then(|chat| chat.last).filter(|_| d.what.ends_epochs());
@@ -232,9 +232,22 @@ pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> Kv
     let (statement, kept_by_others) =
         (checked.mandate.envelope().clone(), checked.plan.kept_by_others);
     let row = DeletionRow { statement, at_ms: cx.now, epochs, ends_before, kept_by_others };
-    table::DELETION.put(cx.kv, id.key(&d.chat), &row)?;
+    put_deletion(cx, &checked.mandate, &row)?;
     table::RECENT_DELETION.insert(cx.kv, (LogIndex(cx.at.index), d.chat, id.account, id.hash))?;
     Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })
+}
+
+/// Stores a deletion that was carried out, and lists it if it has ended epochs.
+fn put_deletion(cx: &mut Context<'_>, mandate: &Mandate, row: &DeletionRow) -> KvResult<()> {
+    let (d, id) = (mandate.deletion(), id_of(mandate));
+    if d.what.ends_epochs() && row.ends_before > 0 {
+        table::ENDED_BY.put(
+            cx.kv,
+            (d.chat, u8::from(d.what == DeletionScope::Chat), d.at_ms),
+            &id,
+        )?;
+    }
+    table::DELETION.put(cx.kv, id.key(&d.chat), row)
 }
 
 fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<()> {

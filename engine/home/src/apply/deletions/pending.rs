@@ -4,7 +4,7 @@
 //! [`end`], so custodians are never asked to destroy anything for a cancelled deletion.
 
 use super::lost_epochs::{add_lost_epochs, retire_lost_epochs};
-use super::{Checked, carry_out, id_of, refused, remove, signer_context};
+use super::{Checked, carry_out, id_of, price, put_deletion, refused, remove, signer_context};
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::{
@@ -44,6 +44,12 @@ pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResu
     {
         return Ok(refusal);
     }
+    if let Some(why) = crate::quota::refusal(cx.kv, &d.account, 0)?
+        && !price::is_prepaid(cx, d, plan)?
+    {
+        return Ok(Reply::Forbidden(why));
+    }
+    cx.pay(&d.account, price::unpaid_bytes(&checked.mandate, plan))?;
     if d.what == DeletionScope::Anyone && plan.foreign > 0 {
         table::FOREIGN_DELETED.put(cx.kv, (d.chat, cx.now, checked.mandate.id()), &plan.foreign)?;
     }
@@ -219,6 +225,7 @@ pub(in crate::apply) fn apply_cancellation(
     if cx.chat(&s.chat)?.is_none() {
         return Ok(());
     }
+    table::CANCELLED_SIGNER.insert(cx.kv, (s.chat, row.account))?;
     events::record(cx.kv, &s.chat, &ChatEvent::DeletionCancelled(s.cancels, s.account))
 }
 
@@ -262,7 +269,7 @@ pub(in crate::apply) fn end(
         // The chat has ended meanwhile, so this deletion is complete when all its keys are gone.
         recorded.ends_before = read::cleared(cx.kv, &chat)?.map_or(0, |all| all.last_epoch + 1);
     }
-    table::DELETION.put(cx.kv, id.key(&chat), &recorded)?;
+    put_deletion(cx, &mandate, &recorded)?;
     add_lost_epochs(cx, &mandate, &lost)
 }
 

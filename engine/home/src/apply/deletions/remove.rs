@@ -8,7 +8,6 @@ use crate::apply::context::Context;
 use crate::apply::{epochs, marks, moderation, objects};
 use crate::deletion::pending::WHOLE_CHAT_MAX;
 use crate::deletion::rows::{DeletionId, EndingEpochs, EndingKeys};
-use crate::deletion::withheld::hidden_range;
 use crate::events;
 use crate::limits::{COMMAND_BYTES_MAX, IDEMPOTENCY_MS_MAX, SMALL_RECORD_BYTES_MAX};
 use crate::objects::ObjectRef;
@@ -68,14 +67,16 @@ pub fn remove_object(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
     cx.count_removal(&of.chat, row.header.epoch, None)
 }
 
-/// Hides messages from one account. Ranges that touch are merged.
+/// Hides messages from one account. Ranges that touch are merged; the plan limits their number.
 pub fn hide_from(
     cx: &mut Context<'_>,
     chat: &ChatId,
     account: &AccountId,
     (mut first, mut last): (MessageId, MessageId),
 ) -> KvResult<()> {
-    while let Some((from, to)) = hidden_range(cx.kv, chat, account, first.saturating_sub(1))?
+    let mut later =
+        table::HIDDEN.under((chat, account)).from((chat, account, first.saturating_sub(1)));
+    while let Some(((.., to), from)) = later.next_page(cx.kv, 1)?.pop()
         && from <= last + 1
     {
         table::HIDDEN.delete(cx.kv, (chat, account, to))?;

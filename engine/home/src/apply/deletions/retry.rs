@@ -8,12 +8,13 @@ use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::pending_deletion;
 use crate::deletion::read::deletion;
 use crate::deletion::rows::DeletionId;
+use crate::quota::{self, DEPOSIT_BYTES};
 use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{Deletion, Mandate};
 use quorate_core::types::StatementHash;
 use quorate_protocol::code::StatementCode;
 
-/// Statements that are kept for one account in one chat.
+/// Statements that are kept for one account in one chat. Further ones need quota.
 const RETRIES_MAX: usize = 8;
 
 pub(super) fn retry(
@@ -42,6 +43,13 @@ pub(super) fn retry(
         return Ok(Reply::refused(StatementCode::Form, why, None));
     }
     let (chat, account) = (new.chat, new.account);
+    let earlier = table::RETRIED_DELETION.under((chat, account)).raw(cx.kv, RETRIES_MAX)?;
+    if earlier.len() == RETRIES_MAX
+        && let Some(why) = quota::refusal(cx.kv, &account, 0)?
+    {
+        return Ok(Reply::Forbidden(why));
+    }
+    cx.pay(&account, DEPOSIT_BYTES)?;
     table::RETRIED_DELETION.put(cx.kv, (chat, account, at_ms, mandate.id()), &c.statement)?;
     let newest_first = table::RETRIED_DELETION.under((chat, account)).reverse();
     if let Some(oldest) = newest_first.keys(cx.kv, RETRIES_MAX + 1)?.get(RETRIES_MAX) {

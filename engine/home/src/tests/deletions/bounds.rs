@@ -214,3 +214,30 @@ proptest! {
         prop_assert_eq!(read::headers(&s.shard.kv, &s.chat, from..to, limit).unwrap(), expected);
     }
 }
+
+#[test]
+fn a_quota_refuses_only_its_account_charges_no_repetition_and_refills() {
+    let mut s = Scene::dialogue();
+    let set = |s: &mut Scene, unlimited| {
+        s.apply(Command::SetQuota(rows::QuotaSetting { bytes: MIB as u64, unlimited }))
+    };
+    let writes = |s: &mut Scene, by| {
+        let command = s.write_command(by, &s.shard.index.to_string());
+        matches!(s.apply(command), Reply::Written(_))
+    };
+    set(&mut s, vec![]);
+    let first = s.write_command(1, "first");
+    s.apply(first.clone());
+    fill(&mut s, &[MIB]);
+    assert_eq!([writes(&mut s, 1), writes(&mut s, 2)], [false, true]);
+    let used = table::QUOTA.get(&s.shard.kv, account(1));
+    assert!(matches!(s.apply(first), Reply::Written(_)));
+    assert_eq!(table::QUOTA.get(&s.shard.kv, account(1)), used);
+    for (unlimited, expected) in [(vec![account(1)], true), (vec![], false)] {
+        set(&mut s, unlimited);
+        assert_eq!(writes(&mut s, 1), expected);
+    }
+    s.now += 24 * 3_600_000;
+    s.apply(Command::Sweep);
+    assert!(writes(&mut s, 1));
+}

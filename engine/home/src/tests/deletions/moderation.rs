@@ -6,8 +6,7 @@ use crate::command::{Command, DeletionStep, Reply};
 use crate::deletion::pending::may_cancel;
 use crate::deletion::read::has_garbage;
 use crate::inbox::Selection;
-use crate::limits::BANS_MAX;
-use crate::rows::table;
+use crate::rows::{QuotaSetting, table};
 use crate::tests::fixtures::{account, public, says};
 use crate::{marks, moderation, read};
 use quorate_authz::deletion::DeletionScope;
@@ -17,7 +16,7 @@ use quorate_authz::membership::{
 };
 use quorate_authz::standing::Role;
 use quorate_core::types::AccountId;
-use quorate_protocol::api::moderation::BLOCKS_MAX;
+use quorate_protocol::api::moderation::BLOCKS_PER_PAGE;
 
 const JOIN: ChatChange = ChatChange::Join { invite: None, from_epoch: 0 };
 
@@ -92,15 +91,18 @@ fn a_block_stops_either_person_of_a_dialogue_but_not_their_deleting_or_leaving()
 }
 
 #[test]
-fn a_full_disk_refuses_blocks_bans_and_joins_but_not_their_ends() {
+fn a_full_disk_refuses_joins_but_no_block_ban_or_departure() {
     let s = public_group();
     let (chat, by, account) = (s.chat, account(1), account(2));
-    for pair in [
-        [Block { by, account }, Unblock { by, account }].map(Command::Moderation),
-        [Ban { chat, by, account }, Unban { chat, by, account }].map(Command::Moderation),
-        [signed(&s, 3, JOIN), signed(&s, 2, ChatChange::Leave)],
+    assert!(signed(&s, 3, JOIN).footprint().adds_data);
+    assert!(!signed(&s, 2, ChatChange::Leave).footprint().adds_data);
+    for step in [
+        Block { by, account },
+        Unblock { by, account },
+        Ban { chat, by, account },
+        Unban { chat, by, account },
     ] {
-        assert_eq!(pair.map(|command| command.footprint().adds_data), [true, false]);
+        assert!(!Command::Moderation(step).footprint().adds_data);
     }
 }
 
@@ -161,13 +163,18 @@ fn blocks_and_bans_are_limited_and_end_with_either_side() {
     let (chat, by) = (s.chat, account(1));
     let numbered = |n: usize| AccountId(*blake3::hash(&n.to_be_bytes()).as_bytes());
     let mut full = s.clone();
-    for n in 0..BLOCKS_MAX {
-        table::BLOCK.insert(&mut full.shard.kv, (by, numbered(n))).unwrap();
+    for account in (0..=BLOCKS_PER_PAGE).map(numbered) {
+        assert_eq!(step(&mut full, Block { by, account }), "ok");
     }
-    table::BAN_COUNT.put(&mut full.shard.kv, chat, &BANS_MAX).unwrap();
+    let page = |after| moderation::blocks(&full.shard.kv, &by, after).unwrap();
+    assert_eq!(page(page(None).pop()).len(), 1);
+    full.apply(Command::SetQuota(QuotaSetting { bytes: 1, unlimited: Vec::new() }));
     assert_eq!(step(&mut full, Block { by, account: numbered(0) }), "ok");
-    assert_eq!(step(&mut full, Block { by, account: account(2) }), "invalid");
-    assert_eq!(step(&mut full, Ban { chat, by, account: account(2) }), "invalid");
+    assert_eq!(sign(&mut full, 8, JOIN), "ok");
+    for (account, expected) in [(account(9), "quota_exhausted"), (account(8), "ok")] {
+        assert_eq!(step(&mut full, Block { by, account }), expected);
+        assert_eq!(step(&mut full, Ban { chat, by, account }), expected);
+    }
 
     // More rows than a closing drops at once.
     for other in (0..40).map(numbered) {
@@ -177,11 +184,11 @@ fn blocks_and_bans_are_limited_and_end_with_either_side() {
     for account in [account(2), account(3), account(3)] {
         step(&mut s, Ban { chat, by, account });
     }
-    assert_eq!(rows(&mut s), 165);
+    assert_eq!(rows(&mut s), 164);
     s.apply(Command::CloseAccount(account(2)));
     step(&mut s, Block { by, account: account(2) });
     step(&mut s, Ban { chat, by, account: account(2) });
-    assert_eq!((rows(&mut s), table::BAN_COUNT.get(&s.shard.kv, chat).unwrap()), (3, Some(1)));
+    assert_eq!(rows(&mut s), 2);
     s.delete(1, DeletionScope::Chat, &[]);
     assert_eq!(rows(&mut s), 0);
 }

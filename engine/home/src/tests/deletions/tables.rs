@@ -139,9 +139,12 @@ fn a_sweep_deletes_each_row_when_its_declared_lifetime_ends() {
             Expiry::Never | Expiry::Custom(_) => continue,
         };
         let mut s = Scene::dialogue();
+        s.shard = Shard::new(MARGINS);
         let (created_ms, first) = (s.now, s.now.to_be_bytes());
         for now_ms in [created_ms, created_ms + 5] {
-            ExpiringKv::new(&mut s.shard.kv, now_ms).put(&key_in(*id, &first), b"row").unwrap();
+            let mut kv = ExpiringKv::new(&mut s.shard.kv, now_ms);
+            kv.put(&key_in(*id, &first), b"row").unwrap();
+            kv.store.commit().unwrap();
         }
         for (age_ms, stays) in [(ms - 1, true), (ms, false)] {
             s.shard.apply(created_ms + age_ms, Command::Sweep);

@@ -11,6 +11,7 @@ use crate::queue::Recipient;
 use crate::shard::{Leading, Shard};
 use futures::future::join_all;
 use quorate_home::command::{Reply, SetPolicy};
+use quorate_home::rows::QuotaSetting;
 use quorate_home::rows::table;
 use quorate_home::{Command, read};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
@@ -88,6 +89,7 @@ async fn take_over((with_keys, workers): (LedShard<DataKeys>, Workers)) -> WorkR
     let (cx, shard) = &led;
     // The workers must not read state from before this term.
     shard.read_index().await?;
+    set_quota(cx, shard).await?;
     set_first_policy(cx, shard).await?;
     let new_intents = shard.group.signals().tables(&[table::INTENT.id], OPENING_MS);
     workers.add("resume-intents").woken_by(new_intents).spawn_fn(&with_keys, resume_intents);
@@ -120,6 +122,26 @@ fn start_queues(to: &Recipient, data_keys: &Arc<DataKeys>, workers: &Workers) {
     }
     deletion::start_queues(to, workers);
     moves::start_queue(to, data_keys, workers);
+}
+
+/// Gives the shard the quota of this node's configuration.
+async fn set_quota(cx: &Context, shard: &Shard) -> Result<()> {
+    let limits = &cx.config.limits;
+    let own = QuotaSetting {
+        bytes: limits.account_quota_bytes,
+        unlimited: limits.unlimited_accounts.clone(),
+    };
+    if shard.view(|kv| table::QUOTA_SETTING.get(kv, ()))?.unwrap_or_default() == own {
+        return Ok(());
+    }
+    // The clock may be unchecked. Time 0 leaves the entry time unchanged.
+    match shard.propose_at(0, Command::SetQuota(own)).await?.1 {
+        Reply::Done => {
+            tracing::info!(shard = shard.number, bytes = limits.account_quota_bytes, "quota set")
+        }
+        other => return Err(rejected("quota", other)),
+    }
+    Ok(())
 }
 
 /// Gives a new shard the charter's policy.

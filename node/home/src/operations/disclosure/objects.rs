@@ -94,9 +94,8 @@ fn scan(
     shard.view(|kv| {
         let last = read::chat(kv, chat)?.and_then(|row| row.last);
         let open = last.map(|(epoch, _)| epoch);
-        let rows = read::objects(kv, chat, after.as_ref(), PART_OBJECTS_MAX)?;
-        let full = rows.len() == PART_OBJECTS_MAX;
-        let mut next = rows.last().map(|(blob, _)| *blob).filter(|_| full);
+        let read::ObjectPage { rows, mut next } =
+            read::objects(kv, chat, after.as_ref(), PART_OBJECTS_MAX)?;
         let (mut found, mut bytes) = (Vec::new(), 0);
         for (blob, row) in rows {
             if !scope.contains(&row.header.device, row.at_ms) {

@@ -141,5 +141,6 @@ fn add_custodian(out: &mut OperatorStatus, custodian: &Custodian, status: Custod
     }));
     out.programs = status.programs.iter().map(|(node, row)| program_status(*node, row)).collect();
     out.cosignatures = Some(status.cosignatures);
+    out.budgets = status.budgets;
     out.closed = status.closed;
 }
