@@ -16,6 +16,8 @@
 //! `QUORATE_FUZZ_ITERATIONS` is per target, `QUORATE_FUZZ_SEED` chooses the run,
 //! `QUORATE_FUZZ_FROM` its first iteration. A failure prints the three.
 //!
+//! [`stateful`] is different: it sends valid commands, in hostile sequences.
+//!
 //! A new target: a corpus and a check in one of the modules below, one line in
 //! `targets!`. That mutated input is both accepted and refused is asserted, so a
 //! target whose corpus is refused from the start fails.
@@ -36,6 +38,7 @@ mod publish;
 mod run;
 mod sealed;
 mod shares;
+mod stateful;
 
 use run::fuzz;
 

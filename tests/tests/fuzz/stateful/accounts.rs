@@ -1,0 +1,355 @@
+//! What hostile accounts do. Account 0 creates the chats. Each statement is as long as it may be.
+
+use super::world::{DAY_MS, World, home, public, sign};
+use quorate_authz::deletion::DeletionScope::{self, Anyone, Clear, Former, Me, Own};
+use quorate_authz::deletion::pending::Cancellation;
+use quorate_authz::deletion::{DELETION_MESSAGES_MAX, Deletion, Mandate};
+use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX};
+use quorate_authz::identity::device_id;
+use quorate_authz::membership::{
+    self, ADD_MANY_MAX, ChatChange, ChatGenesis, ChatKind, ChatPayload, INVITES_MAX, Invite,
+};
+use quorate_authz::officers::testkit::D;
+use quorate_authz::standing::Role;
+use quorate_core::crypto::blob::{CHUNKS_MAX, Layout, WRAPPED_KEY_LEN};
+use quorate_core::crypto::labels::{SIGN_CANCELLATION, SIGN_DELETION, SIGN_MEMBERSHIP};
+use quorate_core::types::{AccountId, BlobId, ChatId, Nonce, PublicKey, StatementHash};
+use quorate_home::command::{
+    ChatStatement, DeletionStep, EditMessage, ModerationStep, NewRecord, RecordDeletion,
+    WriteMessages,
+};
+use quorate_home::deletion::read::{end_of_hidden, page_for};
+use quorate_home::deletion::{pending, plan};
+use quorate_home::objects::{
+    ABOUT_BYTES_MAX, BeginUpload, ChunksStored, CompleteUpload, ObjectRef, UploadReply, UploadStep,
+};
+use quorate_home::rows::record_kind;
+use quorate_home::{
+    BATCH_ITEMS_MAX, Command, IDEMPOTENCY_KEY_BYTES_MAX, Reply, SEALED_BYTES_MAX,
+    WRITE_RECORDS_MAX, read,
+};
+use rand::RngExt;
+
+/// Signs a statement with as much padding as `accepts` allows.
+fn padded(
+    label: &str,
+    statement: &impl serde::Serialize,
+    by: u64,
+    accepts: impl Fn(&Envelope) -> bool,
+) -> Envelope {
+    let short = sign(label, statement, 0, &[by]);
+    let spaces = [PAYLOAD_BYTES_MAX - short.payload.len(), 4096, 1024, 512, 256, 128]
+        .into_iter()
+        .find(|spaces| {
+            accepts(&Envelope {
+                payload: short.payload.clone() + &" ".repeat(*spaces),
+                ..short.clone()
+            })
+        });
+    sign(label, statement, short.payload.len() + spaces.unwrap_or(0), &[by])
+}
+
+impl World {
+    pub fn account(&self, n: u64) -> AccountId {
+        self.accounts[n as usize]
+    }
+
+    fn chat_statement(&mut self, by: u64, statement: Envelope) -> ChatStatement {
+        self.append(quorate_custody::Command::ChatStatement, &statement);
+        ChatStatement { deployment: D, statement, account: self.account(by), device: public(by) }
+    }
+
+    pub fn new_chat(&mut self, kind: ChatKind) -> ChatId {
+        let genesis = ChatPayload::Genesis(ChatGenesis {
+            deployment: D,
+            home: home(),
+            creator: self.account(0),
+            device: device_id(&public(0)),
+            kind,
+            public: false,
+            created_ms: self.now_ms,
+            nonce: Nonce(self.rng.random()),
+        });
+        let genesis =
+            self.chat_statement(0, sign(SIGN_MEMBERSHIP, &genesis, PAYLOAD_BYTES_MAX, &[0]));
+        let chat = genesis.chat();
+        self.at_home(Command::CreateChat(genesis));
+        self.write(chat, 0, 1, 40);
+        chat
+    }
+
+    /// Makes a group or a dialogue in which account 1 is an admin.
+    fn shared_chat(&mut self) -> ChatId {
+        let account = self.account(1);
+        if self.rng.random() {
+            return self.new_chat(ChatKind::Dialogue { with: account });
+        }
+        let chat = self.new_chat(ChatKind::Group);
+        self.change(chat, 0, ChatChange::Add { account, role: Role::Admin, from_epoch: 0 });
+        chat
+    }
+
+    /// Changes a chat's members. A statement that is free is as long as a free one may be.
+    pub fn change(&mut self, chat: ChatId, by: u64, change: ChatChange) {
+        let (tip, account, device) =
+            (self.chat(chat).summary.tip, self.account(by), device_id(&public(by)));
+        let (number, previous, at_ms) = (tip.number + 1, tip.hash, self.now_ms);
+        let s =
+            membership::ChatStatement { chat, number, previous, at_ms, account, device, change };
+        let signed =
+            padded(SIGN_MEMBERSHIP, &ChatPayload::Statement(s.clone()), by, |e| !s.is_charged(e));
+        let command = Command::ChatStatement(self.chat_statement(by, signed));
+        let reply = self.at_home(command);
+        assert!(matches!(reply, Reply::Chained { .. }), "{reply:?}");
+    }
+
+    fn longest_key(&mut self) -> String {
+        format!("{:IDEMPOTENCY_KEY_BYTES_MAX$}", self.rng.random::<u64>())
+    }
+
+    fn record(&mut self, by: u64, bytes: usize) -> NewRecord {
+        let (account, device, idempotency) =
+            (self.account(by), device_id(&public(by)), self.longest_key());
+        NewRecord {
+            account,
+            device,
+            idempotency,
+            digest: [1; 32],
+            kind: record_kind(1),
+            sealed: vec![1; bytes],
+        }
+    }
+
+    /// Appends `count` records in one command.
+    pub fn try_write(&mut self, chat: ChatId, by: u64, count: u64, bytes: usize) -> Reply {
+        let (key, first, record) =
+            (self.writable_key(chat, count as u32), self.chat(chat).next, self.record(by, bytes));
+        let records = (first..first + count)
+            .map(|id| NewRecord {
+                kind: record_kind(id),
+                idempotency: self.longest_key(),
+                ..record.clone()
+            })
+            .collect();
+        self.at_home(Command::WriteMessages(WriteMessages { key, first, records }))
+    }
+
+    pub fn write(&mut self, chat: ChatId, by: u64, count: u64, bytes: usize) {
+        for done in (0..count).step_by(WRITE_RECORDS_MAX) {
+            let reply =
+                self.try_write(chat, by, (count - done).min(WRITE_RECORDS_MAX as u64), bytes);
+            assert!(matches!(reply, Reply::Written(_)), "{reply:?}");
+        }
+    }
+
+    fn submitted(&self, by: u64, statement: Envelope) -> RecordDeletion {
+        let (account, device) = (self.account(by), public(by));
+        RecordDeletion { deployment: D, home: home(), statement, account, device, now: true }
+    }
+
+    /// Signs a deletion of what `select` names, with the epochs that the home plans.
+    pub fn deletion(
+        &mut self,
+        (chat, by, what): (ChatId, u64, DeletionScope),
+        select: impl FnOnce(&mut Deletion),
+    ) -> RecordDeletion {
+        let mut d = Deletion {
+            deployment: D,
+            home: home(),
+            chat,
+            account: self.account(by),
+            device: device_id(&public(by)),
+            what,
+            messages: Vec::new(),
+            range: None,
+            objects: Vec::new(),
+            epochs: Vec::new(),
+            pending: false,
+            at_ms: self.now_ms,
+            nonce: Nonce(self.rng.random()),
+        };
+        select(&mut d);
+        let plan = self.read(|kv| plan::plan(kv, &(&d).into())).unwrap_or_default();
+        d.pending = self.read(|kv| pending::must_wait(kv, &(&d).into(), &plan, d.at_ms));
+        d.epochs = Vec::from_iter(plan.epochs);
+        self.submitted(by, padded(SIGN_DELETION, &d, by, |e| Mandate::read(e).is_ok()))
+    }
+
+    pub fn delete(
+        &mut self,
+        of: (ChatId, u64, DeletionScope),
+        select: impl FnOnce(&mut Deletion),
+    ) -> StatementHash {
+        let deletion = self.deletion(of, select);
+        let hash = StatementHash(deletion.statement.hash());
+        let reply = self.step(DeletionStep::Record(deletion));
+        assert!(matches!(reply, Reply::DeletionRecorded { .. }), "{of:?}: {reply:?}");
+        hash
+    }
+
+    pub fn cancel(&mut self, chat: ChatId, by: u64, cancels: StatementHash) {
+        let (account, device, at_ms) = (self.account(by), device_id(&public(by)), self.now_ms + 1);
+        let c = Cancellation { deployment: D, home: home(), chat, account, device, cancels, at_ms };
+        let signed = padded(SIGN_CANCELLATION, &c, by, |e| Cancellation::read(e).is_ok());
+        assert_eq!(self.step(DeletionStep::Cancel(self.submitted(by, signed))), Reply::Done);
+    }
+
+    fn edit(&mut self, chat: ChatId, message: u64, bytes: usize) {
+        let (key, record) = (self.writable_key(chat, 1), self.record(0, bytes));
+        let revision = self.read(|kv| read::header(kv, &chat, message)).unwrap().revision;
+        let former = self.deletion((chat, 0, Former), |d| d.messages = vec![message]);
+        let reply = self.step(DeletionStep::Edit(
+            Box::new(EditMessage { key, message, revision, record }),
+            former,
+        ));
+        assert!(matches!(reply, Reply::Written(_)), "{reply:?}");
+    }
+
+    pub fn invite(&mut self, chat: ChatId, by: u64) -> PublicKey {
+        let (key, invite) = (
+            PublicKey(self.rng.random()),
+            Invite { from_epoch: 0, expires_ms: self.now_ms + DAY_MS, uses: 1 },
+        );
+        self.change(chat, by, ChatChange::Invite { key, invite });
+        key
+    }
+}
+
+pub fn write_and_edit(w: &mut World) {
+    let chat = w.shared_chat();
+    w.write(chat, 0, 2, SEALED_BYTES_MAX);
+    w.edit(chat, 1, SEALED_BYTES_MAX);
+    for _ in 0..w.often(20) {
+        w.edit(chat, 2, 40);
+        w.work();
+    }
+}
+
+/// Makes more ranges than one statement may span, and then hides all, in halves if necessary.
+pub fn hide_every_second_message(w: &mut World) {
+    let (chat, count) = (w.shared_chat(), w.often(8_300));
+    w.write(chat, 0, count, 40);
+    for ids in Vec::from_iter((1..=count).step_by(2)).chunks(DELETION_MESSAGES_MAX) {
+        w.delete((chat, 0, Me), |d| d.messages = ids.to_vec());
+    }
+    for by in [1, 0] {
+        let mut ranges = vec![(1, count)];
+        while let Some((first, last)) = ranges.pop() {
+            let deletion = w.deletion((chat, by, Me), |d| d.range = Some((first, last)));
+            match w.step(DeletionStep::Record(deletion)) {
+                Reply::DeletionRecorded { .. } => {}
+                Reply::Refused(_) if last - first > 4_000 => {
+                    let middle = first.midpoint(last);
+                    ranges.extend([(first, middle), (middle + 1, last)]);
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        let account = w.account(by);
+        let end = w.read(|kv| end_of_hidden(kv, &chat, &account, 1));
+        assert_eq!(w.read(|kv| page_for(kv, &chat, &account, 1..end, 9, read::headers)), []);
+    }
+    w.work();
+}
+
+pub fn delete_one_by_one(w: &mut World) {
+    let (own, shared, count) = (w.new_chat(ChatKind::Own), w.shared_chat(), w.often(30));
+    for of in [(own, 0, Me), (shared, 0, Own)] {
+        w.write(of.0, 0, count, 40);
+        for id in 1..=count {
+            w.delete(of, |d| d.messages = vec![id]);
+            w.work();
+        }
+    }
+}
+
+pub fn delete_and_cancel(w: &mut World) {
+    let chat = w.shared_chat();
+    w.write(chat, 1, 101, 40);
+    for _ in 0..w.often(200) {
+        let hash = match w.rng.random_ratio(1, 10) {
+            true => w.delete((chat, 0, Anyone), |d| d.messages = Vec::from_iter(1..=101)),
+            false => w.delete((chat, 0, Clear), |_| {}),
+        };
+        w.cancel(chat, 1, hash);
+    }
+    w.work();
+}
+
+/// Edits a message in each of many epochs, so that deleting it names as many as it can.
+pub fn clear_many_epochs(w: &mut World) {
+    let chat = w.new_chat(ChatKind::Own);
+    w.write(chat, 0, 2, 40);
+    for _ in 0..w.often(70) {
+        let key = w.writable_key(chat, 1);
+        w.at_home(Command::CloseEpoch(key));
+        w.edit(chat, 1, 40);
+    }
+    w.delete((chat, 0, Own), |d| d.messages = vec![1]);
+    w.work();
+    w.delete((chat, 0, Clear), |_| {});
+    w.work();
+}
+
+/// Each membership begins with an earlier epoch, which the custodian has to remember.
+pub fn add_and_remove(w: &mut World) {
+    let (chat, account) = (w.new_chat(ChatKind::Group), w.account(2));
+    for from_epoch in (1 << 20..(1 << 20) + w.often(200) as u32).rev() {
+        w.change(chat, 0, ChatChange::Add { account, role: Role::Member, from_epoch });
+        w.change(chat, 0, ChatChange::Remove { account });
+    }
+}
+
+pub fn give_and_take_rights(w: &mut World) {
+    let (chat, by, admin) = (w.new_chat(ChatKind::Group), w.account(0), w.account(1));
+    let accounts = Vec::from_iter((0..ADD_MANY_MAX).map(|_| AccountId(w.rng.random())));
+    w.change(chat, 0, ChatChange::AddMany { accounts: accounts.clone(), from_epoch: 0 });
+    for account in accounts {
+        w.at_home(Command::Moderation(ModerationStep::Block { by, account }));
+        w.at_home(Command::Moderation(ModerationStep::Ban { chat, by, account }));
+        w.change(chat, 0, ChatChange::Remove { account });
+    }
+    // Its removal ends all these invites at once.
+    w.change(chat, 0, ChatChange::Add { account: admin, role: Role::Admin, from_epoch: 0 });
+    (0..INVITES_MAX).for_each(|_| _ = w.invite(chat, 1));
+    w.change(chat, 0, ChatChange::Remove { account: admin });
+}
+
+pub fn upload(w: &mut World) {
+    let chat = w.shared_chat();
+    for chunks in [1, CHUNKS_MAX as u32] {
+        let (blob, layout) = (BlobId(w.rng.random()), Layout::new(chunks.into(), 1).unwrap());
+        let begin = BeginUpload {
+            key: w.writable_key(chat, 1),
+            blob,
+            account: w.account(0),
+            device: device_id(&public(0)),
+            idempotency: w.longest_key(),
+            layout,
+            wrapped_key: vec![1; WRAPPED_KEY_LEN],
+            about: vec![1; ABOUT_BYTES_MAX],
+        };
+        w.at_home(Command::Upload(UploadStep::Begin(begin)));
+        let upload = ObjectRef { chat, blob };
+        for batch in
+            Vec::from_iter((0..chunks).map(|index| (index, [1; 16]))).chunks(BATCH_ITEMS_MAX)
+        {
+            let stored =
+                ChunksStored { upload, sealed_ms: w.now_ms, generation: 0, chunks: batch.to_vec() };
+            w.at_home(Command::Upload(UploadStep::Stored(stored)));
+        }
+        let complete = CompleteUpload {
+            upload,
+            changes: chunks.into(),
+            manifest: vec![1; layout.manifest_len()],
+        };
+        assert_eq!(
+            w.at_home(Command::Upload(UploadStep::Complete(complete))),
+            Reply::Upload(UploadReply::Complete)
+        );
+        if w.rng.random() {
+            w.delete((chat, 0, Own), |d| d.objects = vec![blob]);
+        }
+    }
+    w.work();
+}
