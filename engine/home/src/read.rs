@@ -84,6 +84,11 @@ pub fn chat(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<ChatRow>> {
     table::CHAT.get(kv, chat)
 }
 
+/// Whether a chat still exists although nobody can read or join it any more.
+pub fn is_orphaned(kv: &dyn KvRead, id: &ChatId) -> KvResult<bool> {
+    chat(kv, id)?.map_or(Ok(false), |row| table::CLOSURES.is_orphaned(kv, &row.summary))
+}
+
 /// Members of a chat in order of account, after `after`.
 pub fn members(
     kv: &dyn KvRead,

@@ -46,7 +46,7 @@ pub struct EraseRequest {
 pub enum EraseCause {
     /// A deletion statement that covers the keys' epochs.
     Statement(Envelope),
-    /// Nobody can read the chat again, because its members have closed their accounts.
+    /// Nobody can read the chat again, because its members have left or closed their accounts.
     AccountsClosed,
     /// The shares were stored with an expiry. Destroys nothing before that time.
     Expiry,

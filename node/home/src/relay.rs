@@ -11,7 +11,6 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId};
 use quorate_home::command::{Reply, UndoStatement};
-use quorate_home::rows::table::CLOSURES;
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::registry::{Account, Statement};
@@ -58,7 +57,7 @@ pub(crate) async fn conclude(
 /// Ends a chat that its last open account has left. A custodian must have that statement.
 pub(crate) async fn end_if_orphaned(cx: &Context, chat: ChatId) -> Result<()> {
     let shard = cx.shard(&chat);
-    if shard.view(|kv| CLOSURES.is_deserted(kv, &chat))? {
+    if shard.view(|kv| read::is_orphaned(kv, &chat))? {
         shard.propose(Command::EndIfOrphaned(chat)).await?;
     }
     Ok(())

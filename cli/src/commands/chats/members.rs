@@ -87,7 +87,7 @@ pub enum MembersCommand {
         #[arg(value_enum)]
         role: RoleArg,
     },
-    /// Leave a chat, or end a subscription
+    /// Leave a chat, or end a subscription; if you are its last member, this deletes the chat
     Leave {
         /// The chat
         chat: ChatArg,

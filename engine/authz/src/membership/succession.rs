@@ -4,7 +4,7 @@
 //! never changes the rows that the chain wrote. The acting admin is stored beside them, and follows
 //! from the members and the closed accounts in whatever order they arrived.
 
-use super::Member;
+use super::{ChatSummary, Member};
 use crate::standing::Role;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::table::{Nothing, Table};
@@ -63,6 +63,11 @@ impl ClosureTables {
     /// Whether a member closed its account, and only closed accounts and bots remain.
     pub fn is_deserted(&self, kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
         Ok(self.succession(kv, chat)?.is_some_and(|s| s.is_deserted))
+    }
+
+    /// Whether no open account can read the chat, and nobody can join it.
+    pub fn is_orphaned(&self, kv: &dyn KvRead, chat: &ChatSummary) -> Result<bool, KvError> {
+        Ok(chat.members == 0 || (chat.public_from.is_none() && self.is_deserted(kv, &chat.chat)?))
     }
 
     /// Writes or deletes a member's row, and updates the chat's succession.

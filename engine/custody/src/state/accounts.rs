@@ -232,8 +232,12 @@ pub fn closed_accounts(kv: &dyn KvRead, skip: u64) -> Result<Vec<AccountId>, KvE
     tables::CLOSURE.all().from(skip).values(kv, ACCOUNTS_PER_PAGE)
 }
 
-/// Whether closed accounts have left a chat without anybody who can read or join it.
+/// Whether nobody can read or join a chat any more.
 pub fn chat_is_orphaned(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
-    let is_private = chains::chat(kv, chat)?.is_some_and(|summary| summary.public_from.is_none());
-    Ok(is_private && tables::CLOSURES.is_deserted(kv, chat)?)
+    match chains::chat(kv, chat)? {
+        None => Ok(false),
+        // Officers may choose the other branch, in which members remain.
+        Some(summary) if summary.members == 0 && tables::FORK.contains(kv, chat)? => Ok(false),
+        Some(summary) => tables::CLOSURES.is_orphaned(kv, &summary),
+    }
 }

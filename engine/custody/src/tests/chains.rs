@@ -122,17 +122,20 @@ impl World {
     }
     /// The next statement of `chat`, by the first account's device.
     pub(super) fn next(&self, chat: ChatId, change: ChatChange) -> Envelope {
+        self.next_by(1, chat, change)
+    }
+    pub(super) fn next_by(&self, by: u8, chat: ChatId, change: ChatChange) -> Envelope {
         let tip = crate::chat(&self.b.kv, &chat).unwrap().unwrap().tip;
         let s = ChatStatement {
             chat,
             number: tip.number + 1,
             previous: tip.hash,
             at_ms: self.b.clock,
-            account: self.accounts[0],
-            device: device_id(&public(1)),
+            account: self.accounts[usize::from(by) - 1],
+            device: device_id(&public(by)),
             change,
         };
-        signed(SIGN_MEMBERSHIP, &ChatPayload::Statement(s), &[1])
+        signed(SIGN_MEMBERSHIP, &ChatPayload::Statement(s), &[by])
     }
     pub(super) fn add(&self, chat: ChatId) -> Envelope {
         let change =

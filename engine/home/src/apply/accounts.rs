@@ -54,9 +54,7 @@ pub(super) fn close(cx: &mut Context<'_>, account: &AccountId) -> KvResult<Reply
 
 /// Ends a chat that no open account can read any more, and that nobody can join.
 pub(super) fn end_if_orphaned(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<Reply> {
-    if CLOSURES.is_deserted(cx.kv, chat)?
-        && cx.chat(chat)?.is_some_and(|row| row.summary.public_from.is_none())
-    {
+    if read::is_orphaned(cx.kv, chat)? {
         match kept_until_ms(table::LAST_REMOVAL.get(cx.kv, chat)?, cx.now) {
             Some(until_ms) => Timer::Orphaned(*chat).start(cx.kv, until_ms)?,
             None => deletions::end_chat(cx, chat, None)?,

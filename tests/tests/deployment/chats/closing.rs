@@ -250,6 +250,24 @@ fn an_account_is_exported_and_closed_by_its_owner_but_not_by_a_thief() {
     assert_eq!(value(ran, 0)["clean"], true);
 }
 
+#[test]
+fn a_chat_loses_its_keys_when_its_last_member_leaves() {
+    let Some(world) = &World::simulated(&topology(1, [1; 3], "")) else { return };
+    let [_anna, _bo] = ["anna", "bo"].map(|name| Person::log_in(world, name));
+    let options: [&[&str]; 3] = [&[], &["--public"], &["--with", "bo"]];
+    let chats = options.map(|options| create(world, "anna", options));
+    wait_for_shares(world, &CUSTODIANS, 3);
+    for chat in &chats {
+        act(world, "anna", &["chat", "leave", chat]);
+    }
+    wait_for_shares(world, &CUSTODIANS, 1);
+    act(world, "bo", &["message", "get", &chats[2], "1"]);
+    let (key, kept) = (auditor(world), world.scratch().join("kept"));
+    let ran =
+        world.quorate(&["--json", "audit", "run", "--key", text(&key), "--keep", text(&kept)]);
+    assert_eq!(value(ran, 0)["clean"], true);
+}
+
 fn restart_ahead(world: &mut World, cluster: &str, ms: u64) {
     let failpoint = format!("custodian-clock=return({ms})");
     world.d.stop(&node(cluster, 1)).unwrap();

@@ -60,7 +60,7 @@ function Details({ state, close }: { state: ChatState; close: () => void }) {
   const askToLeave = () =>
     confirmAction(
       "Leave this chat?",
-      "You can no longer read it. Your messages stay.",
+      "You can no longer read it. Your messages stay for the others. If nobody is left, the chat is deleted.",
       "Leave",
       () => leave(id),
     );

@@ -203,6 +203,12 @@ impl Run<'_> {
             memberships::record_departure(self.kv, &chat, draft.time_ms())?;
             tables::LAST_REMOVAL.put(self.kv, chat, &draft.time_ms())?;
         }
+        // Leaving last must end a chat no sooner than deleting it, which waits after any departure.
+        if delta.summary.members == 0
+            && let Some(at_ms) = tables::DEPARTED.get(self.kv, chat)?
+        {
+            tables::LAST_REMOVAL.put(self.kv, chat, &at_ms)?;
+        }
         for (who, member) in &delta.members {
             memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), draft.time_ms())?;
             tables::CLOSURES.set_member(self.kv, (&chat, who), member.as_ref())?;

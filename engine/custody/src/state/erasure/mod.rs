@@ -237,7 +237,7 @@ impl<'a> ErasePlan<'a> {
     }
 }
 
-/// Checks that a chat has ended with its members' accounts.
+/// Checks that a chat has ended, because its members have left or closed their accounts.
 fn verify_orphan(
     kv: &dyn KvRead,
     chat: &ChatId,

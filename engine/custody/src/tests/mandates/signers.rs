@@ -346,3 +346,40 @@ fn a_chat_without_open_accounts_keeps_its_keys_for_a_day_after_a_removal() {
         }
     }
 }
+
+#[test]
+fn leaving_last_destroys_keys_no_sooner_than_deleting_the_chat() {
+    let pending = Some(KeptReason::Pending { until_ms: Some(T0 + PENDING_MS) });
+    let no_cause = Some(KeptReason::NoCause);
+    for (case, expected) in [
+        ("alone", [None; 2]),
+        ("another left", [pending, None]),
+        ("subscribers", [pending, None]),
+        ("forked", [no_cause; 2]),
+    ] {
+        let mut s = Scene::new(ChatKind::Group);
+        let (chat, key_id) = (s.chat, key(s.new_key()));
+        let ask = |s: &mut Scene| {
+            let keys = vec![EraseKey { epoch: KeyEpoch::Content(EPOCH), key_id, successor: None }];
+            let cause = EraseCause::AccountsClosed;
+            kept(&mut s.w.b, Erase { home: home("ae"), ca: CA, chat, cause, keys })
+        };
+        s.change(ChatChange::SetPublic { public: true });
+        if case == "another left" {
+            s.join(Role::Member, 0);
+            s.w.b.effect(of_chat(s.w.next_by(2, chat, ChatChange::Leave), Source::Client));
+        } else if case == "subscribers" {
+            s.change(ChatChange::AllowSubscribers);
+        }
+        assert_eq!(ask(&mut s), no_cause, "{case}");
+        let join = s.w.next_by(2, chat, ChatChange::Join { invite: None, from_epoch: 0 });
+        s.change(ChatChange::Leave);
+        if case == "forked" {
+            s.w.b.effect(of_chat(join, Source::Vouched));
+        }
+        for (ms, expected) in [PENDING_MS - 1, 1].into_iter().zip(expected) {
+            s.w.b.clock += ms;
+            assert_eq!(ask(&mut s), expected, "{case}");
+        }
+    }
+}

@@ -281,6 +281,12 @@ pub(in crate::apply) fn note_losses(cx: &mut Context<'_>, delta: &MembershipDelt
         table::DEPARTED.put(cx.kv, chat, &cx.now)?;
         table::LAST_REMOVAL.put(cx.kv, chat, &cx.now)?;
     }
+    // Leaving last must end a chat no sooner than deleting it, which waits after any departure.
+    if delta.summary.members == 0
+        && let Some(at_ms) = table::DEPARTED.get(cx.kv, chat)?
+    {
+        table::LAST_REMOVAL.put(cx.kv, chat, &at_ms)?;
+    }
     for (account, next) in &delta.members {
         let admin = read::member(cx.kv, chat, account)?.filter(Member::administers);
         if admin.is_some_and(|admin| next.is_none_or(|next| next.role < admin.role)) {

@@ -126,7 +126,7 @@ fn end_epochs(cx: &mut Context<'_>, ending: EndingEpochs) -> KvResult<()> {
 
 /// Removes a chat, and refuses its id for ever.
 ///
-/// `cause` is `None` if the chat ends because its accounts were closed.
+/// `cause` is `None` if the chat ends because its members have left or closed their accounts.
 pub fn end_chat(cx: &mut Context<'_>, chat: &ChatId, cause: Option<DeletionId>) -> KvResult<()> {
     let Some(row) = cx.chat(chat)? else { return Ok(()) };
     if let Some((_, key_id)) = row.intent {

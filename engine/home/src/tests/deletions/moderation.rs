@@ -10,6 +10,7 @@ use crate::rows::{QuotaSetting, table};
 use crate::tests::fixtures::{account, public, says};
 use crate::{marks, moderation, read};
 use quorate_authz::deletion::DeletionScope;
+use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
     ChatChange, ChatKind, ChatPayload, ChatStatement, Member, NO_EPOCH,
@@ -284,6 +285,31 @@ fn public_channel() -> Scene {
     assert_eq!(sign(&mut s, 1, ChatChange::SetPublic { public: true }), "ok");
     assert_eq!(sign(&mut s, 1, ChatChange::AllowSubscribers), "ok");
     s
+}
+
+#[test]
+fn a_chat_ends_with_its_last_member_but_only_a_day_after_another_one_left() {
+    for (is_public, alone_ms) in [(false, 0), (true, PENDING_MS - 1), (true, PENDING_MS)] {
+        let mut s = Scene::new(ChatKind::Group);
+        let exists_after = |s: &mut Scene, command| {
+            s.apply(command);
+            read::chat(&s.shard.kv, &s.chat).unwrap().is_some()
+        };
+        let chat = s.chat;
+        if is_public {
+            assert_eq!(sign(&mut s, 1, ChatChange::SetPublic { public: true }), "ok");
+        }
+        let add = ChatChange::Add { account: account(2), role: Role::Member, from_epoch: 0 };
+        assert_eq!([sign(&mut s, 1, add), sign(&mut s, 2, ChatChange::Leave)], ["ok"; 2]);
+        s.now += alone_ms;
+        s.apply(Command::Sweep);
+        assert!(exists_after(&mut s, Command::EndIfOrphaned(chat)));
+        assert_eq!(sign(&mut s, 1, ChatChange::Leave), "ok");
+        assert!(exists_after(&mut s, Command::Sweep), "custodians may still refuse the statement");
+        assert_eq!(exists_after(&mut s, Command::EndIfOrphaned(chat)), alone_ms < PENDING_MS);
+        s.now += PENDING_MS - alone_ms;
+        assert!(!exists_after(&mut s, Command::Sweep));
+    }
 }
 
 #[test]

@@ -329,6 +329,18 @@ pub fn close_account(w: &mut World) -> Option<()> {
     w.tell_result(format!("{} closes the account", w.name(user)), &reply)
 }
 
+/// The only member of a new group leaves it, which must destroy its keys.
+pub fn leave_last(w: &mut World) -> Option<()> {
+    w.act_alone();
+    let (user, chat) = (w.pick_user(|_, _| true)?, w.model.chats.len());
+    let home = Some(w.model.users[user].home).filter(|home| !w.model.is_rolled_back(home))?;
+    create_with(w, home, user, None, false)?;
+    w.model.chats[chat].is_live = false;
+    let reply = w.as_user(user, format!("chat leave {}", w.chat_id(chat)));
+    w.model.chats[chat].deleted_ms = reply.is_done.then(now_ms);
+    w.tell_result(format!("{} leaves chat {chat} as its last member", w.name(user)), &reply)
+}
+
 pub fn give_up_account(w: &mut World, user: UserNo) {
     w.model.users[user].is_active = false;
     w.model.chats.iter_mut().for_each(|chat| chat.is_live &= chat.creator != user);
