@@ -18,6 +18,7 @@ pub(crate) const UNSOUND: &str = "quorate_custodian_shares_unsound";
 const COSIGN_ENTRIES: &str = "quorate_custodian_cosigning_lag_entries";
 const COSIGN_SECONDS: &str = "quorate_custodian_cosigning_lag_seconds";
 const ERASURES_USED: &str = "quorate_custodian_erasure_budget_used_ratio";
+const ERASURES_RECENT: &str = "quorate_custodian_erasure_budget_recent_keys";
 const ERASURES_EXCEEDED: &str = "quorate_custodian_erasure_budget_exceeded";
 const STORAGE_BYTES: &str = "quorate_custodian_home_storage_bytes";
 const STORAGE_USED: &str = "quorate_custodian_home_storage_used_ratio";
@@ -77,6 +78,8 @@ impl Metrics {
     pub(crate) fn erasure_budget(&self, budget: &ErasureBudgetView) {
         let used = budget.used as f64 / budget.limit as f64;
         of!(gauge, self, ERASURES_USED, "home" => budget.home.to_string()).set(used);
+        of!(gauge, self, ERASURES_RECENT, "home" => budget.home.to_string())
+            .set(budget.used_by_accounts as f64);
         of!(gauge, self, ERASURES_EXCEEDED, "home" => budget.home.to_string())
             .set(f64::from(budget.is_exceeded));
     }

@@ -18,8 +18,8 @@ pub(super) async fn list(custodian: &str, context: &Context) -> CommandResult {
     }
     context.done(&all, || {
         let budgets = all.budgets.iter().map(|budget| {
-            let ErasureBudgetView { home, setting, limit, used, .. } = budget;
-            format!("Home {home} has used {used} of its budget of {limit} keys ({setting})\n")
+            let ErasureBudgetView { home, setting, limit, used, used_by_accounts, .. } = budget;
+            format!("Home {home} has used {used} of its budget of {limit} keys, and its accounts {used_by_accounts} of their own ({setting})\n")
         });
         budgets.collect::<String>() + &describe(&all.erasures)
     })

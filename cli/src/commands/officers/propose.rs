@@ -195,7 +195,7 @@ pub enum ProposalArgs {
         #[arg(long, value_name = "ID", group = "erasures")]
         chat: Option<ChatId>,
     },
-    /// Change how many keys a home can have destroyed in a day; the larger of the two numbers applies
+    /// Change how many keys a home can have destroyed in a day; the larger of --keys and --percent applies
     SetErasureBudget {
         /// The home's name
         home: HomeId,
@@ -205,6 +205,9 @@ pub enum ProposalArgs {
         /// A part of the home's keys, 0 to 100
         #[arg(long, value_name = "N", default_value_t = ErasureBudget::default().percent, value_parser = clap::value_parser!(u8).range(0..=100))]
         percent: u8,
+        /// Further keys of the last 30 days, for each account that edits or deletes
+        #[arg(long, value_name = "N", default_value_t = ErasureBudget::default().recent)]
+        recent: u16,
     },
     /// Change how many keys this custodian releases to each home; one node gets a quarter
     SetReleaseBudget {
@@ -374,8 +377,8 @@ impl ProposalArgs {
                     scope: scope.ok_or_else(|| wrong("name --home or --chat"))?,
                 }
             }
-            Self::SetErasureBudget { home, keys, percent } => {
-                Action::SetErasureBudget { home, budget: ErasureBudget { keys, percent } }
+            Self::SetErasureBudget { home, keys, percent, recent } => {
+                Action::SetErasureBudget { home, budget: ErasureBudget { keys, percent, recent } }
             }
             Self::SetReleaseBudget { keys_per_hour } => Action::SetReleaseBudget { keys_per_hour },
             Self::RaiseAccountBudget { account, keys_per_hour, for_days } => {

@@ -198,24 +198,30 @@ pub enum Action {
     },
 }
 
-/// How many keys a home may have destroyed in a day. The larger of the two numbers applies.
+/// How many keys a home may have destroyed in a day. The larger of `keys` and `percent` applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ErasureBudget {
     pub keys: NonZeroU32,
     /// Of the home's keys.
     pub percent: u8,
+    /// Further keys for each account that signs deletions, of epochs of the last 30 days.
+    pub recent: u16,
 }
 
 impl Default for ErasureBudget {
     fn default() -> Self {
-        Self { keys: const { NonZeroU32::new(1_000).unwrap() }, percent: 1 }
+        Self { keys: const { NonZeroU32::new(1_000).unwrap() }, percent: 1, recent: 100 }
     }
 }
 
 impl std::fmt::Display for ErasureBudget {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} % of its keys a day, or {} if that is more", self.percent, self.keys)
+        let Self { keys, percent, recent } = self;
+        write!(
+            f,
+            "{percent} % of its keys a day, or {keys} if that is more, and {recent} recent keys for each account"
+        )
     }
 }
 

@@ -235,8 +235,8 @@ quorate_core::tables! {
     pub(crate) ACCOUNT_ERASURES: Table<AccountId, AccountErasures> =
         Table::new(0xa6, "account-erasures").up_to(256 << 10),
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
-    /// The units that were paid for an epoch's erasures, by hour.
-    pub(crate) CHARGED_EPOCH: Table<(u64, ChatId, EpochNo, HomeId), u64> =
+    /// The units that were paid for an epoch's erasures, by hour: for old and for recent keys.
+    pub(crate) CHARGED_EPOCH: Table<(u64, ChatId, EpochNo, HomeId), [u64; 2]> =
         Table::new(0xa5, "charged-epoch"),
         { about: About::Chat, kept: a_year_in_order() };
     /// Deletion statements and cancellations that a restore repeats.

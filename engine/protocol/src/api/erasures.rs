@@ -30,6 +30,8 @@ pub struct ErasureBudgetView {
     pub limit: u64,
     /// The cost, in keys, of the erasures that were carried out in the last day or are scheduled.
     pub used: u64,
+    /// The same for recent keys that the accounts' own budgets paid for. It is not part of `used`.
+    pub used_by_accounts: u64,
     /// Whether an erasure had to wait for it in the last day.
     pub is_exceeded: bool,
 }

@@ -161,7 +161,7 @@ fn beyond_the_budget_erasures_wait_and_an_alert_fires() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     // Before the first share, decisions wait for no cosignatures.
     for custodian in CUSTODIANS {
-        world.decide(custodian, &["set-erasure-budget", HOME, "--keys", "2"]);
+        world.decide(custodian, &["set-erasure-budget", HOME, "--keys", "2", "--recent", "0"]);
     }
     let [first, second, attacked] = ["first", "second", "attacked"].map(|title| world.chat(title));
     delete(&world, &["chat", "delete", &first, "--yes", "--wait", "unreadable"]);
@@ -187,4 +187,22 @@ fn beyond_the_budget_erasures_wait_and_an_alert_fires() {
     world.quorate_ok(&[&show[..], &["--wait", "unreadable"]].concat());
     let listed = says(&world, &["custodian", "erasures", "ch"], "waits for the budget");
     assert!(listed.contains(&attacked), "nobody asked for it again: {listed}");
+}
+
+#[test]
+fn edits_and_drafts_take_nothing_from_the_budget_of_the_home() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = world.chat("title");
+    world.quorate_ok(&["draft", "save", &chat, "first"]);
+    world.quorate_ok(&["draft", "send", &chat]);
+    world.quorate_ok(&["message", "edit", &chat, "1", "second"]);
+    let used = "Home ae has used 0 of its budget of 1000 keys, and its accounts 3 of their own";
+    says(&world, &["custodian", "erasures", "ch"], used);
+    let shown = eventually(WAIT, || {
+        ensure!(
+            world.metric(&node("ch", 1), "quorate_custodian_erasure_budget_recent_keys") == 3.0
+        );
+        Ok(())
+    });
+    shown.unwrap();
 }

@@ -4,12 +4,17 @@
 //! of one epoch count once in an hour, because they open the same records. A token bucket would
 //! allow twice the limit in a day, so this counts by the hour instead.
 //! See `docs/decisions/0019-brakes-for-erasure.md`.
+//!
+//! Each account also has a budget of its own for recent keys, which pays first.
+//! See `docs/decisions/0058-accounts-pay-for-recent-keys.md`.
 
-use super::charges::{DAY_MS, HOUR_MS, HomeErasures};
+use super::charges::{ChargeKind, DAY_MS, HOUR_MS, HomeErasures};
+use super::made_ms;
 use crate::state::retention::{Age, Dated};
 use crate::state::rows::ShareRow;
-use crate::state::tables;
 use crate::state::view::approved_policy;
+use crate::state::{epochs, tables};
+use quorate_authz::deletion::Deletion;
 use quorate_authz::officers::ErasureBudget;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
@@ -18,6 +23,8 @@ use quorate_protocol::api::erasures::ErasureBudgetView;
 
 /// The percentage refers to the fewest keys in this many days, so that storing junk does not raise it.
 const LOWEST_DAYS: u64 = 30;
+/// The keys of an epoch are recent for this long after its first one was made.
+const RECENT_MS: u64 = 30 * DAY_MS;
 
 /// Old rows of charged epochs that each new one removes.
 const PRUNED_PER_CHARGE: usize = 4;
@@ -25,22 +32,47 @@ const HOMES_READ_MAX: usize = 256;
 /// The unit of charges. Every number up to 16 divides it, so that the usual costs are exact.
 const UNITS_PER_KEY: u64 = 720_720;
 
-/// Whose part of a home's budget an erasure uses.
+/// The account that an erasure counts for.
 #[derive(Clone, Copy)]
-pub(crate) enum Payer {
-    Signer(AccountId),
-    /// The creator of a chat whose members have closed their accounts.
-    ///
-    /// It may have left the chat long ago, so this does not count against its own deletions.
-    Creator(AccountId),
+pub(crate) struct Payer {
+    account: AccountId,
+    /// Its part of the home's budget.
+    part: ChargeKind,
+    may_use_own_budget: bool,
 }
 
 impl Payer {
-    /// Returns the payer's account, and the place of its charges in the account's row.
-    fn place(self, home: &HomeId) -> (AccountId, (HomeId, bool)) {
-        let (Self::Signer(account) | Self::Creator(account)) = self;
-        (account, (home.clone(), matches!(self, Self::Creator(_))))
+    /// Returns the payer for a statement that destroys a key that was made at `made_ms`.
+    pub(crate) fn signer(
+        d: &Deletion,
+        is_revoked: bool,
+        (made_ms, now_ms): (WallMs, WallMs),
+    ) -> Self {
+        // A home stores 60 days of finished deletions, which also cover the keys that they brought
+        // about. An honest one needs that only after a race, and waits at most a day for a backup.
+        let looks_finished = d.begins_ms() < made_ms && d.ends_ms().saturating_add(DAY_MS) < now_ms;
+        let may_use_own_budget = !is_revoked && !looks_finished;
+        Self { account: d.account, part: ChargeKind::Signed, may_use_own_budget }
     }
+
+    /// Returns the payer for a chat whose members have left or closed their accounts.
+    pub(crate) fn creator(account: AccountId) -> Self {
+        Self { account, part: ChargeKind::Created, may_use_own_budget: false }
+    }
+}
+
+/// Whether the share's epoch is recent at `at_ms`.
+///
+/// A successor may not have inherited its epoch's date. So this also looks at the epoch's first key,
+/// and at the next epoch, because a new custodian has never seen that key.
+fn is_recent(kv: &dyn KvRead, share: &ShareRow, at_ms: WallMs) -> Result<bool, KvError> {
+    let (epoch, mut began_ms) = (share.epoch.ignoring_purpose(), share.epoch_ms);
+    for from in [epoch, epoch.saturating_add(1)].map(epochs::content_from) {
+        for first in epochs::scan(kv, (&share.home, &share.chat), from, 1, false)? {
+            began_ms = began_ms.min(made_ms(first.key, first.stored_ms));
+        }
+    }
+    Ok(at_ms < began_ms.saturating_add(RECENT_MS))
 }
 
 /// Returns the units that destroying this share costs.
@@ -121,12 +153,13 @@ impl HomeErasures {
 /// What the erasure of one key takes from the budgets of its home and of its payer.
 pub(crate) struct Charge {
     home: HomeId,
-    payer: Payer,
+    account: AccountId,
+    kind: ChargeKind,
     hour: u64,
     chat: ChatId,
     epoch: EpochNo,
-    /// What the epoch has cost in that hour so far.
-    paid: u64,
+    /// The epoch's row in `CHARGED_EPOCH`, with this charge.
+    paid: [u64; 2],
     units: u64,
 }
 
@@ -147,49 +180,54 @@ impl Charge {
     ) -> Result<Affordable, KvError> {
         let (home, chat, hour) = (&share.home, share.chat, due_ms / HOUR_MS);
         let epoch = share.epoch.ignoring_purpose();
-        // Otherwise a home could pay for the epoch with a junk key under a cheaper policy.
-        let paid = tables::CHARGED_EPOCH.get(kv, (hour, chat, epoch, home))?.unwrap_or(0);
-        let units = cost(kv, share)?.saturating_sub(paid);
+        // A junk key must not pay for an older key, or for one under a more expensive policy.
+        let is_recent = is_recent(kv, share, due_ms)?;
+        let mut paid =
+            tables::CHARGED_EPOCH.get(kv, (hour, chat, epoch, home))?.unwrap_or_default();
+        let units = cost(kv, share)?.saturating_sub(paid[usize::from(is_recent)]);
         if units == 0 {
             return Ok(Affordable::Yes(None));
         }
+        paid[usize::from(is_recent)] += units;
         let of_home = HomeErasures::load(kv, home)?;
         let limit = of_home.limit(now_ms).saturating_mul(UNITS_PER_KEY);
         let used = of_home.charges.used(now_ms);
         let left = limit.saturating_sub(used);
-        let (account, place) = payer.place(home);
+        let own_limit = u64::from(of_home.setting.unwrap_or_default().recent) * UNITS_PER_KEY;
+        let Payer { account, part, may_use_own_budget } = payer;
         let of_account = tables::ACCOUNT_ERASURES.get(kv, account)?.unwrap_or_default();
-        let of_payer = of_account.get(&place).map_or(0, |charges| charges.used(now_ms));
+        let of_payer = |kind| of_account.get(&(home.clone(), kind)).map_or(0, |c| c.used(now_ms));
         // Even a budget that is smaller than one erasure must only delay it.
         let fits = units <= left || used == 0;
-        Ok(if fits && u128::from(of_payer) <= part_of_payer(limit, left) {
-            Affordable::Yes(Some(Self {
-                home: home.clone(),
-                payer,
-                hour,
-                chat,
-                epoch,
-                paid,
-                units,
-            }))
+        let kind = if is_recent
+            && may_use_own_budget
+            && of_payer(ChargeKind::Recent) + units <= own_limit
+        {
+            ChargeKind::Recent
+        } else if fits && u128::from(of_payer(part)) <= part_of_payer(limit, left) {
+            part
         } else {
-            Affordable::No { is_marked: of_home.is_exceeded_within(HOUR_MS, now_ms) }
-        })
+            return Ok(Affordable::No { is_marked: of_home.is_exceeded_within(HOUR_MS, now_ms) });
+        };
+        let home = home.clone();
+        Ok(Affordable::Yes(Some(Self { home, account, kind, hour, chat, epoch, paid, units })))
     }
 
     pub(crate) fn pay(self, kv: &mut dyn Kv, now_ms: WallMs) -> Result<(), KvError> {
-        let Self { hour, chat, epoch, units, .. } = self;
-        HomeErasures::update(kv, &self.home, |row| row.charges.add(hour, units, now_ms))?;
-        let (account, place) = self.payer.place(&self.home);
+        let Self { account, kind, hour, chat, epoch, units, .. } = self;
+        HomeErasures::update(kv, &self.home, |row| match kind {
+            ChargeKind::Recent => row.of_accounts.add(hour, units, now_ms),
+            ChargeKind::Signed | ChargeKind::Created => row.charges.add(hour, units, now_ms),
+        })?;
         let mut of_account = tables::ACCOUNT_ERASURES.get(kv, account)?.unwrap_or_default();
         of_account.retain(|_, charges| charges.used(now_ms) > 0);
-        of_account.entry(place).or_default().add(hour, units, now_ms);
+        of_account.entry((self.home.clone(), kind)).or_default().add(hour, units, now_ms);
         tables::ACCOUNT_ERASURES.put(kv, account, &of_account)?;
         let ended = tables::CHARGED_EPOCH.all().before(now_ms / HOUR_MS);
         for old in ended.keys(kv, PRUNED_PER_CHARGE)? {
             tables::CHARGED_EPOCH.delete(kv, old)?;
         }
-        tables::CHARGED_EPOCH.put(kv, (hour, chat, epoch, &self.home), &(self.paid + units))
+        tables::CHARGED_EPOCH.put(kv, (hour, chat, epoch, &self.home), &self.paid)
     }
 }
 
@@ -200,6 +238,7 @@ pub fn erasure_budgets(kv: &dyn KvRead, now_ms: WallMs) -> Result<Vec<ErasureBud
         setting: row.setting.unwrap_or_default(),
         limit: row.limit(now_ms),
         used: row.charges.used(now_ms).div_ceil(UNITS_PER_KEY),
+        used_by_accounts: row.of_accounts.used(now_ms).div_ceil(UNITS_PER_KEY),
         is_exceeded: row.is_exceeded_within(DAY_MS, now_ms),
     };
     Ok(tables::HOME_ERASURES.all().rows(kv, HOMES_READ_MAX)?.into_iter().map(view).collect())

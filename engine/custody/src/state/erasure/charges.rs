@@ -29,7 +29,18 @@ impl Charges {
     }
 }
 
-pub(crate) type AccountErasures = BTreeMap<(HomeId, bool), Charges>;
+/// What an account's charges count against.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum ChargeKind {
+    /// Its part of the home's budget, for its deletions.
+    Signed,
+    /// A second part, for its chats that have ended. It may have left them long ago.
+    Created,
+    /// Its own budget for recent keys.
+    Recent,
+}
+
+pub(crate) type AccountErasures = BTreeMap<(HomeId, ChargeKind), Charges>;
 
 impl Expires for AccountErasures {
     fn remainder(self, age: Age) -> Option<Self> {
@@ -47,6 +58,8 @@ pub(crate) struct HomeErasures {
     /// Day → the fewest keys on it. A day without a change has as many as the next change finds.
     pub(super) lowest: BTreeMap<u64, u64>,
     pub(super) charges: Charges,
+    /// The sum of its accounts' charges for recent keys. Operators see it, and nothing limits it.
+    pub(super) of_accounts: Charges,
     /// When an erasure last had to wait. It is renewed once an hour.
     pub(super) exceeded_ms: Option<WallMs>,
 }

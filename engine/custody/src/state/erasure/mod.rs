@@ -122,18 +122,19 @@ impl<'a> ErasePlan<'a> {
             let erase = Ok(EraseStep::Erase { row, successor: None, charge: None });
             return blocked(kv, &c.chat, self.now_ms)?.map_or(erase, keep);
         }
+        let times_ms = (made_ms(key.key_id, row.stored_ms), self.now_ms);
         let (payer, ends_epoch) = match self.permit(kv, key)? {
             // Neither is an attack: this custodian's clock may be a little behind the home's.
             Ok(ValidCause::Expiry) | Err(KeptReason::NoCause) => return keep(KeptReason::NoCause),
             Err(why @ (KeptReason::Cancelled | KeptReason::Pending { .. })) => return keep(why),
             Err(why) => return Ok(EraseStep::Refuse(why)),
-            Ok(ValidCause::AccountsClosed { creator }) => (Payer::Creator(*creator), true),
+            Ok(ValidCause::AccountsClosed { creator }) => (Payer::creator(*creator), true),
             Ok(ValidCause::Statement(valid)) => {
                 if let Some(why) = valid.predates(kv, key.key_id, &row)? {
                     return Ok(EraseStep::Refuse(KeptReason::Statement(why)));
                 }
                 let d = valid.mandate.deletion();
-                (Payer::Signer(d.account), d.what.ends_epochs())
+                (Payer::signer(d, valid.revoked_ms.is_some(), times_ms), d.what.ends_epochs())
             }
         };
         let end = |row: &ShareRow| row.expires_ms.unwrap_or(WallMs::MAX);

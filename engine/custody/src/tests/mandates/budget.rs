@@ -30,9 +30,14 @@ impl Standings for Everybody {
     }
 }
 
+const DATED: EpochNo = 10_000;
+
 /// The key of an epoch of chat 1, and its successors.
+///
+/// The ids of epochs before [`DATED`] are decades old. The others are as old as their shares.
 fn key_of(epoch: EpochNo, successor: u8) -> KeyId {
-    KeyId((u128::from(epoch) << 8 | u128::from(successor)).to_be_bytes())
+    let date = u128::from(epoch >= DATED) << 127;
+    KeyId((date | u128::from(epoch) << 8 | u128::from(successor)).to_be_bytes())
 }
 
 fn bench(keys_a_day: Option<u32>) -> Bench {
@@ -47,7 +52,7 @@ fn bench(keys_a_day: Option<u32>) -> Bench {
 }
 
 fn set_budget(b: &mut Bench, keys: u32, percent: u8) {
-    let budget = ErasureBudget { keys: keys.try_into().unwrap(), percent };
+    let budget = ErasureBudget { keys: keys.try_into().unwrap(), percent, recent: 6 };
     assert_eq!(
         b.effect(by_quorum(Action::SetErasureBudget { home: home("ae"), budget })),
         Effect::Done
@@ -279,4 +284,65 @@ fn an_erasure_waits_for_the_budget_beyond_sixty_days_and_only_while_the_home_ask
     b.effect(by_quorum(Action::CancelErasures { scope: ErasureScope::Home(home("ae")) }));
     set_budget(&mut b, 10, 1);
     assert_eq!(ask_to_erase(&mut b, (1, T0), 2..3, (0, Some(1))), [KeptReason::Cancelled]);
+}
+
+/// Returns what the home's budget has paid, and what the accounts' own ones have.
+fn payments(b: &Bench) -> [u64; 2] {
+    let of_home = erasure_budgets(&b.kv, b.clock).unwrap().remove(0);
+    [of_home.used, of_home.used_by_accounts]
+}
+
+#[test]
+fn each_account_pays_for_recent_keys_until_its_own_budget_is_used_up() {
+    let mut b = bench(Some(2));
+    (0..=2).for_each(|successor| fill(&mut b, DATED..DATED + 9, successor, None));
+    assert_eq!(ask_to_erase(&mut b, (1, T0), DATED..DATED + 6, (0, Some(1))), [KeptReason::Budget]);
+    assert_eq!(ask_to_erase(&mut b, (1, T0), DATED..DATED + 5, (1, Some(2))), []);
+    assert_eq!(payments(&b), [2, 6], "an epoch counts once");
+    assert_eq!(ask_to_erase(&mut b, (2, T0), DATED + 5..DATED + 9, (0, Some(1))), []);
+    assert_eq!(payments(&b), [2, 12]);
+}
+
+#[test]
+fn a_home_cannot_make_an_old_epoch_recent() {
+    const MONTH: u64 = 30 * DAY;
+    // Keys 1 and 2 are new. Key 0 of the epoch `first` has this age.
+    for (case, first, age_ms, erasure, expected) in [
+        ("control", DATED, MONTH - 1, (0, Some(2)), [0, 2]),
+        ("old", DATED, MONTH, (0, Some(2)), [2, 0]),
+        ("old when it is due", DATED, MONTH - 1, (0, None), [2, 0]),
+        ("a successor", DATED, MONTH, (1, Some(2)), [2, 0]),
+        ("a successor at a new custodian", DATED + 1, MONTH, (1, Some(2)), [2, 0]),
+    ] {
+        let mut b = bench(None);
+        fill(&mut b, first..first + 1, 0, None);
+        b.clock += age_ms;
+        (1..=2).for_each(|successor| fill(&mut b, DATED..DATED + 1, successor, None));
+        ask_to_erase(&mut b, (1, T0 + age_ms), [DATED], erasure);
+        assert_eq!(payments(&b), expected, "{case}");
+    }
+
+    // Junk that comes first in the epoch does not pay for the real key.
+    let mut b = bench(None);
+    fill(&mut b, DATED..DATED + 1, 1, None);
+    b.clock += MONTH;
+    [0, 2].into_iter().for_each(|junk| fill(&mut b, DATED..DATED + 1, junk, None));
+    for (key, expected) in [(0, [0, 2]), (1, [2, 2])] {
+        assert_eq!(ask_to_erase(&mut b, (1, T0 + MONTH), [DATED], (key, Some(2))), []);
+        assert_eq!(payments(&b), expected);
+    }
+}
+
+#[test]
+fn an_account_pays_for_a_late_deletion_but_not_for_the_reuse_of_a_finished_one() {
+    for (key, days, expected) in [(0, 9, [0, 2]), (1, 1, [0, 2]), (1, 2, [2, 0])] {
+        let mut b = bench(None);
+        for successor in 0..=2 {
+            fill(&mut b, DATED..DATED + 1, successor, None);
+            b.clock += 30_000;
+        }
+        b.clock += days * DAY;
+        assert_eq!(ask_to_erase(&mut b, (1, T0), [DATED], (key, Some(2))), []);
+        assert_eq!(payments(&b), expected, "key {key} after {days} days");
+    }
 }

@@ -4,6 +4,7 @@ mod brakes;
 mod budget;
 mod erasure;
 mod evidence;
+mod honest_use;
 mod signers;
 mod timers;
 

@@ -201,6 +201,8 @@ fn a_revoked_device_destroys_no_key_that_was_stored_after_its_revocation() {
         let later = s.new_key();
         assert_eq!(s.erase(&statement, later), Err(MandateRefusal::DeviceRevoked), "{what:?}");
         assert_eq!(s.erase(&statement, earlier), Ok(()), "{what:?}");
+        let paid = erasure_budgets(&s.w.b.kv, s.w.b.clock).unwrap().remove(0);
+        assert_eq!([paid.used, paid.used_by_accounts], [2, 0], "a thief gets no second budget");
     }
 }
 
@@ -375,7 +377,11 @@ fn leaving_last_destroys_keys_no_sooner_than_deleting_the_chat() {
         let join = s.w.next_by(2, chat, ChatChange::Join { invite: None, from_epoch: 0 });
         s.change(ChatChange::Leave);
         if case == "forked" {
-            s.w.b.effect(of_chat(join, Source::Vouched));
+            s.w.b.effect(by_quorum(kit::approve_custodians(&policy())));
+            assert_eq!(
+                s.w.b.effect(of_chat(join, Source::Vouched)),
+                Effect::Forked { marked: true }
+            );
         }
         for (ms, expected) in [PENDING_MS - 1, 1].into_iter().zip(expected) {
             s.w.b.clock += ms;
