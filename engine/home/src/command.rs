@@ -95,7 +95,7 @@ pub enum Command {
     AccountStatement(NumberedStatement),
     /// Applies a closing that custodians agreed on. An account with many chats needs several.
     CloseAccount(AccountId),
-    /// Ends a dialogue whose last open account has left. Custodians must know of that first.
+    /// Ends a chat whose last open account has left. Custodians must know of that first.
     EndIfOrphaned(ChatId),
     Timer(TimerStep),
     Move(MoveStep),
