@@ -104,7 +104,8 @@ impl Home {
         let (cx, mut needed) = (&self.parts.cx, BTreeSet::new());
         for shard in &cx.shards {
             // A restore needs today's charter, whatever the backup or the empty home knows.
-            if !shard.is_restoring() && !shard.view(read::meta)?.is_unused() {
+            let meta = shard.view(read::meta)?;
+            if !meta.backup.restoring && !meta.is_unused() {
                 needed.extend(shard.view(state::needed_custodians)?);
             }
         }

@@ -433,7 +433,8 @@ impl Custodians {
         wait_ms: u64,
         on_late: Option<&OnLateReply>,
     ) -> Result<CustodianReply, String> {
-        let (target, body) = (custodian_node(id, node), request.encode(self.incarnation().token));
+        let token = self.incarnation().map_err(|e| e.to_string())?.token;
+        let (target, body) = (custodian_node(id, node), request.encode(token));
         let wait = Duration::from_millis(wait_ms);
         let answer = match on_late.cloned() {
             None => self.transport.call(&target, services::CUSTODIAN, body, wait).await,

@@ -16,10 +16,9 @@ const SERVED_WAIT_MS: u64 = 5_000;
 const SERVED_STEP_MS: u64 = 50;
 
 impl Custodians {
-    /// An unreadable row counts as none, which custodians refuse after any takeover.
-    pub(crate) fn incarnation(&self) -> Incarnation {
-        let row = self.first_shard.as_ref().and_then(|shard| shard.view(Incarnation::read).ok());
-        row.unwrap_or_default()
+    pub(crate) fn incarnation(&self) -> Result<Incarnation> {
+        let Some(shard) = &self.first_shard else { return Ok(Incarnation::default()) };
+        shard.view(Incarnation::read)
     }
 
     /// Whether this home's identity key signed `step`.
@@ -47,10 +46,13 @@ impl Custodians {
 }
 
 impl Context {
-    /// Returns the error for callers, if another cluster has taken over.
+    /// Returns the error for callers, if another cluster has taken over, or may have.
     pub fn replaced(&self) -> Option<HomeError> {
         let confirmed = self.custodians.confirmed_takeover()?;
-        let is_replaced = self.custodians.incarnation().is_replaced_by(&confirmed);
+        let is_replaced = match self.custodians.incarnation() {
+            Ok(own) => own.is_replaced_by(&confirmed),
+            Err(e) => return Some(e.into()),
+        };
         is_replaced.then_some(HomeError::Replaced { takeover: confirmed.number })
     }
 

@@ -176,8 +176,9 @@ impl Shard {
         self.held_until.store(self.clock.mono() + ms, Ordering::Relaxed);
     }
 
+    /// Also true if the state is unreadable, so that nobody is served an unfinished restore.
     pub fn is_restoring(&self) -> bool {
-        self.view(read::meta).is_ok_and(|meta| meta.backup.restoring)
+        self.view(read::meta).map_or(true, |meta| meta.backup.restoring)
     }
 
     /// Ends a chat's overdue timers, before a read. Does nothing while the time is disputed.

@@ -46,7 +46,7 @@ pub async fn admit(home: &Home, request: &BackupRequest) -> Result<()> {
         BackupRequest::Restore(_, RestoreRequest::Finish) => {
             catch_up(home, 0).await?;
             let failed = "the restore cannot end, because this cluster has not taken over";
-            let won = home.parts.cx.custodians.incarnation().won;
+            let won = home.parts.cx.custodians.incarnation()?.won;
             require_serving(home, failed, &ask(home, None).await, (won, true)).map(drop)
         }
         // A repeated restore that had ended asks only for the losses, and must not report success.
@@ -136,7 +136,7 @@ fn require_serving(
     reports: &Reports,
     (number, is_confirmed): (u64, bool),
 ) -> Result<BTreeSet<CustodianId>> {
-    let own = home.parts.cx.custodians.incarnation();
+    let own = home.parts.cx.custodians.incarnation()?;
     let serves = |known: &Takeovers| {
         known.newest().map(|step| &step.body).is_some_and(|newest| {
             (Some(newest.cluster), newest.number) == (own.id(), number)
@@ -148,7 +148,7 @@ fn require_serving(
 
 fn require_not_lost(home: &Home) -> Result<()> {
     let custodians = &home.parts.cx.custodians;
-    let own = custodians.incarnation();
+    let own = custodians.incarnation()?;
     match custodians.confirmed_takeover().filter(|confirmed| own.has_lost_to(confirmed)) {
         Some(winner) => Err(HomeError::Replaced { takeover: winner.number }.into()),
         None => Ok(()),
@@ -179,7 +179,7 @@ async fn prepare(home: &Home, identity: [u8; 32], yields: bool) -> Result<Prepar
     let claimed = previous.map_or(0, |step| step.body.number).saturating_add(1);
     let token = Some(ClusterToken(system_rng().random()));
     commit(home, 0, &BackupStep::Incarnation(Incarnation { token, claimed, won: 0 })).await?;
-    let cluster = custodians.incarnation().id();
+    let cluster = custodians.incarnation()?.id();
     let cluster = cluster.ok_or_else(|| crate::error::not_done("cannot read the cluster's id"))?;
     Ok(PreparedTakeover { cluster, previous: previous.cloned() })
 }
