@@ -67,7 +67,8 @@ const PADDED_BYTES: usize = 2_048;
 impl SignedFile {
     /// Encodes the file so that its size shows a truncation, whatever its certificate's size.
     pub fn encode_padded(mut self) -> Binary {
-        // From this length on, more padding does not make the field's own length longer.
+        // The codec writes a length below 251 in one byte, and one up to 65,535 in three. With at
+        // least 251 bytes of padding, each further byte makes the file exactly one byte longer.
         const PADDING_BYTES_MIN: usize = 251;
         self.padding.0 = vec![0; PADDING_BYTES_MIN];
         let added = codec::encode(BACKUP_VERSION, &self).len() - self.payload.0.len();

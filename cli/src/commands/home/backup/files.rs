@@ -23,6 +23,8 @@ pub const COPIES: [&str; 2] = ["", ".copy"];
 /// The suffix of an empty file that stands for a chunk which the home itself no longer had.
 pub const ABSENT: &str = ".absent";
 const BACKUPS_MAX: usize = 1 << 20;
+/// Backups that only the catalog names. Each costs up to two requests.
+const UNLISTED_BACKUPS_MAX: usize = 10_000;
 /// Files in a [`Listing`], with 20 bytes each. Further ones are looked up one by one.
 const LISTED_MAX: usize = 8 << 20;
 /// The error code for a backup of the preview 0.1.0.
@@ -140,7 +142,14 @@ impl BackupFiles {
         let catalog = self.read(&self.catalog_name()).await?;
         let lines = String::from_utf8_lossy(&catalog.0);
         let named = BTreeSet::from_iter(lines.lines().filter_map(|line| line.parse().ok()));
-        for at_ms in &named - &times {
+        let unlisted = &named - &times;
+        if unlisted.len() > UNLISTED_BACKUPS_MAX {
+            let (name, count) = (self.catalog_name(), unlisted.len());
+            let what = format!("{name} names {count} backups that {} does not list", self.bucket);
+            let next = "run the command again when the server lists all files; if it does, delete that file";
+            return Err(Failure::new(Exit::Failed, "backup_target", what, next));
+        }
+        for at_ms in unlisted {
             if self.has_manifest(at_ms).await? {
                 times.insert(at_ms);
             }
