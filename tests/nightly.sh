@@ -24,7 +24,7 @@
 #   planted       the chaos harness must find every planted fault
 #   sweep         a crash at each durable step, under load
 #   smoke         six short runs of the packaged node with common faults
-#   chaos         seventeen runs of the packaged node, of up to five minutes, with mixed faults
+#   chaos         eighteen runs of the packaged node, of up to five minutes, with mixed faults
 #   hosts         faults through ssh, against packaged nodes that run in network namespaces
 #   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
 #   speed         the main benchmarks, in turns with a fixed earlier commit (or $BASELINE); takes hours, and fails on a regression
