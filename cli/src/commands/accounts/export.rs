@@ -50,6 +50,10 @@ const SIGNATURE: &str = "signature.json";
 /// The homes that the export lacks, each with the reason. A complete export has no such file.
 const INCOMPLETE: &str = "INCOMPLETE.json";
 const SKIPPED: &str = "skipped.json";
+/// It exists once the account's own home has answered.
+const DRAFTS: &str = "drafts.json";
+/// Takes the folders that cannot leave the export's directory. It is not part of the export.
+const UNSIGNED: &str = "UNSIGNED";
 const PAGE: usize = 200;
 
 /// The payload of [`SIGNATURE`].
@@ -141,7 +145,7 @@ fn hash_files(dir: &Directory, root: PathBuf) -> io::Result<String> {
     while let Some(folder) = folders.pop() {
         for (path, is_dir) in dir.list(&folder)? {
             if is_dir {
-                folders.push(path);
+                folders.extend((path.as_os_str() != UNSIGNED).then_some(path));
             } else if ![HASHES, SIGNATURE].iter().any(|name| path.as_os_str() == *name) {
                 let hash = blake3::Hasher::new().update_reader(dir.open(&path)?)?.finalize();
                 // A line break would let one file pass for two.
@@ -179,6 +183,23 @@ fn remove(file: &Path) -> Result<(), Failure> {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Failure::file("remove", file, &e)),
         _ => Ok(()),
     }
+}
+
+fn remove_folder(folder: &Path) -> Result<(), Failure> {
+    std::fs::remove_dir_all(folder).map_err(|e| Failure::file("remove", folder, &e))
+}
+
+/// Moves a folder to the first place that takes it, and returns that place.
+fn move_aside(folder: &Path, [beside, inside]: &[PathBuf; 2]) -> Result<PathBuf, Failure> {
+    let move_to = |place: &Path| -> Result<PathBuf, Failure> {
+        let parent = place.parent().unwrap_or(place);
+        make_dir(parent)?;
+        std::fs::rename(folder, place).map(|()| place.to_owned()).map_err(|e| {
+            let _ = std::fs::remove_dir(parent);
+            Failure::file("move away", folder, &e)
+        })
+    };
+    move_to(beside).or_else(|_| move_to(inside))
 }
 
 /// An export in progress.
@@ -226,9 +247,19 @@ pub async fn write(
     let progress = Progress::new("export", context.output, false);
     progress.begin(messages, 0);
     let has_several_homes = homes.has_several();
-    let export = Export { path, dir: begin(path, account)?, account, has_several_homes, progress };
     let Answers { answered, mut missing } = homes.reachable().await?;
     let (own, mut all) = (homes.own_name().await?, Collected::default());
+    // The lists are written anew, so they would lose what the own home delivered earlier.
+    let had_own_home = path.join(DRAFTS).exists();
+    let require_own_home = |missing: &MissingHomes| {
+        if !had_own_home || !missing.contains_key(&own) {
+            return Ok(());
+        }
+        let next = "run the command again when it answers, or export into another directory";
+        require_all(missing, "this export cannot continue without the account's home", next)
+    };
+    require_own_home(&missing)?;
+    let export = Export { path, dir: begin(path, account)?, account, has_several_homes, progress };
     if homes.has_left(&own) {
         remark(format!(
             "The account's home {own} is not in the charter. The export lacks its chats, drafts and contacts."
@@ -239,6 +270,7 @@ pub async fn write(
         match homes.within(home, limits, written).await {
             Err(e) if homes.has_several() && e.code != ErrorCode::File => {
                 missing.insert(home.clone(), e);
+                require_own_home(&missing)?;
             }
             result => result?,
         }
@@ -348,8 +380,14 @@ impl Export<'_> {
         // An outdated copy may hold files that were damaged, or deleted in the chat.
         let can_continue =
             version.is_some() && earlier.is_some_and(|earlier| earlier.unfinished == version);
+        let places = self.places_aside(&format!("{id}-outdated"))?;
+        let outdated = || places.iter().find(|place| place.exists());
         if !can_continue && dir.list(format!("chats/{id}").as_ref()).is_ok() {
-            std::fs::remove_dir_all(&folder).map_err(|e| Failure::file("remove", &folder, &e))?;
+            match outdated() {
+                // The folder is an incomplete replacement of that copy.
+                Some(_) => remove_folder(&folder)?,
+                None => drop(move_aside(&folder, &places)?),
+            }
         }
         let mut done = ExportedChat {
             home: Some(home.clone()),
@@ -362,27 +400,40 @@ impl Export<'_> {
         // Without a state, the next run tries the chat again.
         if result.is_ok() && done.skipped.is_empty() {
             done.state = state().unwrap_or_default();
+            if let Some(copy) = outdated() {
+                remove_folder(copy)?;
+                // This fails while the directory has other folders.
+                let _ = copy.parent().map(std::fs::remove_dir);
+            }
+        } else if let Some(copy) = outdated() {
+            remark(format!("Kept the earlier copy of an incomplete chat in {}.", copy.display()));
         }
         note_failure(result, &format!("chat {id}"), &mut done.skipped)?;
         save_unsynced(dir, &name, &json!(done))?;
         Ok((done, false))
     }
 
+    /// Returns two paths for a folder: beside the export, and inside it for a mount point.
+    fn places_aside(&self, name: &str) -> Result<[PathBuf; 2], Failure> {
+        let export = self.path.canonicalize().map_err(|e| Failure::file("read", self.path, &e))?;
+        Ok([export.with_added_extension("removed"), export.join(UNSIGNED)].map(|d| d.join(name)))
+    }
+
     /// Moves the chats that `home` no longer lists out of the export.
     ///
     /// They are not deleted: if the home has lost them, or lies, they are the user's only copy.
     fn remove_unlisted(&self, home: &HomeId, all: &Collected) -> Result<(), Failure> {
-        for (folder, _) in self.dir.list("chats".as_ref()).unwrap_or_default() {
+        let folders = match self.dir.list("chats".as_ref()) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+            listed => listed.map_err(|e| Failure::file("list", &self.path.join("chats"), &e))?,
+        };
+        for (folder, _) in folders {
             let id = folder.file_name().and_then(|name| name.to_str()?.parse::<ChatId>().ok());
             let Some(id) = id.filter(|id| !all.deletions.contains_key(id)) else { continue };
             let earlier = load::<ExportedChat>(&self.dir, &format!("chats/{id}/chat.json"));
             if earlier.and_then(|chat| chat.home).is_none_or(|own| own == *home) {
-                let export =
-                    self.path.canonicalize().map_err(|e| Failure::file("read", self.path, &e))?;
-                let (from, aside) = (export.join(folder), export.with_added_extension("removed"));
-                let to = aside.join(format!("{id}-{}", now_ms()));
-                make_dir(&aside)?;
-                std::fs::rename(&from, &to).map_err(|e| Failure::file("move away", &from, &e))?;
+                let places = self.places_aside(&format!("{id}-{}", now_ms()))?;
+                let to = move_aside(&self.path.join(folder), &places)?;
                 remark(format!(
                     "Moved a chat that home {home} no longer lists to {}. Delete it unless you need it.",
                     to.display()
@@ -407,7 +458,7 @@ impl Export<'_> {
             save_json(&self.dir, name, &value)?;
         }
         if let Some(drafts) = &all.drafts {
-            save_json(&self.dir, "drafts.json", drafts)?;
+            save_json(&self.dir, DRAFTS, drafts)?;
         }
         if missing.is_empty() {
             return remove(&self.path.join(INCOMPLETE));
@@ -599,6 +650,11 @@ pub fn verify(path: &Path, context: &Context) -> CommandResult {
         return Err(invalid(format!("{name} was changed, added or removed")));
     }
     let (device, files) = (device_id(&PublicKey(key)), found.len());
+    if path.join(UNSIGNED).exists() {
+        remark(format!(
+            "warning: the folder {UNSIGNED} is not part of the export, and was not verified"
+        ));
+    }
     let incomplete: Value = load(&dir, INCOMPLETE).unwrap_or_default();
     let missing =
         Vec::from_iter(incomplete["missing_homes"].as_object().into_iter().flat_map(|m| m.keys()));

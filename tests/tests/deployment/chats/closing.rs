@@ -135,6 +135,13 @@ fn a_continued_export_has_nothing_that_was_deleted_meanwhile() {
     world.quorate_ok(&["object", "delete", &unfinished, object["id"].as_str().unwrap()]);
     assert_eq!(export(), [false, false, true, true]);
     assert_eq!(fs::read_dir(dir.with_extension("removed")).unwrap().count(), 1);
+
+    // As at a mount point, nothing can move beside the export.
+    fs::remove_dir_all(dir.with_extension("removed")).unwrap();
+    fs::rename(dir.join("signature.json"), dir.with_extension("removed")).unwrap();
+    world.quorate_ok(&["chat", "delete", &kept, "--yes"]);
+    assert_eq!(export(), [false, false, true, false]);
+    assert_eq!(fs::read_dir(dir.join("UNSIGNED")).unwrap().count(), 1);
 }
 
 /// An imported archive keeps its contacts, and its messages are not written twice.

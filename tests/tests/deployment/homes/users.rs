@@ -243,6 +243,10 @@ fn a_home_that_is_down_is_named_and_the_other_keeps_working() {
     };
     watched("Watching 2 chats");
 
+    let begun = w.scratch().join("begun");
+    ok(w, "anna", &format!("account export {}", begun.display()));
+    fs::remove_file(begun.join("signature.json")).unwrap();
+
     // The account's own home hangs.
     w.d.running[&own].signal("STOP").unwrap();
     let began = Instant::now();
@@ -269,6 +273,9 @@ fn a_home_that_is_down_is_named_and_the_other_keeps_working() {
     let export = format!("account export {}", dir.display());
     assert_eq!(json(w, "anna", 3, &export)["missing_homes"], json!(["ae"]));
     assert!(dir.join("chats").join(&work).exists());
+    run(w, "anna", 3, &format!("account export {}", begun.display()));
+    assert_has(&fs::read_to_string(begun.join("contacts.json")).unwrap(), &["Boris"]);
+    assert!(!begun.join("signature.json").exists());
     // On a busy machine, the custodians can take more than one attempt to cosign a closing.
     let close = || {
         let ran = w.quorate_as("bo", &["--json", "account", "close", "--yes"]);
