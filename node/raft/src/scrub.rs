@@ -37,20 +37,26 @@ impl Worker for Scrubber {
             (self.next, self.pass_began) = (0, None);
             metrics::counter!("quorate_state_scrubs_total", "cluster" => self.cluster.clone())
                 .increment(1);
+            quorate_net::failpoint!("scrub::pause", |_| Ok(Next::After(STEP_PAUSE)));
             return Ok(Next::After(PASS_PAUSE_MIN.max(began.elapsed() * PASS_PAUSE_FACTOR)));
         };
         let Some(reader) = member.upgrade().map(|member| member.group.reader().clone()) else {
             return Ok(Next::Done);
         };
         // A step may commit, and a commit that finds no space ends the node.
-        if !Space::of(reader.incoming_dir()).is_some_and(Space::is_full) {
-            let state = reader.clone();
-            let is_finished = blocking(move || Ok(state.scrub()?)).await;
-            if reader.report_failure() {
-                return Ok(Next::Done);
-            }
-            self.next += usize::from(is_finished?);
+        if Space::of(reader.incoming_dir()).is_some_and(Space::is_full) {
+            return Err(
+                "the disk is full, so the state is not checked for damage; free some space".into(),
+            );
         }
+        let state = reader.clone();
+        let is_finished = blocking(move || Ok(state.scrub()?)).await;
+        if reader.report_failure() {
+            return Ok(Next::Done);
+        }
+        // All groups have the same kind of store.
+        let Some(is_finished) = is_finished? else { return Ok(Next::Done) };
+        self.next += usize::from(is_finished);
         Ok(Next::After(STEP_PAUSE))
     }
 }

@@ -270,7 +270,7 @@ impl StateReader {
     }
 
     /// See [`Store::scrub`]. Call it on a blocking thread.
-    pub(crate) fn scrub(&self) -> Result<bool, StoreError> {
+    pub(crate) fn scrub(&self) -> Result<Option<bool>, StoreError> {
         self.0.store.scrub()
     }
 

@@ -10,7 +10,7 @@
 //! A free page need not match.
 
 use super::free_pages::{PAGE_BYTES, selected_commit};
-use quorate_deployment::pki::files::rename_durably;
+use quorate_deployment::pki::files::{rename_durably, sync_parent};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -26,6 +26,26 @@ pub(super) const BLOCK_PAGES: u64 = PAGE_BYTES / SUM_BYTES;
 /// Returns the path of the checksums for the redb file at `database`.
 pub(super) fn path_for(database: &Path) -> PathBuf {
     database.with_extension("sums")
+}
+
+/// Returns the path of the file that makes the next start verify the whole database.
+pub(crate) fn marker_for(database: &Path) -> PathBuf {
+    database.with_extension("damaged")
+}
+
+/// Writes that file, unless it exists.
+pub(super) fn mark(database: &Path, why: &str) -> io::Result<()> {
+    match File::create_new(marker_for(database)) {
+        Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => writeln!(created?, "{why}").and_then(|()| sync_parent(database)),
+    }
+}
+
+pub(super) fn unmark(database: &Path) -> io::Result<()> {
+    match std::fs::remove_file(marker_for(database)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_parent(database)),
+    }
 }
 
 fn sum_of(page: &[u8]) -> [u8; 4] {
@@ -57,14 +77,20 @@ pub(super) fn rebuild(database: &Path) -> io::Result<()> {
 #[derive(Debug)]
 pub(super) struct Checksums {
     file: File,
+    database: PathBuf,
     is_unsynced: AtomicBool,
     /// Why the first read failed. The node must then stop.
     damage: OnceLock<String>,
 }
 
 impl Checksums {
-    pub(super) fn new(file: File) -> Self {
-        Self { file, is_unsynced: AtomicBool::new(true), damage: OnceLock::new() }
+    pub(super) fn new(file: File, database: &Path) -> Self {
+        Self {
+            file,
+            database: database.to_owned(),
+            is_unsynced: AtomicBool::new(true),
+            damage: OnceLock::new(),
+        }
     }
 
     /// Stores the checksums of the whole pages that were written at `offset`.
@@ -110,7 +136,11 @@ impl Checksums {
     }
 
     pub(super) fn note_damage(&self, why: &impl ToString) {
-        self.damage.get_or_init(|| why.to_string());
+        self.damage.get_or_init(|| {
+            // If the disk takes no write, the scrub finds the page again after a restart.
+            let _ = mark(&self.database, &why.to_string());
+            why.to_string()
+        });
     }
 
     pub(super) fn damage(&self) -> Option<&str> {

@@ -185,10 +185,12 @@ pub trait Store: Send + Sync + 'static {
 
     /// Checks the next 4 MiB on the disk. Returns whether that has finished a pass.
     ///
+    /// A store that cannot check itself returns `None`.
+    ///
     /// # Errors
     /// If a needed page is damaged. [`Store::failure`] then says so, too.
-    fn scrub(&self) -> Result<bool, StoreError> {
-        Ok(true)
+    fn scrub(&self) -> Result<Option<bool>, StoreError> {
+        Ok(None)
     }
 
     /// Flushes before a clean stop, so that the next start need not replay the log.

@@ -182,6 +182,21 @@ fn verifying(path: &Path) -> redb::Builder {
     builder
 }
 
+/// Lets redb verify a closed file, and then writes its checksums anew.
+///
+/// After a failure, the file is marked as damaged, and keeps its checksums for a salvage.
+pub(crate) fn verify(path: &Path) -> Result<(), StoreError> {
+    // redb commits without our checksums, so a crash must lead here again.
+    checksums::mark(path, "state.sums is not verified").map_err(backend(path, "verifying"))?;
+    let check = || verifying(path).open(path).map(drop).map_err(|e| e.to_string());
+    panics::catch(check).unwrap_or_else(|panic| Err(panic.to_string())).map_err(|cause| {
+        let earlier = std::fs::read_to_string(checksums::marker_for(path)).unwrap_or_default();
+        backend(path, "verifying")(format!("{cause}; {}", earlier.lines().next().unwrap_or("")))
+    })?;
+    let rebuilt = checksums::rebuild(path).and_then(|()| checksums::unmark(path));
+    rebuilt.map_err(backend(path, "writing its checksums"))
+}
+
 impl RedbStore {
     pub fn open(path: &Path, cache_bytes: usize) -> Result<Self, StoreError> {
         let sums = checksums::path_for(path);
@@ -195,14 +210,12 @@ impl RedbStore {
             File::create(&sums)
                 .and_then(|_| sync_parent(&sums))
                 .map_err(backend(&sums, "creating"))?;
+            checksums::unmark(path).map_err(backend(path, "creating"))?;
             drop(Backend::open(&new, cache_bytes)?);
             rename_durably(&new, path).map_err(backend(path, "creating"))?;
-        } else if !sums.exists() {
-            tracing::warn!(file = %sums.display(), "checksums are missing; verifying the whole store");
-            catch_damage(path, || {
-                verifying(path).open(path).map(drop).map_err(backend(path, "verifying"))
-            })?;
-            checksums::rebuild(path).map_err(backend(&sums, "writing"))?;
+        } else if !sums.exists() || checksums::marker_for(path).exists() {
+            tracing::warn!(file = %sums.display(), "checksums are missing or have failed; verifying the whole store");
+            verify(path)?;
         }
         let shared = Arc::new(catch_damage(path, || Backend::open(path, cache_bytes))?);
         Ok(Self {
@@ -280,7 +293,7 @@ impl Backend {
         let written = WrittenPages::default();
         let sums = File::options().read(true).write(true).open(checksums::path_for(path));
         let checksums =
-            Arc::new(Checksums::new(sums.map_err(backend(path, "opening its checksums"))?));
+            Arc::new(Checksums::new(sums.map_err(backend(path, "opening its checksums"))?, path));
         checksums.verify_commit(&open()?).map_err(backend(path, "opening"))?;
         let file = TrackedFile {
             file: FileBackend::new(open()?),
@@ -533,7 +546,7 @@ impl Store for RedbStore {
         damage.or_else(|| self.shared.writing.try_lock()?.clone().err())
     }
 
-    fn scrub(&self) -> Result<bool, StoreError> {
+    fn scrub(&self) -> Result<Option<bool>, StoreError> {
         let (shared, mut scrubbing) = (&self.shared, self.scrubbing.lock());
         let mut pass = match scrubbing.take() {
             Some(pass) => pass,
@@ -547,7 +560,7 @@ impl Store for RedbStore {
         shared.scrub(&mut pass)?;
         let is_finished = pass.next_block * BLOCK_PAGES >= pass.allocation.end_page;
         *scrubbing = (!is_finished).then_some(pass);
-        Ok(is_finished)
+        Ok(Some(is_finished))
     }
 
     fn reclaim(&self, is_urgent: bool) -> Result<Usage, StoreError> {

@@ -117,7 +117,7 @@ mod tests {
         let (file, written) = (tempfile::tempfile().unwrap(), WrittenPages::default());
         file.write_all_at(&[1; 6 * PAGE], 0).unwrap();
         let backend = FileBackend::new(file.try_clone().unwrap());
-        let checksums = Arc::new(Checksums::new(tempfile::tempfile().unwrap()));
+        let checksums = Arc::new(Checksums::new(tempfile::tempfile().unwrap(), "unused".as_ref()));
         let tracked = TrackedFile { file: backend, written: written.clone(), checksums };
         tracked.write(2 * PAGE_BYTES, &[2; 2 * PAGE]).unwrap();
         let mut free = PageSet::default();

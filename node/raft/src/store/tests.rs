@@ -431,7 +431,7 @@ fn sled_without_a_clean_stop_is_wiped() {
 }
 
 fn scrub_all(store: &dyn Store) -> Result<(), StoreError> {
-    while !store.scrub()? {}
+    while store.scrub()? == Some(false) {}
     Ok(())
 }
 
@@ -456,6 +456,7 @@ fn no_flipped_bit_changes_or_hides_a_row() {
     for page in (4096..files[0].0.len() as u64).step_by(4096) {
         for at in [2, 80, 130, 1_000] {
             files.iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+            checksums::unmark(&path).unwrap();
             // Debug builds of redb read every page when they open a file, so the damage comes later.
             let store = redb::RedbStore::open(&path, 0).unwrap();
             flip_bit(&path, page + at);
@@ -495,6 +496,9 @@ fn a_scrub_finds_damage_behind_the_cache_and_only_intact_rows_get_new_checksums(
         drop(store);
 
         assert_eq!(redb::read_only(&dir.path().join("state.redb")).is_ok(), is_intact);
+        let error = open().err().map(|e| e.to_string().contains("verifying failed"));
+        assert_eq!(error, (!is_intact).then_some(true), "a restart remembers the damage");
+        assert_eq!(dir.path().join("state.damaged").exists(), !is_intact);
         std::fs::remove_file(dir.path().join("state.sums")).unwrap();
         let reopened =
             open().map(|store| scrub_all(&*store).is_ok() && read_all(&*store) == expected);
@@ -508,7 +512,7 @@ fn a_scrub_finds_that_a_file_has_lost_its_end() {
         let home = OnDisk(StoreKind::Redb, tempfile::tempdir().unwrap());
         let store = home.open();
         store.commit(mixed_rows(1, 0..400, true), true).unwrap();
-        assert!(!store.scrub().unwrap());
+        assert_eq!(store.scrub().unwrap(), Some(false));
         let file = std::fs::File::options().write(true).open(home.1.path().join(name)).unwrap();
         file.set_len(if name == "state.redb" { 5 << 20 } else { 5 << 10 }).unwrap();
         assert!(scrub_all(&*store).is_err() && store.failure().is_some(), "{name}");
