@@ -19,6 +19,7 @@ mod apply;
 mod command;
 mod known_peers;
 mod leader;
+pub mod salvage;
 mod state;
 
 pub use apply::{Custody, HANDOVER_MS_MIN, REQUEST_KEEP_MS};

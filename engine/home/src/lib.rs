@@ -27,6 +27,7 @@ pub mod quota;
 pub mod read;
 pub mod register;
 pub mod rows;
+pub mod salvage;
 pub mod search;
 
 #[cfg(test)]

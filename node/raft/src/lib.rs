@@ -17,6 +17,7 @@ mod planted;
 mod processes;
 mod reclaim;
 pub mod recover;
+pub mod salvage;
 mod scrub;
 pub mod space;
 pub mod storage;

@@ -6,7 +6,9 @@
 
 use super::network::known_nodes::KnownNodes;
 use super::{Entry, GroupId, LeaderId, LogId, Vote};
-use crate::storage::{OpenGroup, Storage};
+use crate::storage::Storage;
+use crate::storage::log_store::LogStore;
+use crate::storage::snapshot::AppliedState;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{BasicNode, EntryPayload, Membership, RaftLogReader};
 use quorate_core::types::NodeId;
@@ -29,6 +31,9 @@ pub struct Recovered {
     pub given_up: BTreeSet<NodeId>,
     /// The log index at which each group resumed.
     pub groups: BTreeMap<GroupId, u64>,
+    /// The groups that have lost rows in a [salvage](crate::salvage).
+    #[serde(default)]
+    pub salvaged: BTreeSet<GroupId>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -48,10 +53,13 @@ pub fn note(data_dir: &Path) -> Option<Recovered> {
 }
 
 /// Makes `node` the only member of every group. The node must be stopped. Safe to repeat.
+///
+/// `salvaged` has the state of each group whose store is about to be replaced, and does not open.
 pub async fn recover(
     data_dir: &Path,
     storage: &Storage,
     groups: &[GroupId],
+    salvaged: &BTreeMap<GroupId, AppliedState>,
     machine: impl Fn(GroupId) -> Arc<dyn Machine>,
     node: NodeId,
     address: &str,
@@ -60,11 +68,20 @@ pub async fn recover(
         at_s: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs()),
         given_up: note(data_dir).map(|n| n.given_up).unwrap_or_default(),
         groups: BTreeMap::new(),
+        salvaged: note(data_dir).map(|n| n.salvaged).unwrap_or_default(),
     };
+    done.salvaged.extend(salvaged.keys());
     for &group in groups {
         let bad = |reason: String| RecoverError::Group { group, reason };
-        let open = storage.group(group, machine(group)).map_err(|e| bad(e.to_string()))?;
-        let (last, voters) = make_sole_member(open, group, node, address).await?;
+        let applied = match salvaged.get(&group) {
+            Some(applied) => applied.clone(),
+            None => {
+                let open = storage.group(group, machine(group)).map_err(|e| bad(e.to_string()))?;
+                AppliedState { applied: open.reader.applied(), members: open.reader.members() }
+            }
+        };
+        let log = LogStore::new(storage.wal().group(group));
+        let (last, voters) = make_sole_member(log, applied, group, node, address).await?;
         done.groups.insert(group, last);
         done.given_up.extend(voters.into_iter().filter(|v| *v != node));
     }
@@ -84,22 +101,23 @@ pub async fn recover(
 }
 
 async fn make_sole_member(
-    mut open: OpenGroup,
+    mut log: LogStore,
+    AppliedState { applied, members }: AppliedState,
     group: GroupId,
     node: NodeId,
     address: &str,
 ) -> Result<(u64, BTreeSet<NodeId>), RecoverError> {
     let bad = |reason: String| RecoverError::Group { group, reason };
     let io = |e: std::io::Error| bad(e.to_string());
-    let state = open.log.get_log_state().await.map_err(io)?;
+    let state = log.get_log_state().await.map_err(io)?;
     let last: Option<LogId> = state.last_log_id;
-    let vote: Option<Vote> = open.log.read_vote().await.map_err(io)?;
-    let mut voters: BTreeSet<NodeId> = open.reader.members().membership().voter_ids().collect();
+    let vote: Option<Vote> = log.read_vote().await.map_err(io)?;
+    let mut voters: BTreeSet<NodeId> = members.membership().voter_ids().collect();
     // The log may contain a newer membership that has not been applied.
-    let from = open.reader.applied().map_or(0, |l| l.index + 1);
+    let from = applied.map_or(0, |l| l.index + 1);
     if let Some(last) = last.filter(|l| l.index >= from) {
         let from = from.max(state.last_purged_log_id.map_or(0, |l| l.index + 1));
-        for entry in open.log.try_get_log_entries(from..=last.index).await.map_err(io)? {
+        for entry in log.try_get_log_entries(from..=last.index).await.map_err(io)? {
             if let EntryPayload::Membership(m) = entry.payload {
                 voters = m.voter_ids().collect();
             }
@@ -111,7 +129,7 @@ async fn make_sole_member(
     let term = 1 + vote.map_or(0, |v| v.leader_id.term).max(last.map_or(0, |l| l.leader_id.term));
     let next = last.map_or(0, |l| l.index + 1);
     let leader_id = LeaderId { term, node_id: node };
-    open.log.save_vote(&Vote { leader_id, committed: true }).await.map_err(io)?;
+    log.save_vote(&Vote { leader_id, committed: true }).await.map_err(io)?;
     let members = Membership::new(
         vec![BTreeSet::from([node])],
         BTreeMap::from([(node, BasicNode::new(address))]),
@@ -121,6 +139,6 @@ async fn make_sole_member(
         log_id: LogId { leader_id, index: next },
         payload: EntryPayload::Membership(members),
     };
-    open.log.blocking_append([entry]).await.map_err(|e| bad(e.to_string()))?;
+    log.blocking_append([entry]).await.map_err(|e| bad(e.to_string()))?;
     Ok((next, voters))
 }

@@ -61,6 +61,18 @@ pub enum Command {
         #[arg(long)]
         i_accept_losing_acknowledged_writes: bool,
     },
+    /// Continue without a stopped node's damaged pages, if no other node has the data
+    Salvage {
+        /// The node's configuration
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// Give up the damaged rows and all other nodes. Otherwise only list what would be lost
+        #[arg(long)]
+        i_accept_losing_acknowledged_writes: bool,
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
+    },
 }
 
 #[derive(Debug, clap::Args)]

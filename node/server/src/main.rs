@@ -3,6 +3,7 @@
 mod arguments;
 mod enrol;
 mod log_throttle;
+mod salvage;
 
 use arguments::{Cli, Command};
 use clap::Parser;
@@ -85,6 +86,10 @@ async fn run(cli: Cli) -> Result<(), Exit> {
         (Some(Command::Recover { config, i_accept_losing_acknowledged_writes: accepted }), _) => {
             recover(&load(&config)?, accepted).await
         }
+        (
+            Some(Command::Salvage { config, i_accept_losing_acknowledged_writes: accepted, json }),
+            _,
+        ) => salvage::run(&load(&config)?, accepted, json).await,
         (None, Some(config)) if cli.check => check(&load(&config)?),
         (None, Some(config)) => serve(load(&config)?).await,
         (None, None) => Err(misconfigured("no configuration; pass --config FILE, or see --help")),

@@ -258,3 +258,19 @@ fn a_sweep_is_bounded_and_says_that_more_is_due() {
     assert_eq!(b.effect(expire(b.clock)), swept(256, true));
     assert_eq!(b.effect(expire(b.clock)), swept(1, false));
 }
+
+#[test]
+fn after_a_salvage_shares_expire_and_tombstones_hold() {
+    let mut b = Bench::ready();
+    let timed = |k| StoreItem { expires_ms: Some(T0 + 10), ..item(1, k, k) };
+    b.effect(store(1, (1..=4).map(timed).collect()));
+    b.effect(shred(vec![key_ref(1, 2)]));
+    let gap = tables::SHARE.key(key(1))..tables::SHARE.key(key(4));
+    b.kv.0.retain(|key, _| !gap.contains(key));
+    assert_eq!(crate::salvage::repair(&mut b.kv, &[gap]), Ok([(chat(1), 2)].into()));
+    let outcomes = vec![StoreOutcome::Stored, StoreOutcome::Tombstoned];
+    assert_eq!(b.effect(store(1, vec![timed(1), timed(2)])), Effect::Stored(outcomes));
+    b.clock = T0 + 10;
+    assert_eq!(b.effect(expire(u64::MAX)), Effect::Expired { destroyed: 2, more: false });
+    assert_eq!((b.live(), row_count(&b.kv, tables::HOME_KEYS)), (vec![(1, 0)], 0));
+}

@@ -13,4 +13,5 @@ mod opening;
 mod proofs;
 mod register;
 mod repairs;
+mod salvage;
 mod services;

@@ -10,7 +10,7 @@ use super::snapshot::{self, AppliedState, Reader, SnapshotError};
 use super::state_error::StateError;
 use crate::planted;
 use crate::space::{Reservation, Space};
-use crate::store::{Changes, Store, StoreError, Txn, Usage, View, walk};
+use crate::store::{Changes, REDB_FILE, Store, StoreError, Txn, Usage, View, checksums, walk};
 use crate::wal::disk::create_dir_durably;
 use crate::wal::{Fatal, Floor, GroupWal, WalError};
 use crate::{
@@ -372,6 +372,7 @@ impl MachineState {
         let mut state = self.state.lock().clone();
         let (changes, replies) = read(&*self.store, |view| self.run(view, &batch, &mut state))
             .map_err(self.fatal("reading the state"))?
+            .inspect_err(|_| self.note_unanswered(&batch))
             .map_err(self.fatal("applying an entry"))?;
         quorate_net::failpoint!("state::commit", |_| Err(io::Error::other("failpoint")));
         let changed = ChangedRows::of(changes.rows.keys());
@@ -387,6 +388,16 @@ impl MachineState {
         }
         self.signals.report(changed);
         Ok(())
+    }
+
+    /// Tells a later salvage that it need not repeat a failed batch exactly.
+    fn note_unanswered(&self, batch: &[EntryResponder<TypeConfig>]) {
+        // Without a responder, another leader or an earlier process may have answered.
+        if let Some((entry, _)) = batch.iter().find(|(_, responder)| responder.is_some()) {
+            let database = self.snapshots.with_file_name(REDB_FILE);
+            // Without the note, a salvage is only more careful.
+            let _ = checksums::note_unanswered(&database, entry.log_id.index);
+        }
     }
 
     fn run(

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 const PAGE: usize = PAGE_BYTES as usize;
 const SUM_BYTES: u64 = 4;
+const UNANSWERED: &str = "unanswered from entry ";
 /// The pages whose checksums fill one page. They have 4 MiB.
 pub(super) const BLOCK_PAGES: u64 = PAGE_BYTES / SUM_BYTES;
 
@@ -29,7 +30,7 @@ pub(super) fn path_for(database: &Path) -> PathBuf {
 }
 
 /// Returns the path of the file that makes the next start verify the whole database.
-pub(crate) fn marker_for(database: &Path) -> PathBuf {
+pub(super) fn marker_for(database: &Path) -> PathBuf {
     database.with_extension("damaged")
 }
 
@@ -39,6 +40,17 @@ pub(super) fn mark(database: &Path, why: &str) -> io::Result<()> {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         created => writeln!(created?, "{why}").and_then(|()| sync_parent(database)),
     }
+}
+
+/// Adds to an existing marker that nobody got a reply to the entry `index`, or to a later one.
+pub(crate) fn note_unanswered(database: &Path, index: u64) -> io::Result<()> {
+    let mut marker = File::options().append(true).open(marker_for(database))?;
+    writeln!(marker, "{UNANSWERED}{index}").and_then(|()| marker.sync_data())
+}
+
+pub(crate) fn first_unanswered(database: &Path) -> Option<u64> {
+    let text = std::fs::read_to_string(marker_for(database)).ok()?;
+    text.split_once(UNANSWERED)?.1.split_once('\n')?.0.parse().ok()
 }
 
 pub(super) fn unmark(database: &Path) -> io::Result<()> {

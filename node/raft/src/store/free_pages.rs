@@ -4,6 +4,7 @@
 //! layout is file format 3, which `docs/design.md` in redb's repository specifies. Numbers are
 //! little-endian. Any other format is an error, so that no page is mistaken for a free one.
 
+use quorate_core::types::kv::Row;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -27,9 +28,9 @@ const ALLOCATOR_TABLE: &[u8] = b"allocator_state";
 const REGION_KEY: u8 = 3;
 const TRANSACTION_KEY: u8 = 5;
 const ALLOCATOR_KEY_BYTES: usize = 5;
-/// A region's allocator has about 256 KiB, and a node of its tree holds at most a few.
-const NODE_ORDER_MAX: u64 = 10;
-const DEPTH_MAX: usize = 16;
+/// A node of this order has 64 MiB, which is more than any row.
+const NODE_ORDER_MAX: u64 = 14;
+pub(super) const DEPTH_MAX: usize = 16;
 
 /// Pages of a file, by their offset divided by [`PAGE_BYTES`].
 #[derive(Debug, Default)]
@@ -65,6 +66,9 @@ pub(super) struct Allocation {
     pub(super) used_pages: u64,
     /// The page after the last one that the allocator knows.
     pub(super) end_page: u64,
+    pub(super) region_pages: u64,
+    /// The root of that commit's list of tables.
+    pub(super) user_root: NodePlace,
 }
 
 fn number(bytes: &[u8], at: usize, len: usize) -> Option<u64> {
@@ -89,7 +93,19 @@ pub(super) fn selected_commit(file: &File) -> std::io::Result<u32> {
 /// Checks the pages that were read at an offset.
 type IsIntact<'a> = &'a dyn Fn(u64, &[u8]) -> bool;
 
-struct TreeReader<'a> {
+/// The first page and the order of a node of a B-tree.
+pub(super) type NodePlace = (u64, u64);
+
+pub(super) enum TreeNode {
+    /// The keys of child *n* are above separator *n* - 1, and not above separator *n*.
+    Branch {
+        children: Vec<NodePlace>,
+        separators: Vec<Vec<u8>>,
+    },
+    Leaf(Vec<Row>),
+}
+
+pub(super) struct TreeReader<'a> {
     file: &'a File,
     is_intact: IsIntact<'a>,
     region_pages: u64,
@@ -97,7 +113,11 @@ struct TreeReader<'a> {
     located: Vec<u64>,
 }
 
-impl TreeReader<'_> {
+impl<'a> TreeReader<'a> {
+    pub(super) fn new(file: &'a File, is_intact: IsIntact<'a>, region_pages: u64) -> Self {
+        Self { file, is_intact, region_pages, located: Vec::new() }
+    }
+
     /// Returns the first page and the order of the node whose page number is at `at`.
     fn locate(&mut self, bytes: &[u8], at: usize) -> Option<(u64, u64)> {
         let id = number(bytes, at, 8)?;
@@ -107,47 +127,67 @@ impl TreeReader<'_> {
         Some((page, order))
     }
 
-    /// Returns all keys and values below a node. Without `key_bytes`, keys differ in length.
-    fn rows(
+    /// Returns the root of a table that has rows, from the list of tables at `list`.
+    pub(super) fn table_root(&mut self, list: NodePlace, name: &[u8]) -> Option<NodePlace> {
+        let (_, table) = self.rows(list, None, 0)?.into_iter().find(|(key, _)| key == name)?;
+        (*table.get(9)? != 0).then(|| self.locate(&table, 10))?
+    }
+
+    /// Returns all keys and values below a node.
+    pub(super) fn rows(
         &mut self,
-        (page, order): (u64, u64),
+        at: NodePlace,
         key_bytes: Option<usize>,
         depth: usize,
-    ) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
-        if order > NODE_ORDER_MAX || depth > DEPTH_MAX {
-            return None;
+    ) -> Option<Vec<Row>> {
+        match self.node(at, key_bytes).filter(|_| depth <= DEPTH_MAX)? {
+            TreeNode::Leaf(rows) => Some(rows),
+            TreeNode::Branch { children, .. } => {
+                let below =
+                    children.into_iter().map(|child| self.rows(child, key_bytes, depth + 1));
+                Some(below.collect::<Option<Vec<_>>>()?.concat())
+            }
         }
-        let (mut node, mut rows) = (vec![0; (PAGE_BYTES << order) as usize], Vec::new());
+    }
+
+    /// Reads a node, unless it is damaged. Without `key_bytes`, keys differ in length.
+    pub(super) fn node(
+        &mut self,
+        (page, order): NodePlace,
+        key_bytes: Option<usize>,
+    ) -> Option<TreeNode> {
+        (order <= NODE_ORDER_MAX).then_some(())?;
+        let mut node = vec![0; (PAGE_BYTES << order) as usize];
         self.file.read_exact_at(&mut node, page * PAGE_BYTES).ok()?;
         (self.is_intact)(page * PAGE_BYTES, &node).then_some(())?;
         let count = number(&node, 2, 2)? as usize;
+        // Reads `count` items from `start` on. Without a `width`, their ends are listed at `ends`.
+        let items = |ends: usize, width: Option<usize>, start: &mut usize| {
+            let item = |n: usize| {
+                let end =
+                    width.map(|bytes| *start + bytes).or_else(|| offset(&node, ends + 4 * n))?;
+                Some(node.get(std::mem::replace(start, end)..end)?.to_vec())
+            };
+            (0..count).map(item).collect::<Option<Vec<_>>>()
+        };
+        let key_ends_bytes = if key_bytes.is_some() { 0 } else { 4 * count };
         match node[0] {
-            // Checksums of the children, then their page numbers.
+            // Checksums of the children, their page numbers, the ends of the keys, keys.
             BRANCH => {
-                for n in 0..=count {
-                    let child = self.locate(&node, 8 + 16 * (count + 1) + 8 * n)?;
-                    rows.extend(self.rows(child, key_bytes, depth + 1)?);
-                }
+                let (links, ends) = (8 + 16 * (count + 1), 8 + 24 * (count + 1));
+                let children = (0..=count).map(|n| self.locate(&node, links + 8 * n));
+                let separators = items(ends, key_bytes, &mut (ends + key_ends_bytes))?;
+                Some(TreeNode::Branch { children: children.collect::<Option<_>>()?, separators })
             }
-            // The ends of the keys if their length varies, the ends of the values, keys, values.
-            LEAF => {
-                let value_ends = 4 + if key_bytes.is_some() { 0 } else { 4 * count };
-                let keys = value_ends + 4 * count;
-                let key_end = |n: usize| match key_bytes {
-                    Some(bytes) => Some(keys + bytes * (n + 1)),
-                    None => offset(&node, 4 + 4 * n),
-                };
-                let mut start = (keys, key_end(count.checked_sub(1)?)?);
-                for n in 0..count {
-                    let end = (key_end(n)?, offset(&node, value_ends + 4 * n)?);
-                    let (key, value) = (node.get(start.0..end.0)?, node.get(start.1..end.1)?);
-                    rows.push((key.to_vec(), value.to_vec()));
-                    start = end;
-                }
+            // The ends of the keys, the ends of the values, keys, values.
+            LEAF if count > 0 => {
+                let mut start = 4 + key_ends_bytes + 4 * count;
+                let keys = items(4, key_bytes, &mut start)?;
+                let values = items(4 + key_ends_bytes, None, &mut start)?;
+                Some(TreeNode::Leaf(keys.into_iter().zip(values).collect()))
             }
-            _ => return None,
+            _ => None,
         }
-        Some(rows)
     }
 }
 
@@ -172,12 +212,11 @@ impl Allocation {
             return None;
         }
         let region_pages = number(&header, 20, 4)?;
-        let mut trees = TreeReader { file, is_intact, region_pages, located: Vec::new() };
-        let (_user_root, system_root) = (trees.locate(slot, 8)?, trees.locate(slot, 40)?);
-        let tables = trees.rows(system_root, None, 0)?;
-        let (_, table) = tables.iter().find(|(name, _)| name == ALLOCATOR_TABLE)?;
-        let root = trees.locate(table, 10)?;
-        let (mut all, mut transaction) = (Self::default(), None);
+        let mut trees = TreeReader::new(file, is_intact, region_pages);
+        let (user_root, system_root) = (trees.locate(slot, 8)?, trees.locate(slot, 40)?);
+        let root = trees.table_root(system_root, ALLOCATOR_TABLE)?;
+        let (mut all, mut transaction) =
+            (Self { region_pages, user_root, ..Self::default() }, None);
         for (key, value) in trees.rows(root, Some(ALLOCATOR_KEY_BYTES), 0)? {
             match key[0] {
                 REGION_KEY => all.add_region(1 + number(&key, 1, 4)? * region_pages, &value)?,

@@ -11,9 +11,10 @@
 //! | memory | nothing; rebuilt from snapshot and log | tests, trying out |
 //! | crash | what a power cut would leave | tests |
 
-mod checksums;
+pub(crate) mod checksums;
 #[cfg(test)]
 pub mod crash;
+pub(crate) mod damaged;
 mod filters;
 mod free_pages;
 mod lookups;
@@ -36,6 +37,7 @@ use quorate_core::types::kv::{KvError, KvRead, Row};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub(crate) const REDB_FILE: &str = "state.redb";
 /// Rows read at once when a whole store is walked.
 pub const WALK_ROWS_MAX: usize = 512;
 
@@ -211,7 +213,7 @@ pub fn open(
     create_dir_durably(dir).map_err(backend(dir, "creating the directory"))?;
     Ok(match kind {
         StoreKind::Redb => {
-            let mut store = redb::RedbStore::open(&dir.join("state.redb"), cache_bytes)?;
+            let mut store = redb::RedbStore::open(&dir.join(REDB_FILE), cache_bytes)?;
             store.punch_holes = punch_holes;
             Arc::new(store)
         }

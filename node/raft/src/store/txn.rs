@@ -4,6 +4,7 @@
 //! inside a transaction does not depend on the store under it. A batch of
 //! entries that touches a row many times writes it once.
 
+use super::damaged::scan_after;
 use super::{Changes, View};
 use quorate_core::types::kv::{Kv, KvError, KvRead, Row};
 use quorate_core::types::layers::{Rows, Span, merged};
@@ -43,6 +44,16 @@ impl KvRead for Txn<'_> {
         merged(&self.rows, span, &mut 0, |s| {
             self.base.scan(s.from, s.to.unwrap_or(to), limit, reverse)
         })
+    }
+}
+
+impl View for Txn<'_> {
+    fn meta(&self) -> Result<Option<Vec<u8>>, KvError> {
+        self.base.meta()
+    }
+
+    fn rows_after(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, KvError> {
+        scan_after(self, after, limit)
     }
 }
 

@@ -511,9 +511,17 @@ async fn restarts_wiped_nodes_shutdown_and_recovery() {
     w.freed(id, "data").await;
     let storage = w.open(id, "data");
     let data = w.data(id, "data");
-    let done = recover::recover(&data, &storage, &[0], |_| Arc::new(ClusterCounter), id, &address)
-        .await
-        .unwrap();
+    let done = recover::recover(
+        &data,
+        &storage,
+        &[0],
+        &[].into(),
+        |_| Arc::new(ClusterCounter),
+        id,
+        &address,
+    )
+    .await
+    .unwrap();
     assert_eq!(done.given_up.len(), 2);
     storage.close().unwrap();
     drop(storage);

@@ -5,4 +5,5 @@ mod openraft_suite;
 mod plain;
 mod replication;
 mod rollback;
+mod salvage;
 mod state_machine;

@@ -48,7 +48,8 @@ fn after_damage(voters: usize) -> &'static str {
         1 => {
             "This is the only node of its cluster, so no other copy exists: copy the directory to a \
              healthy disk and start the node there. If the damage stays, a home needs `quorate home \
-             restore`, and a custodian's shares must move to another one"
+             restore`, and a custodian's shares must move to another one. For damaged pages, \
+             `quorate-node salvage` says what continuing without them would lose"
         }
         2 => {
             "The other node has no majority alone: start this one from a copy on a healthy disk, or \

@@ -43,12 +43,15 @@ use quorate_net::peer::{Allow, PeerClient, PeerServer, services};
 use quorate_net::workers::Workers;
 use quorate_platform::{TcpListener, join_few};
 use quorate_protocol::api::operator::WorkerStatus;
+use quorate_raft::GroupId;
 use quorate_raft::cluster::{Cluster, ClusterError, ClusterOptions, count_known_nodes};
 use quorate_raft::recover::{self, RecoverError, Recovered};
 use quorate_raft::space::Space;
+use quorate_raft::storage::snapshot::AppliedState;
 use quorate_raft::storage::{OBJECTS_DIR, Storage, StorageError, StorageOptions};
 use quorate_raft::wal::advice::{DISK_FULL, disk_advice};
 use state::{NodeState, Role};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -372,9 +375,20 @@ fn data_owner(config: &Config) -> String {
 /// Writes that only the other nodes acknowledged are lost, and the status reports this from then
 /// on. It is safe to repeat after an error.
 pub async fn recover_alone(config: &Config) -> Result<Recovered, StartError> {
+    let storage = open_storage(config)?;
+    let done = recover_storage(config, &storage, &BTreeMap::new()).await?;
+    storage.close()?;
+    Ok(done)
+}
+
+/// Like [`recover_alone`], with open storage. See [`recover::recover`] for `salvaged`.
+pub async fn recover_storage(
+    config: &Config,
+    storage: &Storage,
+    salvaged: &BTreeMap<GroupId, AppliedState>,
+) -> Result<Recovered, StartError> {
     let trust = TrustStore::load(&config.trust.own, &config.trust.dir)?;
     let machine = machine(trust.own())?;
-    let storage = open_storage(config)?;
     let groups: Vec<_> = (0..config.groups()).collect();
     let address = trust.own().endpoints.get(&config.node).cloned();
     let address = address.ok_or_else(|| {
@@ -383,9 +397,7 @@ pub async fn recover_alone(config: &Config) -> Result<Recovered, StartError> {
     })?;
     let each = |_| machine.clone();
     let dir = &config.data_dir;
-    let done = recover::recover(dir, &storage, &groups, each, config.node, &address).await?;
-    storage.close()?;
-    Ok(done)
+    Ok(recover::recover(dir, storage, &groups, salvaged, each, config.node, &address).await?)
 }
 
 fn check_descriptor(config: &Config, own: &Descriptor) -> Result<(), StartError> {

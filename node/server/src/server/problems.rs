@@ -31,10 +31,15 @@ impl Problems {
         found.notes.push(format!("release authority: {RELEASE_AUTHORITY}"));
         if let Some(recovery) = &node.cluster.status().recovered {
             let lost: Vec<_> = recovery.given_up.iter().map(u64::to_string).collect();
-            found.notes.push(format!(
-                "RECOVERED without a majority at {} (Unix seconds): writes that only nodes {} acknowledged are lost",
-                recovery.at_s, lost.join(", ")
-            ));
+            found.notes.extend(recovery.salvaged.iter().map(|group| format!(
+                "SALVAGED without damaged pages: group-{group}/salvaged-*.json in this node's data directory lists what is lost"
+            )));
+            if !lost.is_empty() || recovery.salvaged.is_empty() {
+                found.notes.push(format!(
+                    "RECOVERED without a majority at {} (Unix seconds): writes that only nodes {} acknowledged are lost",
+                    recovery.at_s, lost.join(", ")
+                ));
+            }
         }
         found
     }
