@@ -192,7 +192,7 @@ fn nothing_acknowledged_is_lost_while_space_is_returned() {
             let rows = view.rows_after(None, 1000).unwrap();
             assert!(rows.into_iter().eq(rows_of(round)), "round {round} is damaged");
             // Torn pages and holes that no commit needs are no damage.
-            while !store.scrub().unwrap() {}
+            while store.scrub().unwrap() == Some(false) {}
         }
     }
 }
