@@ -35,6 +35,7 @@
 
 pub mod accounts;
 pub mod client;
+mod clock;
 pub mod deployment;
 pub mod directory;
 pub mod encrypted;

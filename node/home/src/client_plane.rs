@@ -212,6 +212,11 @@ impl Perform<RenewStream> for Home {
 }
 
 impl HomeApi for Home {
+    fn corrected_time_ms(&self) -> Option<u64> {
+        let clock = &self.parts.cx.clock;
+        clock.offset_ms.lock().ne(&Some(0)).then(|| clock.wall())
+    }
+
     fn is_sole_leader(&self) -> Option<bool> {
         let [shard] = &self.parts.cx.shards[..] else { return None };
         Some(shard.group.leading().here)

@@ -192,6 +192,10 @@ pub trait HomeApi: Perform<GetObject> {
     fn is_sole_leader(&self) -> Option<bool> {
         None
     }
+    /// Returns the home's time in Unix milliseconds, if this node's system clock differs from it.
+    fn corrected_time_ms(&self) -> Option<u64> {
+        None
+    }
     /// Checks that a grant comes with its secret. A service token has none.
     fn check_secret(&self, caller: &Caller, secret: Option<GrantSecret>) -> Result<(), HomeError>;
     /// Verifies a grant or service token, and returns the id of its account or service.

@@ -49,16 +49,17 @@ pub fn sign_genesis(
     authorities: BTreeSet<AuthorityId>,
     key: &SigningKey,
 ) -> Result<Envelope, Failure> {
-    sign_genesis_with_code(deployment, home, authorities, key, None)
+    sign_genesis_with_code(deployment, home, authorities, key, None, now_ms())
 }
 
-/// Like [`sign_genesis`], for an account that `code` can recover.
+/// Like [`sign_genesis`], for an account that `code` can recover, and with a given date.
 pub fn sign_genesis_with_code(
     deployment: &DeploymentId,
     home: &HomeId,
     authorities: BTreeSet<AuthorityId>,
     key: &SigningKey,
     code: Option<&RecoveryCode>,
+    created_ms: u64,
 ) -> Result<Envelope, Failure> {
     let count = authorities.len();
     if !(1..=AUTHORITIES_MAX).contains(&count) {
@@ -67,7 +68,6 @@ pub fn sign_genesis_with_code(
             "name each with --authority NAME; a recovery needs two of different legal entities",
         ));
     }
-    let created_ms = now_ms();
     let genesis = AccountPayload::Genesis(AccountGenesis {
         deployment: *deployment,
         home: home.clone(),
@@ -94,7 +94,8 @@ pub fn sign_statement(
     sign_statement_at(of, tip, now_ms(), change, keys)
 }
 
-pub(crate) fn sign_statement_at(
+/// Like [`sign_statement`], with a given date.
+pub fn sign_statement_at(
     (deployment, account): (DeploymentId, AccountId),
     (number, previous): Tip,
     at_ms: u64,

@@ -1,6 +1,7 @@
 //! Service credentials: keys of programs that append messages for accounts and cannot read any.
 
-use super::signer::{BACKDATE_S, now_ms};
+use super::signer::BACKDATE_S;
+use crate::clock::Clock;
 use crate::exit::{Exit, Failure};
 use crate::private_file::parse_seed;
 use crate::small_file::{self, FORMAT};
@@ -95,7 +96,7 @@ impl ServiceFile {
 
     /// Uses the credential for `account`.
     pub fn for_account(self, account: AccountId) -> Service {
-        Service { file: self, account }
+        Service { file: self, account, clock: Clock::default() }
     }
 }
 
@@ -108,6 +109,7 @@ fn unusable(what: impl fmt::Display) -> Failure {
 pub struct Service {
     file: ServiceFile,
     account: AccountId,
+    pub(crate) clock: Clock,
 }
 
 impl Service {
@@ -118,7 +120,7 @@ impl Service {
 
     /// Signs a token for appending to these chats, valid for some minutes. Fails for no chat, and for too many.
     pub fn token(&self, chats: &[ChatId]) -> Result<String, ServiceRefusal> {
-        let not_before_s = (now_ms() / 1000).saturating_sub(BACKDATE_S);
+        let not_before_s = (self.clock.now_ms() / 1000).saturating_sub(BACKDATE_S);
         let claims = ServiceClaims {
             account: self.account,
             deployment: self.file.content.deployment,
@@ -152,7 +154,7 @@ mod tests {
         let token = read.for_account(one).token(&[ChatId([4; 32])]).unwrap();
         let token = ServiceToken::parse(&token).unwrap();
         assert_eq!(token.claims().account, one);
-        assert!(token.claims().not_before_s < now_ms() / 1000);
+        assert!(token.claims().not_before_s < crate::now_ms() / 1000);
 
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
         assert!(ServiceFile::load(&path).is_err());

@@ -4,6 +4,7 @@
 //! only the chats and epochs that calls needed: a home that is compromised meanwhile gets no more than that.
 
 use super::card::Tip;
+use crate::clock::Clock;
 use crate::exit::Failure;
 use crate::small_file::{self, read_limited};
 use lru::LruCache;
@@ -54,7 +55,7 @@ const KEY_LIFE_S: u64 = 7 * 24 * 60 * 60;
 /// The keystore's folder with one file for each home that the user has used on this device.
 const USED_HOMES_DIR: &str = "used-homes";
 
-/// Milliseconds since the Unix epoch.
+/// Milliseconds since the Unix epoch, by the device's own clock.
 pub fn now_ms() -> u64 {
     quorate_platform::now_ms()
 }
@@ -80,6 +81,7 @@ pub struct Signer {
     deployment: DeploymentId,
     home: HomeId,
     life_s: AtomicU64,
+    clock: Clock,
     /// The grant that a call last asked for comes last.
     grants: Mutex<LruCache<Access, Vec<KeptGrant>>>,
     /// Signed geneses of chats, by idempotency key.
@@ -110,6 +112,7 @@ impl Signer {
             key,
             deployment,
             home,
+            clock: Clock::default(),
             life_s: AtomicU64::new(GRANT_LIFE_S),
             grants: Mutex::new(LruCache::sparse(ACCESSES_MAX)),
             geneses: Mutex::new(LruCache::sparse(GENESES_MAX)),
@@ -172,6 +175,18 @@ impl Signer {
         self
     }
 
+    /// Returns the device's time in Unix milliseconds, as the home's refusals have corrected it.
+    pub fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
+    /// Takes the home's time, and drops the grants that were signed by another.
+    pub(crate) fn correct_clock(&self, home_ms: u64) {
+        if self.clock.observe(home_ms) {
+            self.grants.lock().clear();
+        }
+    }
+
     /// The account.
     pub fn account(&self) -> AccountId {
         self.account
@@ -206,7 +221,7 @@ impl Signer {
         epochs: Option<&[EpochRange]>,
     ) -> Result<AccessToken, GrantRefusal> {
         let renew_s = RENEW_S.min(self.life_s.load(Ordering::Relaxed).div_ceil(4));
-        let usable_until_s = now_ms() / 1000 + renew_s;
+        let usable_until_s = self.now_ms() / 1000 + renew_s;
         let mut grants = self.grants.lock();
         let kept = grants.get_or_insert_mut_ref(access, Vec::new);
         kept.retain(|grant| usable_until_s < grant.expires_s);
@@ -254,7 +269,7 @@ impl Signer {
 
     /// Like [`Signer::claims`], with one range of `epochs` for each chat.
     pub fn claims_for(&self, access: &Access, epochs: &[EpochRange]) -> Claims {
-        let not_before_s = (now_ms() / 1000).saturating_sub(BACKDATE_S);
+        let not_before_s = (self.now_ms() / 1000).saturating_sub(BACKDATE_S);
         let range = |(chat, &EpochRange { from, to }): (&ChatId, &EpochRange)| ChatRange {
             chat: *chat,
             from,
@@ -393,7 +408,7 @@ impl Signer {
             device: self.device,
             kind,
             public,
-            created_ms: now_ms(),
+            created_ms: self.now_ms(),
             nonce: Nonce(rand::random()),
         });
         let signed = self.sign(&genesis, None);
@@ -408,7 +423,8 @@ impl Signer {
         change: ChatChange,
         invite: Option<&SigningKey>,
     ) -> Envelope {
-        let (number, at_ms, account, device) = (number + 1, now_ms(), self.account, self.device);
+        let (number, at_ms, account, device) =
+            (number + 1, self.now_ms(), self.account, self.device);
         let statement = ChatStatement { chat, number, previous, at_ms, account, device, change };
         self.sign(&ChatPayload::Statement(statement), invite)
     }
@@ -432,7 +448,7 @@ impl Signer {
             pending: target.pending,
             objects: target.objects.clone(),
             epochs,
-            at_ms: now_ms(),
+            at_ms: self.clock.deletion_ms(),
             nonce: Nonce(rand::random()),
         };
         deletion.sign(&self.key)
@@ -447,7 +463,7 @@ impl Signer {
             account: self.account,
             device: self.device,
             cancels: deletion.id,
-            at_ms: now_ms().max(deletion.signed_ms.saturating_add(1)),
+            at_ms: self.now_ms().max(deletion.signed_ms.saturating_add(1)),
         };
         cancellation.sign(&self.key)
     }

@@ -1,7 +1,7 @@
 //! One connection that a home sends events over, reopened at the next node when it breaks.
 
 use super::transport::{SendError, Stream};
-use super::{BACKOFF_MS_MAX, Client, ClientError, Request, retry_after, success};
+use super::{BACKOFF_MS_MAX, Client, ClientError, Request, is_token_misdated, retry_after};
 use hyper::Method;
 use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::events::RenewStream;
@@ -120,6 +120,7 @@ impl Connection {
         let mut error = ClientError::Unknown { detail: "the event stream broke off".into() };
         let attempts_max =
             if self.is_persistent { ATTEMPTS_MAX } else { self.client.options.attempts_max.max(1) };
+        let mut is_redated = false;
         while self.attempts < attempts_max {
             if self.attempts > 0 {
                 tracing::debug!(%error, "cannot open the event stream; retrying");
@@ -135,6 +136,10 @@ impl Connection {
             };
             self.node += 1;
             let is_transient = match &error {
+                // The refusal has corrected the clock.
+                ClientError::Problem(p) if is_token_misdated(&p.code) => {
+                    !std::mem::replace(&mut is_redated, true)
+                }
                 ClientError::Problem(p) if self.is_persistent => p.status >= 500 || p.status == 429,
                 other => retry_after(other).is_some(),
             };
@@ -160,7 +165,10 @@ impl Connection {
             Ok(stream) => {
                 Ok(Open { stream, buffer: Vec::new(), grant, name: None, checked: Instant::now() })
             }
-            Err(reply) => success(path, reply).and(Err(ClientError::malformed(path, "no stream"))),
+            Err(reply) => self
+                .client
+                .read_reply(path, reply)
+                .and(Err(ClientError::malformed(path, "no stream"))),
         }
     }
 

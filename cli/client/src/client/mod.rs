@@ -37,9 +37,10 @@ use bytes::Bytes;
 use failover::NodeChoice;
 use hyper::Method;
 use quorate_authz::grant::{Claims, GrantAction};
+use quorate_core::refusal::ServiceRefusal;
 use quorate_core::types::{ChatId, HomeId, Outcome, RequestId};
 use quorate_protocol::api::{EpochRange, Problem};
-use quorate_protocol::code::ErrorCode;
+use quorate_protocol::code::{ErrorCode, StatementCode};
 use quorate_protocol::operation::{Access, Operation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -421,7 +422,7 @@ impl Client {
                 self.count_reply(&request.uri, &reply.body)?;
             }
             let reply = reply.map_err(|e| ClientError::send(&request.uri, e));
-            let error = match reply.and_then(|reply| success(&request.uri, reply)) {
+            let error = match reply.and_then(|reply| self.read_reply(&request.uri, reply)) {
                 Ok(body) => {
                     self.traffic.advance();
                     return Ok(body);
@@ -442,12 +443,8 @@ impl Client {
                 widenings += 1;
                 continue;
             }
-            if let (Credentials::Signer(signer), Some(grant)) = (&self.credentials, &grant)
-                && !renewed
-                && needs_fresh_grant(&error)
-            {
+            if !renewed && grant.is_some_and(|grant| self.renew(&grant, &error)) {
                 renewed = true;
-                signer.forget(grant);
                 continue;
             }
             if let Some(announce) = self.on_budget_wait
@@ -476,6 +473,32 @@ impl Client {
             let backoff = (BACKOFF_MS << rounds.min(10)).max(wait_ms).min(BACKOFF_MS_MAX);
             tracing::debug!(attempt, backoff, %error, "retrying a request");
             tokio::time::sleep(Duration::from_millis(backoff)).await;
+        }
+    }
+
+    /// Returns the body of a success. If the home has refused a date, takes the home's time.
+    fn read_reply(&self, path: &str, reply: Reply) -> Result<Bytes, ClientError> {
+        let date_ms = reply.date_ms;
+        success(path, reply).inspect_err(|error| {
+            let is_about_date = matches!(error, ClientError::Problem(p)
+                if is_token_misdated(&p.code) || p.code == ErrorCode::Statement(StatementCode::BadDate));
+            match (&self.credentials, date_ms.filter(|_| is_about_date)) {
+                (Credentials::Signer(signer), Some(ms)) => signer.correct_clock(ms),
+                (Credentials::Service(service), Some(ms)) => _ = service.clock.observe(ms),
+                _ => {}
+            }
+        })
+    }
+
+    /// Drops a refused `token` if the home may accept a fresh one. Returns whether it did.
+    fn renew(&self, token: &str, error: &ClientError) -> bool {
+        match &self.credentials {
+            Credentials::Signer(signer) if needs_fresh_grant(error) => {
+                signer.forget(token);
+                true
+            }
+            Credentials::Service(_) => needs_fresh_grant(error),
+            _ => false,
         }
     }
 
@@ -537,8 +560,14 @@ fn retry_after(e: &ClientError) -> Option<u64> {
 
 /// Whether the home may accept a fresh grant where it refused this one.
 fn needs_fresh_grant(e: &ClientError) -> bool {
-    use ErrorCode::{GrantCeilingSpent, GrantExpired, GrantIdReused};
-    matches!(e, ClientError::Problem(p) if matches!(p.code, GrantExpired | GrantCeilingSpent | GrantIdReused))
+    use ErrorCode::{GrantCeilingSpent, GrantIdReused};
+    matches!(e, ClientError::Problem(p) if is_token_misdated(&p.code) || matches!(p.code, GrantCeilingSpent | GrantIdReused))
+}
+
+fn is_token_misdated(code: &ErrorCode) -> bool {
+    let of_services = [ServiceRefusal::Expired, ServiceRefusal::NotYetValid];
+    matches!(code, ErrorCode::GrantExpired | ErrorCode::GrantNotYet)
+        || of_services.iter().any(|why| *code == ErrorCode::from(why.code()))
 }
 
 fn success(path: &str, reply: Reply) -> Result<Bytes, ClientError> {

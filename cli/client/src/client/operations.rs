@@ -62,7 +62,7 @@ impl Client {
                 Ok(chat) if chat.id != expected.to_string() => {
                     return Err(ClientError::malformed("/v1/chats", "it names another chat"));
                 }
-                // The genesis is too old: no custodian took it in time.
+                // No custodian took the genesis in time, or the clock was corrected since.
                 Err(ClientError::Problem(p))
                     if again && p.code == ErrorCode::Statement(StatementCode::BadDate) =>
                 {

@@ -3,6 +3,7 @@
 //! [`SendError`] tells a request that never left this machine from one that may have arrived. hyper returns an
 //! unsent request; only then is another connection tried at once.
 
+use crate::clock::date_ms;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -74,6 +75,8 @@ pub struct Reply {
     pub body: Bytes,
     /// Whether the node leads the home's only shard, if it says so.
     pub leads: Option<bool>,
+    /// The node's time in Unix milliseconds, if it has refused the request.
+    pub date_ms: Option<u64>,
 }
 
 /// A response whose body is read while it arrives.
@@ -359,6 +362,7 @@ impl Transport {
         let status = response.status();
         let leads = response.headers().get(const { HeaderName::from_static(LEADER_HEADER) });
         let leads = leads.map(|value| value == "true");
+        let date_ms = status.is_client_error().then(|| date_ms(response.headers())).flatten();
         let body = Limited::new(response.into_body(), bytes_max).collect().await;
         let body = body.map_err(|e| match e.is::<LengthLimitError>() {
             true => SendError::TooLarge,
@@ -371,7 +375,7 @@ impl Transport {
         if idle.len() < IDLE_MAX {
             idle.push(sender);
         }
-        Ok(Reply { status, body: body.to_bytes(), leads })
+        Ok(Reply { status, body: body.to_bytes(), leads, date_ms })
     }
 
     /// Checks that `node` accepts a new connection.

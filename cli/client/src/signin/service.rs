@@ -3,11 +3,12 @@
 use super::http::{self, Url};
 use crate::accounts::enrolment::sign_statement_at;
 use crate::accounts::submission::{Submitter, refusal_code};
-use crate::accounts::{Acceptance, AccountCard, TrustedCustodians, now_ms};
+use crate::accounts::{Acceptance, AccountCard, TrustedCustodians};
+use crate::clock::{Clock, date_ms};
 use crate::exit::Failure;
 use quorate_authz::chain::{ChainId, STATEMENT_AHEAD_MS_MAX};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountChange, account_id};
+use quorate_authz::identity::{AccountChange, DEVICE_LIFE_MS_MAX, account_id};
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, DeploymentId, PublicKey, StatementHash};
@@ -31,6 +32,7 @@ pub struct SignIn {
     pub account: Option<AccountId>,
     /// The proof of the last login. It counts for 15 minutes.
     pub(super) proof: Option<String>,
+    clock: Clock,
 }
 
 /// Whether the service refused a call with this code.
@@ -50,12 +52,17 @@ impl SignIn {
     pub fn new(url: &str, deployment: DeploymentId, key: SigningKey) -> Result<Self, Failure> {
         Url::parse(url)?;
         let url = url.trim_end_matches('/').to_owned();
-        Ok(Self { url, deployment, key, account: None, proof: None })
+        Ok(Self { url, deployment, key, account: None, proof: None, clock: Clock::default() })
     }
 
     /// Returns the service's URL.
     pub fn url(&self) -> &str {
         &self.url
+    }
+
+    /// Returns the device's time in Unix milliseconds, as the service's replies have corrected it.
+    pub fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
     }
 
     /// Returns the device's public key.
@@ -71,17 +78,31 @@ impl SignIn {
             let what = format!("{} serves deployment {}", self.url, info.deployment);
             return Err(Failure::usage(what, "check `sign_in` in client.toml, or --service"));
         }
+        self.clock.observe(info.now_ms);
         Ok(info)
     }
 
     /// Makes a call, once. `T` is the reply that its variant names.
     pub async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+        match self.send(call.clone()).await {
+            // The service did nothing, and its refusal has corrected the clock.
+            Err(e) if is_refused(&e, &SignInCode::Clock) => {}
+            answer => return answer,
+        }
+        self.send(call).await
+    }
+
+    async fn send<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
         let (service, proof) = (self.url.clone(), self.proof.clone());
-        let request = Request { service, at_ms: now_ms(), account: self.account, proof, call };
+        let request = Request { service, at_ms: self.now_ms(), account: self.account, proof, call };
         let signed = request.sign(&self.deployment, &self.key);
         let body = serde_json::to_vec(&signed).map_err(Failure::internal)?;
         let url = Url::parse(&format!("{}{CALLS_PATH}", self.url))?;
-        http::decode(&url.send(Some(("application/json", body))).await?)
+        let reply = url.send(Some(("application/json", body))).await?;
+        if let Some(ms) = date_ms(reply.headers()) {
+            self.clock.observe(ms);
+        }
+        http::decode(&reply)
     }
 
     /// Reads the account. The answer is not signed, but custodians refuse what a lie leads to.
@@ -96,11 +117,19 @@ impl SignIn {
     /// Signs the statement after the account's tip with the device's key and with `keys`.
     pub async fn sign_next(
         &self,
-        change: AccountChange,
+        mut change: AccountChange,
         keys: &[&SigningKey],
     ) -> Result<Envelope, Failure> {
         let (card, info) = self.read_account().await?;
-        let at_ms = date_after(info.state.at_ms, now_ms());
+        let at_ms = date_after(info.state.at_ms, self.now_ms());
+        // The caller has counted the device's life by the uncorrected clock.
+        if let AccountChange::AddDevice { expires_ms, .. }
+        | AccountChange::Renew { expires_ms, .. }
+        | AccountChange::RecoverFinish { expires_ms, .. }
+        | AccountChange::RecoverWithCode { expires_ms, .. } = &mut change
+        {
+            *expires_ms = (*expires_ms).min(at_ms + DEVICE_LIFE_MS_MAX);
+        }
         let keys = [&[&self.key], keys].concat();
         Ok(sign_statement_at((self.deployment, card.account), card.tip(), at_ms, change, &keys))
     }

@@ -66,13 +66,19 @@ pub(crate) enum Sent {
 /// Signs the statement after `tip` with the device's key and with `keys`.
 fn sign(
     keystore: &Keystore,
-    tip: Tip,
+    (tip, at_ms): (Tip, u64),
     change: AccountChange,
     keys: &[SigningKey],
 ) -> Result<Envelope, Failure> {
     let own = keystore.key()?;
     let keys: Vec<_> = std::iter::once(&own).chain(keys).collect();
-    Ok(enrolment::sign_statement((keystore.deployment, keystore.account), tip, change, &keys))
+    Ok(enrolment::sign_statement_at(
+        (keystore.deployment, keystore.account),
+        tip,
+        at_ms,
+        change,
+        &keys,
+    ))
 }
 
 /// Signs `change` and writes it to `path`, as a request for an identity authority.
@@ -93,7 +99,7 @@ pub fn request(
     let statement = match pending.load(tip).filter(usable) {
         // A mistyped account secret gives another key.
         Some(saved) if keys.is_empty() => saved,
-        _ => sign(keystore, tip, change, keys)?,
+        _ => sign(keystore, (tip, now_ms()), change, keys)?,
     };
     pending.save(&statement)?;
     let request = SigningRequest::new(&keystore.name, deployment, Some(account), &statement);
@@ -257,7 +263,7 @@ impl<'a> Session<'a> {
             pending.finish();
             return Ok(sent);
         }
-        let mut races = 0;
+        let (mut races, mut home_ms) = (0, None);
         loop {
             let tip = match change.restricts() {
                 true => timeout(TIP_WAIT, self.refresh()).await.ok().and_then(Result::ok),
@@ -284,7 +290,8 @@ impl<'a> Session<'a> {
             }
             let earlier = pending.load(tip).filter(|_| races == 0);
             let is_retry = earlier.is_some();
-            let statement = earlier.map_or_else(|| self.sign_fully(tip, &change, keys), Ok)?;
+            let at = (tip, home_ms.unwrap_or_else(now_ms));
+            let statement = earlier.map_or_else(|| self.sign_fully(at, &change, keys), Ok)?;
             pending.save(&statement)?;
             let result = submitter.submit(&statement, started).await;
             if races < RACES_MAX
@@ -294,10 +301,26 @@ impl<'a> Session<'a> {
                 races += 1;
                 continue;
             }
+            // The device's own time comes first, so that a home cannot spoil a revocation.
+            if home_ms.is_none()
+                && change.restricts()
+                && refusal_code(&result) == Some(&StatementCode::BadDate)
+                && let Some(ms) = self.home_time_ms().await
+            {
+                (races, home_ms) = (races + 1, Some(ms));
+                continue;
+            }
             let sent = self.accept(&statement, &result?)?;
             pending.finish();
             return Ok(sent);
         }
+    }
+
+    /// Returns the device's time after a request under a grant, which corrects it.
+    async fn home_time_ms(&self) -> Option<u64> {
+        let home = self.homes().ok()?.own().await.ok()?;
+        home.list_chats(None, 1, false).await.ok()?;
+        Some(home.signer()?.now_ms())
     }
 
     /// Has the sign-in service sign a change, after a login if it asks for one.
@@ -331,11 +354,11 @@ impl<'a> Session<'a> {
     /// Signs as this device, and as the local authorities that the change needs.
     fn sign_fully(
         &self,
-        tip: Tip,
+        at: (Tip, u64),
         change: &AccountChange,
         keys: &[SigningKey],
     ) -> Result<Envelope, Failure> {
-        let mut statement = sign(&self.keystore, tip, change.clone(), keys)?;
+        let mut statement = sign(&self.keystore, at, change.clone(), keys)?;
         if let Some(local) = &self.authorities {
             local.sign(&mut statement, &self.keystore.authorities, authorities_needed(change))?;
         }

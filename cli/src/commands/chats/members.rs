@@ -247,7 +247,8 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
         }
         M::Invite { uses, days, from_epoch, revoke: None, .. } => {
             let from_epoch = session.first_epoch(chat, from_epoch).await?;
-            let expires_ms = now_ms() + (days * 24 * 60 * 60 * 1000).min(INVITE_LIFE_MS_MAX);
+            let now_ms = session.client.signer().map_or_else(now_ms, |signer| signer.now_ms());
+            let expires_ms = now_ms + (days * 24 * 60 * 60 * 1000).min(INVITE_LIFE_MS_MAX);
             return session.invite(chat, Invite { from_epoch, expires_ms, uses }).await;
         }
         M::Invites { .. } => return session.list_invites(chat).await,

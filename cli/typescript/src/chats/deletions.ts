@@ -63,7 +63,7 @@ export async function withDeletion<T>(
       objects: target.objects,
       epochs,
       ...(pending && what === "anyone" && { pending }),
-      at_ms: cx.clock.now(),
+      at_ms: cx.clock.deletionMs(),
       nonce: hex(random(16)),
     };
     const span =

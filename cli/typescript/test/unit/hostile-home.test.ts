@@ -214,15 +214,15 @@ test("a home widens a grant only within the call's chat, and not for ever", asyn
   assert.equal(asked.length, 9);
 });
 
-test("grants follow the home's clock, but at most an hour into the future", async () => {
-  const skewOf = async (hours: number) => {
-    const homeMs = Date.now() + hours * 3_600_000;
+test("grants follow the home's clock, but at most five minutes into the future", async () => {
+  const skewOf = async (minutes: number) => {
+    const homeMs = Date.now() + minutes * 60_000;
     const date = new Date(homeMs).toUTCString();
     const { me, asked } = await sessionAt(() => problem(401, "grant_expired", {}, { date }));
     await assert.rejects(me.chat(CHAT).members(), { code: "grant_expired" });
-    return Math.round((asked.at(-1)!.grant.nbf * 1000 + 60_000 - Date.now()) / 600_000) / 6;
+    return Math.round((asked.at(-1)!.grant.nbf * 1000 + 60_000 - Date.now()) / 60_000);
   };
-  assert.deepEqual([await skewOf(-30), await skewOf(0.5), await skewOf(24 * 20)], [-30, 0.5, 1]);
+  assert.deepEqual([await skewOf(-1800), await skewOf(3), await skewOf(60)], [-1800, 3, 5]);
 });
 
 test("a write moves to the next node with the same key, and a missing quorum is not retried", async () => {

@@ -101,8 +101,22 @@ impl<H: HomeApi> ClientPlane<H> {
         let reply = ([(header::CONTENT_TYPE, "application/json")], bytes::Bytes::from(document));
         let serve = get(move || std::future::ready(reply.clone()));
         let routes = self.routes.route("/v1/openapi.json", serve);
-        wrap_uncached("client", limits, routes.with_state(home))
+        let routes = routes.with_state(home.clone());
+        // Devices correct their clocks by this header, and hyper would take it from the system.
+        let dated = tower::util::MapResponseLayer::new(move |mut reply: Response| {
+            if let Some(date) = home.corrected_time_ms().and_then(http_date) {
+                reply.headers_mut().insert(header::DATE, date);
+            }
+            reply
+        });
+        wrap_uncached("client", limits, routes.layer(dated))
     }
+}
+
+fn http_date(unix_ms: u64) -> Option<HeaderValue> {
+    let date = time::OffsetDateTime::from_unix_timestamp((unix_ms / 1000).cast_signed()).ok()?;
+    let text = date.format(&time::format_description::well_known::Rfc2822).ok()?;
+    text.replace("+0000", "GMT").try_into().ok()
 }
 
 /// Passes a request to an operation. A closure as handler would box the future a second time.

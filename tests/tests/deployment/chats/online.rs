@@ -347,3 +347,17 @@ fn a_person_picks_their_home_at_sign_up_and_their_bot_follows() {
         assert_eq!(machine.run("chat create Notes")["home"], "us");
     }
 }
+
+#[test]
+fn a_device_with_a_fast_clock_signs_up_and_renews_itself() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let _service = serve(&world, 0);
+    let keystore = world.scratch().join("bo");
+    for (offset, command) in
+        [("+3m", &["login", "--trial", "bo"][..]), ("+1h", &["device", "renew"])]
+    {
+        let args = [&["--keystore", keystore.to_str().unwrap()], command].concat();
+        let Some(ran) = crate::audits::verdicts::with_clock(&world, offset, &args) else { return };
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+    }
+}

@@ -197,6 +197,7 @@ impl Joining<'_> {
             authorities,
             &self.key,
             Some(&code),
+            self.service.now_ms(),
         )?;
         let mut keystore = Keystore::new(&self.dir, &self.name, genesis.clone(), self.key())?;
         show_new_code(&code, "", self.context);

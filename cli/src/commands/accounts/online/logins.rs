@@ -6,7 +6,7 @@ use crate::commands::accounts::session::{Sent, Session, show, unverified};
 use crate::output::{table, time};
 use quorate_authz::identity::AccountChange;
 use quorate_client::accounts::Keystore;
-use quorate_client::accounts::enrolment::{device_expiry_ms, sign_genesis};
+use quorate_client::accounts::enrolment::{device_expiry_ms, sign_genesis_with_code};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::names::{clean, pin_username};
 use quorate_client::signin::api::{Call, Login, LoginId, Logins, Name};
@@ -155,7 +155,8 @@ pub(crate) async fn create_bot(
             None => context.homes()?.name_for_new_chats().await?,
         };
         let authorities = [online.service.info().await?.authority].into();
-        let genesis = sign_genesis(trusted.deployment(), &home, authorities, &key)?;
+        let (id, now_ms) = (trusted.deployment(), online.service.now_ms());
+        let genesis = sign_genesis_with_code(id, &home, authorities, &key, None, now_ms)?;
         let service = Some(online.service.url().to_owned());
         let service = service.filter(|url| deployment.sign_in_url().ok().as_ref() != Some(url));
         SignInRecord { service, expires_ms: device_expiry_ms(), ..SignInRecord::default() }

@@ -46,6 +46,7 @@ async fn sign_up() -> Result<DormantAccount, Failure> {
         local.ids(),
         &device,
         Some(&code),
+        quorate_client::now_ms(),
     )?;
     local.sign(&mut genesis, &local.ids(), 1)?;
     let (account, acks) = (account_id(&genesis), local.registry.submit(None, &genesis).await);
