@@ -26,7 +26,7 @@ pub use apply::{Custody, HANDOVER_MS_MIN, REQUEST_KEEP_MS};
 pub use command::trust::{CUSTODIANS_MAX, Party, PeerLosses, RecoverOfficers, Unapproved};
 pub use command::{reply::*, *};
 pub use known_peers::{KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding};
-pub use leader::{departure::*, moves::*, share_checks::*, *};
+pub use leader::{departure::*, moves::*, share_checks::*, time::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::signature::StatementError;
 pub use quorate_protocol::statement::SEALING_LIFE_MS_MAX;
@@ -35,8 +35,8 @@ pub use state::retention::{About, Expiry, Retention, TableRules};
 pub use state::rows::{
     AccountRow, ArchiveRow, AuditedRow, CharterRow, ChatRow, ClosingKey, CosignedBy, CosignedRow,
     CustodiansRow, DestroyedShare, EpochKey, ForkRow, FreezeOrigin, FreezeReport, FreezeRow,
-    HomeRow, LinkRow, LostRow, PolicyRow, PrunedRow, ShareRow, Tombstone, TombstoneCause,
-    VersionRow, VersionState, WaitingRow, WitnessedRow,
+    HomeRow, LinkRow, LostRow, PolicyRow, PrunedRow, SetBackRow, ShareRow, Tombstone,
+    TombstoneCause, VersionRow, VersionState, WaitingRow, WitnessedRow,
 };
 pub use state::tables::{self, TABLES};
 pub use state::view::{authorities, home_entities as homes};

@@ -114,6 +114,12 @@ pub enum Event {
         /// The name of the officers' action.
         action: LoggedName,
     },
+    /// The log's time went back to this entry's, as officers had decided. No other entry lowers it.
+    TimeSetBack {
+        proposal: HexBytes<32>,
+        /// A checkpoint that contains the decision, with the cosignatures that give the time.
+        note: String,
+    },
     /// A disclosure order was submitted.
     Order(OfficersStatement),
     /// Operators added the descriptor of an unapproved identity authority. Always refused.

@@ -31,7 +31,7 @@ pub(crate) const BUNDLE_LEVEL: u8 = 8;
 
 /// The latest possible entry time: the year 2200.
 ///
-/// Entry time never decreases, so one absurd clock would pin it for ever. Smaller jumps are not
+/// Only officers can lower entry time, so one absurd clock would pin it. Smaller jumps are not
 /// limited: a custodian may be idle for years, and a wrong clock would pass any limit in several
 /// steps. Leaders compare their clocks instead.
 pub const TIME_MS_MAX: WallMs = 7_258_118_400_000;
@@ -76,7 +76,7 @@ impl Log {
         self.time_ms
     }
 
-    /// Returns the next entry's time, which never decreases. Ignores a clock past [`TIME_MS_MAX`].
+    /// Returns the next entry's time, at least the last one. Ignores a clock past [`TIME_MS_MAX`].
     pub fn time_for(&self, clock_ms: WallMs) -> WallMs {
         if clock_ms > TIME_MS_MAX {
             return self.time_ms;

@@ -63,7 +63,12 @@ impl Reading {
         Self { wall_ms, at: Instant::now() }
     }
 
-    fn age_ms(self) -> u64 {
+    /// Returns the wall time, advanced by the monotonic clock.
+    pub fn now_ms(self) -> WallMs {
+        self.wall_ms.saturating_add(self.age_ms())
+    }
+
+    pub fn age_ms(self) -> u64 {
         u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
@@ -98,7 +103,7 @@ impl NodeClock {
     /// Returns the best known time. Before the first comparison, that is the system clock.
     pub fn now(&self) -> WallMs {
         let Basis::Agreed(agreed) = *self.basis.read() else { return self.system_ms() };
-        let (system, agreed) = (self.system_ms(), agreed.wall_ms.saturating_add(agreed.age_ms()));
+        let (system, agreed) = (self.system_ms(), agreed.now_ms());
         if system.abs_diff(agreed) <= EQUAL_MS_MAX { system } else { agreed }
     }
 
@@ -106,6 +111,11 @@ impl NodeClock {
     pub fn checked(&self) -> Option<WallMs> {
         let unchecked = matches!(*self.basis.read(), Basis::Unchecked);
         (!unchecked).then(|| self.now())
+    }
+
+    /// Whether a test sets the time, so that no other clock may correct it.
+    pub fn is_manual(&self) -> bool {
+        matches!(*self.basis.read(), Basis::Manual)
     }
 
     /// Reads the system clock without any correction.

@@ -59,6 +59,7 @@ impl Proposer {
         for path in &self.also {
             keys.push(read_key(path)?);
         }
+        let life_from_ms = act.life_from_ms(now_ms());
         let proposal = Proposal {
             custodian: custodian_id(&at.custodian)?,
             number: proposal_number(),
@@ -66,7 +67,7 @@ impl Proposer {
             reason: at.reason.clone(),
             by: Some(officer_of(&keys[0])),
             signed_ms: now_ms(),
-            expires_ms: now_ms().saturating_add(self.days.saturating_mul(DAY_MS)),
+            expires_ms: life_from_ms.saturating_add(self.days.saturating_mul(DAY_MS)),
         };
         let keys: Vec<_> = keys.iter().collect();
         signed(&Statement::Proposal(proposal), &deployment_id(context)?, &keys)
@@ -176,6 +177,13 @@ pub enum ProposalArgs {
         first: u64,
         /// The last bundle, which may be the same
         last: u64,
+    },
+    /// Set the time of a log that ran ahead back to the time that its witnesses cosign now
+    ///
+    /// Correct the clocks first. Waits that began at the false time start again. Expired shares do not return.
+    SetTimeBack {
+        /// The log's time in Unix milliseconds, as `quorate custodian status` names it
+        from_ms: u64,
     },
     /// End a freeze
     Thaw {
@@ -391,6 +399,7 @@ impl ProposalArgs {
             }
             Self::WithdrawBudget { account } => Action::WithdrawBudget { account },
             Self::Leave => Action::Leave,
+            Self::SetTimeBack { from_ms } => Action::SetTimeBack { from_ms },
             Self::DeclareBundlesLost { first, last } => Action::DeclareBundlesLost { first, last },
             Self::SetQuorum { quorum } => Action::SetQuorum { quorum },
             Self::SetWitnesses { witnesses } => {

@@ -142,6 +142,9 @@ fn action(act: &Action, name: &dyn Fn(&OfficerId) -> String) -> Result<String, F
         Action::DeclareBundlesLost { first, last } => format!(
             "give up those of the archived bundles {first} to {last} that cannot be read. Warning: an operator who has destroyed evidence would ask for this, too"
         ),
+        Action::SetTimeBack { from_ms } => {
+            format!("set the log's time back from {} to that of its witnesses", time(*from_ms))
+        }
         Action::SetQuorum { quorum } => format!("require {quorum} officers to agree"),
         Action::RaiseFloor { floor: to } => floor(to),
         Action::SetWitnesses { witnesses: None } => {

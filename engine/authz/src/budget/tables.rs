@@ -93,3 +93,12 @@ pub struct ExtraBudgets {
     /// The copies that have paid for a release.
     pub used: BTreeMap<HomeId, [Option<ExtraBudget>; 2]>,
 }
+
+impl ExtraBudgets {
+    /// Lets the buckets refill from `max_ms` on, if they were last used later.
+    pub fn cap_dates(&mut self, max_ms: WallMs) {
+        for extra in self.used.values_mut().flatten().chain(&mut self.decided).flatten() {
+            extra.time_ms = extra.time_ms.min(max_ms);
+        }
+    }
+}

@@ -152,6 +152,13 @@ impl AccountHistory {
         self
     }
 
+    /// Returns the account with no arrival later than `max_ms`, or `None` if it has none.
+    pub fn capped_at(&self, max_ms: WallMs) -> Option<Self> {
+        let cap = |link: &Link| Link { accepted_ms: link.accepted_ms.min(max_ms), ..link.clone() };
+        let is_ahead = self.links.iter().any(|link| link.accepted_ms > max_ms);
+        is_ahead.then(|| self.with_links(self.links.iter().map(cap).collect()))
+    }
+
     /// Returns when the account closes by this custodian's clock, or 0 if it is closed.
     pub fn closes_ms(&self) -> WallMs {
         // An authority can revoke a device without the owner.

@@ -196,6 +196,11 @@ pub enum Action {
         first: u64,
         last: u64,
     },
+    /// Sets a log's time that ran ahead back to the time at which witnesses cosign this decision.
+    SetTimeBack {
+        /// The log's time, which stands still while it is ahead. The decision fails at any other.
+        from_ms: WallMs,
+    },
 }
 
 /// How many keys a home may have destroyed in a day. The larger of `keys` and `percent` applies.
@@ -274,6 +279,11 @@ impl Action {
             }
             other => other,
         }
+    }
+
+    /// Returns the time from which a proposal's life counts, if it is signed at `now_ms`.
+    pub fn life_from_ms(&self, now_ms: WallMs) -> WallMs {
+        if let Self::SetTimeBack { from_ms } = self { *from_ms } else { now_ms }
     }
 
     /// Returns the key that this action adds to the roster.

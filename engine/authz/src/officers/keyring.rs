@@ -40,7 +40,8 @@ impl Keyring {
     /// Signs a proposal with a quorum of keys. Repeating an action needs a new `number`.
     pub fn decide(&self, act: Action, reason: &str, number: u64, now_ms: WallMs) -> Envelope {
         let (custodian, by) = (self.custodian.clone(), OfficerKey(self.keys[0].1.public()).id());
-        let (reason, expires_ms) = (reason.to_owned(), now_ms.saturating_add(LIFE_MS));
+        let (reason, expires_ms) =
+            (reason.to_owned(), act.life_from_ms(now_ms).saturating_add(LIFE_MS));
         let proposal = Proposal {
             custodian,
             number,

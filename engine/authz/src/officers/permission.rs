@@ -29,6 +29,7 @@ pub fn is_permission(act: &Action, roster: &Roster) -> bool {
         | Action::SettleChat(_)
         | Action::SettleFork { .. }
         | Action::DeclareBundlesLost { .. }
+        | Action::SetTimeBack { .. }
         | Action::AddOfficer { .. }
         | Action::ReplaceKey { .. } => true,
         Action::DeclareLost { custodians, .. } => !custodians.is_empty(),

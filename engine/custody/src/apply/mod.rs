@@ -16,6 +16,7 @@ mod officers;
 mod permit;
 mod planted;
 mod release;
+mod set_back;
 mod statements;
 mod store;
 mod takeover;
@@ -400,6 +401,7 @@ impl Run<'_> {
             | Command::PeerLosses(_)
             | Command::KeepDeletions(_)
             | Command::ArchiveStep(_)
+            | Command::CapDates
             | Command::ForgetDeletions => {
                 Ok(draft.refuse("this command must not have a log entry"))
             }

@@ -162,6 +162,7 @@ impl Run<'_> {
                 ))
             }
             Action::Leave => self.check_leaving(),
+            Action::SetTimeBack { from_ms } => self.check_set_back(*from_ms),
             Action::DeclareBundlesLost { first, last } => {
                 let count = quorate_log::archived_until(self.kv)?.div_ceil(BUNDLE_ENTRIES);
                 if first > last || *last >= count {

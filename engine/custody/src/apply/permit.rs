@@ -6,7 +6,7 @@ use super::decisions::{ActionResult, conclude, impossible};
 use super::officers::freeze_scope;
 use super::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::state::log::waiting::{WAITING_MAX, WaitsFor, outdates, waiting, waits_for};
+use crate::state::log::waiting::{WAITING_MAX, WaitsFor, outdates, waiting, waits_for, witnesses};
 use crate::state::log::witness::lost;
 use crate::state::rows::WaitingRow;
 use crate::state::{tables, view};
@@ -59,7 +59,9 @@ impl Run<'_> {
         roster: &Roster,
     ) -> ActionResult<()> {
         let reopens = matches!(proposal.act, Action::AcceptCheckpoint { .. });
-        if !reopens && !is_permission(&proposal.act, roster) {
+        // It names the log's time instead, by which every recent event seems to be later.
+        let sets_time = matches!(proposal.act, Action::SetTimeBack { .. });
+        if sets_time || !reopens && !is_permission(&proposal.act, roster) {
             return Ok(());
         }
         // This custodian's clock may be ahead of the officer's.
@@ -120,8 +122,11 @@ impl Run<'_> {
         if in_effect {
             return Ok(Effect::Unchanged);
         }
-        let WaitsFor::Witnesses(mut witnesses) = waits_for(self.kv)? else {
-            return self.perform(draft, roster, act, *signed_ms);
+        let mut witnesses = match (waits_for(self.kv)?, act) {
+            (WaitsFor::Witnesses(witnesses), _) => witnesses,
+            // Only a cosignature gives the new time.
+            (_, Action::SetTimeBack { .. }) => witnesses(self.kv)?,
+            _ => return self.perform(draft, roster, act, *signed_ms),
         };
         let text = serde_json::to_string(act).map_err(|e| KvError(e.to_string()))?;
         let (all, time_ms) = (waiting(self.kv)?, draft.time_ms());
@@ -192,6 +197,9 @@ impl Run<'_> {
                 break;
             }
             let act = row.act()?;
+            if matches!(act, Action::SetTimeBack { .. }) {
+                continue;
+            }
             // This draft is never appended. Its index is the deciding entry's, which rows refer to.
             let event = Event::OfficerDecision(OfficersStatement::default());
             let mut draft = self.draft(randomness, entry, time_ms, event);
@@ -227,14 +235,14 @@ impl Run<'_> {
     /// Counts the approvals again: officers may have left, or the quorum may have risen.
     ///
     /// Returns the proposal's date.
-    fn check_approvals(&self, id: &ProposalId, roster: &Roster) -> ActionResult<WallMs> {
+    pub(super) fn check_approvals(&self, id: &ProposalId, roster: &Roster) -> ActionResult<WallMs> {
         match view::proposal(self.kv, id)? {
             Some(state) if state.has_quorum(roster)? => Ok(state.proposal()?.signed_ms),
             _ => Err(impossible("the officers who approved it are no longer a quorum")),
         }
     }
 
-    fn end_waiting(
+    pub(super) fn end_waiting(
         &mut self,
         entry: u64,
         id: ProposalId,

@@ -32,13 +32,17 @@ impl Run<'_> {
         let command = &stamped.command;
         let effect = match (fits, command) {
             (Err(reason), _) => Effect::Refused { reason, code: None },
-            (Ok(()), Command::Witness(c)) => match self.witness(c, time_ms)? {
+            // Not the entry time: two logs that ran ahead would keep each other there.
+            (Ok(()), Command::Witness(c)) => match self.witness(c, self.clock_ms)? {
                 Ok(checkpoint) => Effect::Witnessed(checkpoint),
                 Err(why) => Effect::NotWitnessed(why),
             },
             (Ok(()), Command::Cosigned(c)) => {
                 let effect = self.cosigned(c, time_ms)?;
                 self.perform_cosigned(&stamped.randomness, time_ms)?;
+                if let (Effect::Done, Ok(cosigned)) = (&effect, checkpoint(&c.note)) {
+                    self.set_time_back(&stamped.randomness, c, cosigned.size)?;
+                }
                 effect
             }
             (Ok(()), Command::PeerLosses(c)) => {
@@ -51,6 +55,7 @@ impl Run<'_> {
                 self.keep_deletions(c, &stamped.randomness, time_ms)?
             }
             (Ok(()), Command::ArchiveStep(step)) => self.archive_step(step, time_ms)?,
+            (Ok(()), Command::CapDates) => self.cap_dates()?,
             (Ok(()), Command::ForgetDeletions) => self.forget_deletions(time_ms)?,
             (Ok(()), _) => {
                 Effect::Refused { reason: "this command needs a log entry".into(), code: None }
@@ -215,7 +220,9 @@ impl Run<'_> {
         frozen_periods::record(self.kv, &FreezeScope::All, (row.noticed_ms, draft.time_ms()))?;
         // Not the present time: repeating this decision on an old image must not outdate later
         // checkpoints.
-        row.reopened_ms = Some(row.noticed_ms);
+        // It orders checkpoints, so it must grow even if the time was set back.
+        let after_ms = row.reopened_ms.filter(|ms| *ms > row.noticed_ms).map(|ms| ms + 1);
+        row.reopened_ms = after_ms.or(Some(row.noticed_ms));
         tables::LOST.put(self.kv, (), &row)?;
         // The stored cosignatures belong to the lost history.
         tables::COSIGNED.delete(self.kv, ())?;

@@ -52,6 +52,8 @@ const PROGRAM_VERSION_BYTES_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     /// The leader's clock. The *entry time* is the later of this and the previous entry's time.
+    ///
+    /// With 0, the leader does not know the time, and has checked the dates of statements itself.
     pub clock_ms: WallMs,
     /// 1 to [`COMMANDS_PER_PROPOSAL_MAX`], applied in this order.
     pub commands: Vec<Stamped>,
@@ -179,6 +181,8 @@ pub enum Command {
     Takeover(Box<SignedTakeover>),
     PeerLosses(trust::PeerLosses),
     ArchiveStep(ArchiveStep),
+    /// Caps the dates in some more rows, after officers have set the time back.
+    CapDates,
 }
 
 /// Logs deletion statements, and keeps them for a home's restore.
@@ -306,6 +310,7 @@ impl Command {
                 | Command::PeerLosses(_)
                 | Command::KeepDeletions(_)
                 | Command::ForgetDeletions
+                | Command::CapDates
                 | Command::ArchiveStep(_)
         )
     }
@@ -354,7 +359,7 @@ impl Command {
             Command::Freeze(c) => signed_off(&c.operator, &c.reason),
             Command::AttestKey(_) | Command::UseVersion(_) | Command::DropVersion(_) => Ok(()),
             Command::Voters(c) => at_most("voters", c.voters.len(), VOTERS_MAX),
-            Command::ExpireShares(_) | Command::ForgetDeletions => Ok(()),
+            Command::ExpireShares(_) | Command::CapDates | Command::ForgetDeletions => Ok(()),
             Command::KeepDeletions(c) => {
                 at_most("statements", c.statements.len(), DELETIONS_PER_PAGE)?;
                 c.statements.iter().try_for_each(|handed| {

@@ -4,6 +4,7 @@ pub(crate) mod departure;
 pub(crate) mod moves;
 mod planted;
 pub(crate) mod share_checks;
+pub(crate) mod time;
 
 use crate::command::reply::{Applied, Committed, Effect, Granted, ReleaseGranted};
 use crate::command::{

@@ -326,6 +326,15 @@ pub(crate) struct SweepRow {
     pub next: Vec<u8>,
 }
 
+/// The entry that set the log's time back. No earlier event counts as later than it.
+#[derive(Serialize, Deserialize)]
+pub struct SetBackRow {
+    pub entry: u64,
+    pub time_ms: WallMs,
+    /// The stored key, of any table, from which on dates have yet to be capped.
+    pub next: Option<Vec<u8>>,
+}
+
 /// What one home has paid for rows.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct StorageRow {
@@ -464,8 +473,8 @@ pub struct FreezeReport {
 /// Devices can backdate statements, so the period covers both the stated and the recorded times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MembershipPeriod {
-    pub(super) from_ms: WallMs,
-    pub(super) until_ms: Option<WallMs>,
+    pub(crate) from_ms: WallMs,
+    pub(crate) until_ms: Option<WallMs>,
 }
 
 impl MembershipPeriod {

@@ -10,12 +10,12 @@ use super::retention::{
 };
 use super::rows::{
     AcceptedErasure, AccountRow, ArchiveRow, AuditedRow, Cancellation, CharterRow, ChatRow,
-    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles, FreezeKind,
-    FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow, KeptDeletionKey, LastRelease,
-    LinkRow, LossDeclaration, LossReport, LostRow, MandateRow, MembershipPeriod, MoveApproval,
-    PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestKey, RequestRow, ShareRow,
-    StorageRow, SweepRow, Tombstone, UnloggedRow, VersionRow, WaitingRow, Withdrawals,
-    WitnessedRow,
+    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles,
+    FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow,
+    KeptDeletionKey, LastRelease, LinkRow, LossDeclaration, LossReport, LostRow, MandateRow,
+    MembershipPeriod, MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow,
+    RequestKey, RequestRow, SetBackRow, ShareRow, StorageRow, SweepRow, Tombstone, UnloggedRow,
+    VersionRow, WaitingRow, Withdrawals, WitnessedRow,
 };
 use crate::command::Move;
 use quorate_authz::auditor::Auditor;
@@ -116,6 +116,9 @@ quorate_core::tables! {
     pub(crate) LOST: Table<(), LostRow> = Table::new(0x43, "lost-checkpoints").up_to(64 << 10),
         { about: About::Custodian,
           kept: for_ever("it outdates permissions that were signed before a rollback") };
+    /// The latest time that officers set the log back to.
+    pub SET_BACK: Table<(), SetBackRow> = Table::new(0xe4, "time-set-back"),
+        { about: About::Custodian, kept: until("the next one replaces it") };
 
     // Shares
 

@@ -19,6 +19,7 @@ mod path;
 mod possession;
 mod shares;
 mod state;
+mod time;
 mod waiting;
 mod witness;
 

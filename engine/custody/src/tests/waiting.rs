@@ -53,12 +53,16 @@ pub(super) fn watched(mut b: Bench) -> Bench {
 
 /// Has the custodians in `by` cosign the current log.
 pub(super) fn cosign(b: &mut Bench, by: &[&str]) {
+    let now_s = b.clock / 1000;
+    cosign_at(b, by.iter().map(|n| (custodian(n), now_s)).collect());
+}
+
+pub(super) fn cosign_at(b: &mut Bench, by: BTreeMap<CustodianId, u64>) {
     let log = Log::load(&b.kv).unwrap();
     let name = log_name(&DEPLOYMENT, &custodian("ch"));
     let checkpoint = Checkpoint::new(&name, log.size(), log.root());
     let mut note = checkpoint.to_note().unwrap();
     note.add(note.sign(&name, &log_key())).unwrap();
-    let by = by.iter().map(|n| (custodian(n), b.clock / 1000)).collect();
     let note = note.to_string();
     let effect = beside(b, Command::Cosigned(Cosigned { note, by }));
     assert_eq!(effect, Effect::Done);

@@ -37,14 +37,17 @@ pub(super) fn beside(b: &mut Bench, command: Command) -> Effect {
     if !may_log {
         assert_eq!(Log::load(&b.kv).unwrap(), before);
     }
+    let mut next = before.size();
     for index in before.size()..Log::load(&b.kv).unwrap().size() {
         let json = quorate_log::entry_bytes(&b.kv, index).unwrap().unwrap();
         let kind = Entry::from_json(&json).unwrap().kind();
-        assert_eq!(kind, quorate_log::EntryKind::PermissionEffective);
+        use quorate_log::EntryKind::{PermissionEffective, TimeSetBack};
+        assert!(matches!(kind, PermissionEffective | TimeSetBack), "{kind}");
+        next += u64::from(kind == TimeSetBack);
     }
     let mut all = committed(at, &reply).unwrap();
     let applied = all.remove(0).into_value();
-    assert_eq!(applied.entry.index, before.size());
+    assert_eq!(applied.entry.index, next);
     applied.effect
 }
 

@@ -133,7 +133,7 @@ pub fn explain(condition: &Condition) -> Option<(&'static str, &'static str)> {
         Closed => {
             ("is closed, because it lost a part of its log", "its officers must accept the loss")
         }
-        WrongClock => ("has a leader with a wrong clock", "its operators must set the clock"),
+        WrongClock => ("has a wrong time", "its operators must follow `quorate custodian status`"),
         Withholding => (
             "answers, but releases no shares",
             "its operators must look for damaged shares, an exhausted budget, a wrong clock and overload",

@@ -8,6 +8,7 @@
 use super::checkpoint::Checkpoint;
 use super::tile::{Tile, TileError, TileKind, TileSource, WIDTH, decode_bundle, hashes, tiles_of};
 use crate::entry::Entry;
+use crate::event::EntryKind;
 use crate::merkle::{Hash, leaf_hash, perfect_root};
 use crate::proof::{NodeSource, ProofError, consistency_proof, root_at, verify_consistency};
 use quorate_core::types::{CustodianId, WallMs};
@@ -184,6 +185,10 @@ pub fn check_entries(
             }
             if entry.custodian != *log.custodian {
                 found.add(one.clone(), Fault::Custodian(entry.custodian.clone()));
+            }
+            // An audit checks who allowed it.
+            if entry.kind() == EntryKind::TimeSetBack && entry.is_done() {
+                previous_ms = entry.time_ms;
             }
             if entry.time_ms < previous_ms {
                 let time_ms = entry.time_ms;

@@ -75,11 +75,36 @@ pub(crate) fn check(
     let excused = |key: &VerifierKey| !all_known || silent.contains(key) || is_former(key);
     let cosigned = check_cosignatures(request, about, (custodian, log), &excused, notes);
     let files = LogFiles { files: request.files, custodian };
+    check_set_backs(request, about, (custodian, log), notes);
     let agrees = compare(&files, log, &answers, notes);
     log.view.trusted = cosigned && agrees;
     let mut times: Vec<WallMs> = answers.values().map(|answer| answer.time_ms).collect();
     times.sort_unstable();
     times.into_iter().rev().nth((answers.len() + silent.len()) / 2)
+}
+
+/// Checks that no entry set the time back to before witnesses had cosigned the decision.
+fn check_set_backs(
+    request: &AuditRequest<'_>,
+    about: &AuditInfo,
+    (custodian, log): (&CustodianId, &LogRead),
+    notes: &mut Notes,
+) {
+    let whom = custodian.as_str();
+    let others = request.parties.iter().filter(|party| party.name != whom);
+    let keys = Vec::from_iter(others.filter_map(|party| {
+        Some(witness_vkey(&about.deployment, &CustodianId::new(&party.name).ok()?, party.witness?))
+    }));
+    for set_back in &log.replay.set_backs {
+        let verify = |key| WitnessAnswer::verify(set_back.note.as_bytes(), &log.key, key);
+        let confirms = |answer: &WitnessAnswer| {
+            answer.checkpoint.size > set_back.decided && answer.time_ms <= set_back.time_ms
+        };
+        if keys.iter().filter_map(verify).filter(confirms).count() < set_back.witnesses_min {
+            let what = "the time was set back to before enough witnesses had cosigned that";
+            notes.found.add_at(Code::LogBackdated, whom, (set_back.entry, set_back.time_ms), what);
+        }
+    }
 }
 
 /// Applies the log policy. A custodian is not blamed for `excused` witnesses, which may be down.

@@ -126,6 +126,9 @@ impl Narrator {
                     None => format!("put the decision {action} into effect"),
                 }
             }
+            Event::TimeSetBack { .. } => {
+                "set the time of its log back to that of its witnesses".into()
+            }
             Event::Freeze { .. } => format!("{operator} froze {chats}"),
             Event::MoveFreeze(freeze) => {
                 format!(

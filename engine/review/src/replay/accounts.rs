@@ -56,6 +56,10 @@ fn advance<K: Ord>(chains: &mut BTreeMap<K, u64>, chain: K, number: u64, late: b
 }
 
 impl Accounts {
+    pub(super) fn cap_dates(&mut self, max_ms: WallMs) {
+        self.activity.values_mut().for_each(|of| of.seen_ms = of.seen_ms.min(max_ms));
+    }
+
     pub(super) fn mark_pruned(&mut self) {
         self.gaps = true;
         self.late = true;

@@ -2,9 +2,10 @@
 
 use super::Replay;
 use crate::finding::Code;
-use quorate_authz::budget::{ReleaseBudget, change_budget, set_overall_budget};
+use quorate_authz::budget::{BucketRow, ReleaseBudget, change_budget, set_overall_budget, tables};
 use quorate_authz::officers::{Action, EXTRA_BUDGET_MS_MAX};
 use quorate_core::types::kv::MemKv;
+use quorate_core::types::table::{Key, Table};
 use quorate_core::types::{AccountId, DeviceId, WallMs};
 use quorate_log::{Entry, EntryKind, LoggedName, RESTORE_DRILL, Release, SEARCH};
 use std::collections::BTreeMap;
@@ -20,6 +21,26 @@ pub(super) struct Budgets {
     beneficiaries: BTreeMap<u64, AccountId>,
     /// Whether the latest decision about the overall budget may have been pruned.
     pub(super) is_overall_unknown: bool,
+}
+
+impl Budgets {
+    pub(super) fn cap_dates(&mut self, max_ms: WallMs) {
+        self.cap_buckets(tables::BUDGET, max_ms);
+        self.cap_buckets(tables::READER_BUCKET, max_ms);
+        for (account, mut row) in
+            tables::EXTRA_BUDGET.all().rows(&self.rows, usize::MAX).expect(SANE)
+        {
+            row.cap_dates(max_ms);
+            tables::EXTRA_BUDGET.put(&mut self.rows, account, &row).expect(SANE);
+        }
+    }
+
+    fn cap_buckets<K: Key>(&mut self, table: Table<K, BucketRow>, max_ms: WallMs) {
+        for (key, mut row) in table.all().rows(&self.rows, usize::MAX).expect(SANE) {
+            row.time_ms = row.time_ms.min(max_ms);
+            table.put(&mut self.rows, &key, &row).expect(SANE);
+        }
+    }
 }
 
 impl Replay {

@@ -156,6 +156,9 @@ impl Names {
             Action::DeclareBundlesLost { first, last } => {
                 format!("declared bundles {first} to {last} of its archived log lost")
             }
+            Action::SetTimeBack { from_ms } => {
+                format!("set the time of its log back from {}", crate::words::time(*from_ms))
+            }
             Action::Leave => "ended its log, to leave the deployment".into(),
             Action::Thaw { .. } => "ended the freeze of all chats".into(),
             Action::Hold { .. } => HOLD_BEGUN.into(),

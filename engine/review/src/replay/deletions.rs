@@ -206,9 +206,11 @@ impl Replay {
 
     /// Accepts the erasure of disclosed fields that have reached the retention limit.
     pub(super) fn expire_fields(&mut self, entry: &Entry, kept_from: u64) {
-        let old =
-            self.times.partition_point(|at| at.saturating_add(FIELDS_KEEP_MS) <= entry.time_ms);
-        let end = kept_from.min(self.from + old as u64);
+        let is_young = |index: &u64| {
+            self.capped_ms(*index, self.dated(*index).1).saturating_add(FIELDS_KEEP_MS)
+                > entry.time_ms
+        };
+        let end = self.withheld.range(..kept_from).copied().find(is_young).unwrap_or(kept_from);
         self.withheld = self.withheld.split_off(&end);
     }
 }

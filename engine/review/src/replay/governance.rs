@@ -81,6 +81,8 @@ pub(crate) struct Governance {
     pub(crate) erasures: Vec<Change>,
     /// The approved custodians.
     pub(crate) custodians: BTreeSet<CustodianId>,
+    /// The custodians that the officers have ever declared lost.
+    declared_lost: BTreeSet<CustodianId>,
     /// The revisions of the charter that the officers accepted, and when.
     pub(crate) revisions: Vec<(CharterRevision, WallMs)>,
     /// The entry in which the officers decided to leave.
@@ -455,6 +457,15 @@ impl Governance {
         }
     }
 
+    /// Returns the fewest cosignatures with which a permission can take effect.
+    pub(super) fn witnesses_min(&self) -> usize {
+        let majority = self.custodians.len().saturating_sub(1) / 2 + 1;
+        let remaining = self.custodians.difference(&self.declared_lost).count().saturating_sub(1);
+        self.roster
+            .as_ref()
+            .map_or(1, |roster| roster.witnesses().unwrap_or(majority).min(remaining).max(1))
+    }
+
     /// Cancels the waiting thaws that a new freeze contradicts.
     pub(super) fn cancel_thaws(&mut self, scope: quorate_log::Subject, chat: Option<ChatId>) {
         let scope = match (scope, chat) {
@@ -502,6 +513,7 @@ impl Governance {
                 revision.parts().into_iter().for_each(|part| self.apply(part, change));
                 self.revisions.push((*revision, change.time_ms));
             }
+            Action::DeclareLost { custodians, .. } => self.declared_lost.extend(custodians),
             Action::Leave => self.left = self.left.or(Some(change.entry)),
             Action::AddOfficer { officer } => {
                 self.names.officers.insert(officer.public.id(), officer.name);
@@ -535,8 +547,8 @@ impl Governance {
             | Action::RaiseFloor { .. }
             | Action::SetWaits { .. }
             | Action::SetWitnesses { .. }
-            | Action::DeclareLost { .. }
             | Action::DeclareBundlesLost { .. }
+            | Action::SetTimeBack { .. }
             | Action::Thaw { .. }
             | Action::Shred { .. }
             | Action::SettleChat(_)

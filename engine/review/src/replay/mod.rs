@@ -14,6 +14,7 @@ pub(crate) mod moves;
 pub(crate) mod old_policy;
 pub(crate) mod orders;
 mod permissions;
+pub(crate) mod set_back;
 pub(crate) mod tally;
 pub(crate) mod unfinished;
 
@@ -135,6 +136,7 @@ pub struct Replay {
     pub(crate) from: u64,
     /// The first entry kept by the last pruning, and the checkpoint that justified it.
     pub(crate) pruned: Option<(u64, CheckpointRef)>,
+    pub(crate) set_backs: Vec<set_back::SetBack>,
     pub(crate) freeze_events: Vec<FreezeEvent>,
     pub(crate) registers: Vec<RegisterRecord>,
     pub(crate) takeovers: Vec<TakeoverRecord>,
@@ -298,6 +300,7 @@ impl Replay {
             | Event::OfficerProposal(statement)
             | Event::OfficerDecision(statement) => self.officers(entry, statement, &fields),
             Event::PermissionEffective { proposal, .. } => self.end_waiting(entry, &proposal.0),
+            Event::TimeSetBack { proposal, note } => self.set_time_back(entry, &proposal.0, note),
             Event::Freeze { scope } => {
                 self.governance.cancel_thaws(*scope, fields.chat(0));
                 let scope = if *scope == Subject::All { "all chats" } else { "one chat" };

@@ -39,7 +39,7 @@ pub(super) struct OrderState {
     submitter: Option<OfficerId>,
     /// The chats in scope at submission, or `None` if some are not disclosed.
     chats: Option<BTreeSet<ChatId>>,
-    approvals: BTreeMap<OfficerId, WallMs>,
+    pub(super) approvals: BTreeMap<OfficerId, WallMs>,
     rejections: BTreeMap<OfficerId, String>,
     pub(super) fate: OrderProgress,
 }

@@ -462,3 +462,38 @@ fn erased_statements_excuse_an_unknown_device_for_a_month_only() {
         assert_eq!(codes.contains(&"release_to_stranger"), is_found, "{days}");
     }
 }
+
+#[test]
+fn the_time_goes_back_only_with_a_decision_and_the_cosignatures_of_that_time() {
+    const AHEAD: u64 = NOW + 400 * DAY;
+    let set_back = |act: &Action, to_ms, witnesses: &[usize], is_note_old: bool| {
+        let mut w = World::honest();
+        let approved = |name: &str| {
+            let identity = officers::KeyHash([1; 32]);
+            (custodian(name), officers::ApprovedCustodian { entity: name.into(), identity })
+        };
+        let custodians = NAMES.map(approved).into();
+        w.logs[0].decide(LATE, Action::ApproveCustodians { custodians }, &[1, 2]);
+        w.logs[0].read(AHEAD, 7, &[1]);
+        let old = w.logs[0].checkpoint();
+        let proposal = w.logs[0].decide(AHEAD, act.clone(), &[1, 2]).proposal.unwrap();
+        wait(&mut w.logs[0]);
+        let note = if is_note_old { old } else { w.logs[0].checkpoint() };
+        let note = witnesses.iter().fold(note, |note, n| w.logs[*n].cosign(note)).to_string();
+        w.logs[0].put(Event::TimeSetBack { proposal, note }, to_ms, |_| {});
+        w.logs[0].read(NOW, 8, &[1]);
+        w.journal();
+        w.codes()
+    };
+    let decided = &Action::SetTimeBack { from_ms: AHEAD };
+    assert_eq!(set_back(decided, NOW, &[1, 2], false), NONE);
+    for codes in [
+        set_back(decided, NOW - 1_000, &[1, 2], false),
+        set_back(decided, NOW, &[0, 1], false),
+        set_back(decided, NOW, &[1, 2], true),
+        set_back(&Action::SetTimeBack { from_ms: LATE }, NOW, &[1, 2], false),
+        set_back(&THAW, NOW, &[1, 2], false),
+    ] {
+        assert_eq!(codes, ["log_backdated"]);
+    }
+}

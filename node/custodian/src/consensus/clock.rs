@@ -1,7 +1,7 @@
 //! Checks each node's clock against the other nodes of its custodian.
 //!
-//! Budgets and expiries use the entry time, which never decreases. A leader that is an hour ahead
-//! would age everything irreversibly.
+//! Budgets and expiries use the entry time, which only officers can lower. A leader that is an hour
+//! ahead would age everything.
 
 use super::clock_state::{CLOCK_OFF_MS_MAX, ClockState};
 use crate::consensus::internal::to_node;
@@ -53,7 +53,7 @@ impl Replica {
             };
         }
         let off_ms = median_offset(&offsets).unsigned_abs();
-        let state = ClockState { off_ms, peers: offsets.len(), alone };
+        let state = ClockState { off_ms, peers: offsets.len() };
         offsets.push(0);
         match agreed_offset(&offsets, voters, CLOCK_OFF_MS_MAX) {
             Some(offset) if !alone => clock.set(reading, offset),
@@ -73,28 +73,19 @@ impl Replica {
 
 struct Comparison {
     replica: Arc<Replica>,
-    warned_alone: bool,
     handed_over: Option<Instant>,
 }
 
 pub(crate) fn start(replica: &Arc<Replica>, workers: &Workers) {
     let replica = replica.clone();
-    workers.add("compare-clocks").spawn(Comparison {
-        replica,
-        warned_alone: false,
-        handed_over: None,
-    });
+    workers.add("compare-clocks").spawn(Comparison { replica, handed_over: None });
 }
 
 impl Worker for Comparison {
     async fn work(&mut self, _: &Step) -> WorkResult {
-        let Self { replica, warned_alone, handed_over } = self;
+        let Self { replica, handed_over } = self;
         let state = replica.compare_clocks().await;
         if replica.consensus.lead().is_leader {
-            if state.alone && !*warned_alone {
-                *warned_alone = true;
-                tracing::warn!("a single-node cluster cannot check its clock");
-            }
             let due = handed_over.is_none_or(|at| at.elapsed() > HAND_OVER_EVERY);
             if state.out() && (state.peers > 1 || due) {
                 *handed_over = Some(Instant::now());

@@ -1,5 +1,13 @@
 //! The result of the last comparison of this node's clock with the others.
 
+use parking_lot::Mutex;
+use quorate_core::types::HomeId;
+use quorate_custody::ConfirmedTime;
+use quorate_net::clock::Reading;
+use quorate_net::workers::Signal;
+use std::collections::BTreeMap;
+use tokio::sync::watch;
+
 /// A leader that is further from its peers' median proposes nothing but freezes.
 pub const CLOCK_OFF_MS_MAX: u64 = 5_000;
 
@@ -10,8 +18,6 @@ pub struct ClockState {
     pub off_ms: u64,
     /// How many peers answered.
     pub peers: usize,
-    /// A single-node cluster cannot check its clock.
-    pub alone: bool,
 }
 
 impl ClockState {
@@ -19,4 +25,15 @@ impl ClockState {
     pub fn out(&self) -> bool {
         self.off_ms > CLOCK_OFF_MS_MAX
     }
+}
+
+/// What this node knows about the clocks of other companies.
+#[derive(Default)]
+pub(crate) struct OtherClocks {
+    /// The result of the last comparison, and this custodian's clock at that moment.
+    pub last: watch::Sender<Option<(ConfirmedTime, Reading)>>,
+    /// Asks for another comparison.
+    pub wanted: Signal,
+    /// The system clock that each approved home has last reported.
+    pub homes: Mutex<BTreeMap<HomeId, Reading>>,
 }

@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod clock;
 pub(crate) mod clock_state;
+pub(crate) mod confirm_time;
 pub(crate) mod guard;
 pub(crate) mod internal;
 pub(crate) mod submit;

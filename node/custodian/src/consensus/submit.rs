@@ -1,13 +1,13 @@
 //! Reading the replicated state and proposing commands.
 
-use super::clock_state::ClockState;
+use super::clock_state::{ClockState, OtherClocks};
 use crate::consensus::batch::Batcher;
 use crate::consensus::{Consensus, Lead, Peers, SubmitError, busy, view};
 use crate::metrics::Metrics;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::crypto::seal::Place;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{HomeId, NodeId, WallMs};
+use quorate_core::types::{HomeId, NodeId};
 use quorate_custody::{
     Applied, Command, Committed, Effect, HomeCluster, StorageAdmission, StorageLimit,
 };
@@ -23,6 +23,7 @@ pub(crate) struct Replica {
     pub consensus: Arc<dyn Consensus>,
     pub peers: Arc<dyn Peers>,
     pub clock: NodeClock,
+    pub other_clocks: OtherClocks,
     pub metrics: Metrics,
     pub storage: StorageLimit,
     /// Wakes long-polling feed requests when a freeze or thaw may have been committed.
@@ -52,6 +53,7 @@ impl Replica {
             consensus,
             peers,
             clock,
+            other_clocks: OtherClocks::default(),
             metrics,
             storage,
             restrictions,
@@ -114,10 +116,6 @@ impl Replica {
         members.remove(&self.consensus.node());
         members
     }
-
-    pub(crate) fn now(&self) -> WallMs {
-        self.clock.now()
-    }
 }
 
 /// Proposes commands, for the custodian itself or for one request of a home.
@@ -153,10 +151,11 @@ impl Proposer {
         ) {
             // A freeze must not wait for a good clock. Time 0 leaves the entry time unchanged.
             let clock = self.replica.clock_known(term).filter(|clock| !clock.out());
+            let (confirmed, own_ms) = self.replica.confirmed_time();
             let committed = self
                 .replica
                 .batcher
-                .submit(command, None, clock.map_or(0, |_| self.replica.now()))
+                .submit(command, None, clock.and(confirmed.limit(own_ms)).unwrap_or(0))
                 .await;
             self.replica.restrictions.send_modify(|n| *n += 1);
             return committed;
@@ -169,9 +168,10 @@ impl Proposer {
             let off = clock.off_ms;
             return Err(busy(format!("the leader's clock is {off} ms off its peers' median")));
         }
+        let clock_ms = self.replica.time_for(&command).await?;
         let (replica, cluster) = (self.replica.clone(), self.cluster.clone());
         let propose =
-            Box::pin(async move { replica.batcher.submit(command, cluster, replica.now()).await });
+            Box::pin(async move { replica.batcher.submit(command, cluster, clock_ms).await });
         let committed = match turn {
             None => propose.await?,
             // A task of its own keeps the turn even if the home cancels its request.

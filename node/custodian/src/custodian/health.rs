@@ -5,6 +5,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::types::HomeId;
 use quorate_core::types::kv::KvError;
+use quorate_custody::WrongTime;
+use quorate_net::clock::Reading;
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use quorate_protocol::api::Condition;
 use quorate_protocol::api::erasures::ErasureState;
@@ -13,11 +15,19 @@ use quorate_protocol::api::erasures::ErasureState;
 pub(super) const IN_FLIGHT_MAX: usize = 4;
 
 /// Answers with the text of a [`Condition`], also on a locked node and without a leader.
+///
+/// The request is the home node's system clock, as 8 big-endian bytes.
 pub(super) struct ConditionService(pub Custodian);
 
 #[async_trait]
 impl Service for ConditionService {
-    async fn call(&self, from: PeerIdentity, _: Bytes) -> Result<Vec<u8>, ServiceError> {
+    async fn call(&self, from: PeerIdentity, body: Bytes) -> Result<Vec<u8>, ServiceError> {
+        if let (Ok(clock), Ok(caller)) =
+            (body[..].try_into(), self.0.home_service.approved_caller(&from))
+        {
+            let reading = Reading::new(u64::from_be_bytes(clock));
+            self.0.replica.other_clocks.homes.lock().insert(caller.home().clone(), reading);
+        }
         Ok(self.0.condition(&from).unwrap_or(Condition::NotReady).to_string().into_bytes())
     }
 }
@@ -41,7 +51,7 @@ impl Custodian {
             Condition::NotApproved
         } else if self.cosigning.closed()?.is_some() {
             Condition::Closed
-        } else if self.replica.clock_state().out() {
+        } else if self.replica.clock_state().out() || self.wrong_time()?.is_some() {
             Condition::WrongClock
         } else if consensus.check_space().is_err() || is_storage_full()? {
             Condition::DiskFull
@@ -56,6 +66,11 @@ impl Custodian {
             true => "locked by an operator; rule out danger before you run `quorate custodian unlock`",
             false => "locked since its start: this node's keys are not loaded; run `quorate custodian unlock`",
         })
+    }
+
+    /// Says what is wrong with this custodian's time, if anything is.
+    pub fn wrong_time(&self) -> Result<Option<WrongTime>, KvError> {
+        self.replica.wrong_time()
     }
 
     /// Says why no home can use this custodian, if approvals or certificates are the reason.
@@ -84,6 +99,7 @@ impl Custodian {
         for (name, value) in [
             ("quorate_custodian_unlocked", f64::from(self.unlocked())),
             ("quorate_custodian_closed", self.cosigning.closed()?.is_some().into()),
+            ("quorate_custodian_time_wrong", self.wrong_time()?.is_some().into()),
             ("quorate_custodian_frozen", overview.frozen_all.into()),
             ("quorate_custodian_freezes", overview.freezes as f64),
             ("quorate_custodian_log_entries", overview.log_size as f64),

@@ -175,9 +175,6 @@ impl Custodian {
         let clock = self.replica.clock_state();
         let mut warnings = Vec::new();
         let mut notes = Vec::new();
-        if clock.alone {
-            notes.push("one node only: its clock cannot be checked against others".into());
-        }
         if clock.out() {
             warnings.push(format!(
                 "clock {} ms off its peers' median: no timed command is proposed; set the clock",

@@ -194,6 +194,7 @@ impl Custodian {
         archive::workers::start(&archive, workers);
         log::losses::start(&cosigning, workers);
         consensus::clock::start(&replica, workers);
+        consensus::confirm_time::start(&trust, &proposer, workers);
         if let Some(config) = given.config {
             log::started::start(&proposer, workers, config);
         }

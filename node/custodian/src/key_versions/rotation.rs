@@ -82,8 +82,8 @@ impl Rotation {
     /// Destroys keys that were dropped, have expired, or lost their version number to another
     /// key.
     pub(crate) async fn destroy_obsolete(&self, state: &Snapshot) -> TaskResult {
-        // An unchecked clock must not expire a key.
-        let (ring, now) = (self.keys.ring(), self.replica.clock.checked().unwrap_or(0));
+        // An unconfirmed clock must not expire a key.
+        let (ring, now) = (self.keys.ring(), self.replica.confirmed_now().unwrap_or(0));
         for (&(kind, version), row) in &state.versions {
             let obsolete =
                 row.state == VersionState::Dropped || expired(row, now, SEALING_GRACE_MS);

@@ -50,7 +50,7 @@ impl Witnessing {
             return Ok(Err(why));
         }
         let fresh = |s: &SeenCheckpoint| {
-            s.size == new.size && s.time_s + FRESH_S > self.replica.now() / 1000
+            s.size == new.size && s.time_s.abs_diff(self.replica.now() / 1000) < FRESH_S
         };
         // A checkpoint that officers accepted has no signed note yet, and auditors need one.
         let signed = row.filter(|row| !row.note.is_empty());

@@ -34,7 +34,10 @@ impl Service for ExchangeService {
             .map_err(|e| ServiceError::Invalid(e.to_string()))?;
         // Cosigning reveals nothing, so it needs no approval. Otherwise two custodians that
         // approve each other would each wait for the other's cosignature.
-        let of_logs = matches!(ask, ExchangeRequest::AddCheckpoint(_) | ExchangeRequest::Witnessed);
+        let of_logs = matches!(
+            ask,
+            ExchangeRequest::AddCheckpoint(_) | ExchangeRequest::Witnessed | ExchangeRequest::Time
+        );
         if !of_logs && !self.trust.may_ask(&from.cluster) {
             let why = format!("this custodian's officers did not approve {from}");
             return Err(ServiceError::Forbidden(why));
@@ -58,6 +61,9 @@ impl ExchangeService {
             ExchangeCall::AddCheckpoint(body, reply) => {
                 reply.send(self.witness.add_checkpoint(body.as_bytes()).await?)
             }
+            ExchangeCall::Time(reply) => reply.send(
+                self.replica.clock.checked().ok_or_else(|| busy("the clock is not checked"))?,
+            ),
             _ if !self.replica.consensus.lead().is_leader => {
                 return Err(SubmitError::NotLeader {
                     leader: self.replica.consensus.lead().leader,

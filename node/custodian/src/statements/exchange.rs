@@ -129,8 +129,8 @@ pub(crate) fn start(exchange: &Arc<Exchange>, workers: &Workers) {
 impl Exchange {
     /// Returns the accounts that this custodian agrees to close.
     pub(crate) fn due_among(&self, accounts: Vec<AccountId>) -> Result<Vec<AccountId>, KvError> {
-        // An unchecked clock must not count anybody as absent.
-        let (now, mut due) = (self.replica.clock.checked().unwrap_or(0), Vec::new());
+        // An unconfirmed clock must not count anybody as absent.
+        let (now, mut due) = (self.replica.confirmed_now().unwrap_or(0), Vec::new());
         for account in accounts.into_iter().take(ACCOUNTS_PER_PAGE) {
             if self.chains.require_current([], Some(account)).is_ok()
                 && self.replica.view(|kv| quorate_custody::is_due_to_close(kv, &account, now))?

@@ -404,11 +404,15 @@ async fn an_account_has_its_budget() {
 async fn grants_are_judged_by_entry_time() {
     let mut s = Stage::set().await;
     let grant = sign(1, s.good());
-    s.bench.set_clocks(T0 + 900_000);
+    let log_ms = s.good().expires_s * 1000;
+    s.bench.set_clocks(log_ms);
     let request = s.request(&grant, chat(), &[SHARE]);
     s.refuses("old", GrantRefusal::Expired, request).await;
     // The clock goes back; the log's time does not, and the grant does not revive.
     s.bench.set_clocks(T0);
+    let why = quorate_custody::WrongTime::LogAhead { log_ms };
+    assert_eq!(s.c.wrong_time().unwrap(), Some(why));
+    s.bench.set_clocks(log_ms - 30_000);
     let request = s.request(&grant, chat(), &[SHARE]);
     let reply = s.ask(request).await;
     let expired = Refusal::Grant(GrantRefusal::Expired);

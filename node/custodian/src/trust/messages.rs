@@ -2,7 +2,7 @@
 
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::{AccountId, CustodianId, NodeId};
+use quorate_core::types::{AccountId, CustodianId, NodeId, WallMs};
 use quorate_custody::{ChainTip, FreezeReport};
 use quorate_log::publish::WitnessRefusal;
 use quorate_protocol::peer::SealingKeyStatement;
@@ -53,4 +53,6 @@ quorate_protocol::requests! {
     Lacks(asked: Box<(Batch, SealingKeyStatement)>) => Lacking(Result<(), MoveRefusal>),
     /// Asks which custodians the receiver's officers have declared lost.
     DeclaredLost => DeclaredLost(BTreeSet<CustodianId>),
+    /// Asks any node for its custodian's own clock, which no other company has corrected.
+    Time => Time(WallMs),
 }

@@ -225,7 +225,9 @@ impl Custodians {
         let Ok(descriptor) = self.descriptor(id) else { return };
         let ask = |node: NodeId| async move {
             let (to, wait) = (custodian_node(id, node), Duration::from_millis(wait_ms));
-            let answer = self.transport.call(&to, services::CONDITION, Vec::new(), wait).await;
+            // The corrected time would only repeat the custodians' own.
+            let clock = self.clock.node.system_ms().to_be_bytes().to_vec();
+            let answer = self.transport.call(&to, services::CONDITION, clock, wait).await;
             self.state(id).up.insert(node, matches!(answer, Ok(_) | Err(CallError::Refused(_))));
             match answer {
                 Ok(name) if name.len() <= CONDITION_BYTES_MAX => {

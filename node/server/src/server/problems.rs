@@ -76,6 +76,12 @@ impl Problems {
         } else if let Some(why) = custodian.trust_outage() {
             add(Scope::Service, why);
         }
+        if let Ok(Some(why)) = custodian.wrong_time() {
+            add(
+                Scope::Service,
+                &format!("wrong time, so no share is released or destroyed: {why}"),
+            );
+        }
         if status.overview.frozen_all {
             add(Scope::Service, "frozen: no share is released until the officers end the freeze");
         }

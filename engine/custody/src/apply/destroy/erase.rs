@@ -195,13 +195,17 @@ impl Run<'_> {
     }
 
     /// Drops a scheduled erasure, and leaves the share's own expiry in force.
-    pub(super) fn keep_until_expiry(&mut self, id: &KeyId, row: &ShareRow) -> Result<(), KvError> {
+    pub(in crate::apply) fn keep_until_expiry(
+        &mut self,
+        id: &KeyId,
+        row: &ShareRow,
+    ) -> Result<(), KvError> {
         self.unschedule(id, row)?;
         row.expires_ms.map_or(Ok(()), |at_ms| tables::EXPIRY.insert(self.kv, (at_ms, id)))
     }
 
     /// Moves the share's one row in the expiry index.
-    pub(super) fn schedule(
+    pub(in crate::apply) fn schedule(
         &mut self,
         id: &KeyId,
         row: &ShareRow,

@@ -29,7 +29,7 @@ impl Run<'_> {
         let Some(deployment) = self.custody.deployment else {
             return Ok(draft.refuse(NO_DEPLOYMENT));
         };
-        let mut revoked = BTreeSet::new();
+        let (mut revoked, mut at_ms) = (BTreeSet::new(), 0);
         let (account, number, change, device, restricts) = match c
             .envelope
             .read("account statement")
@@ -38,7 +38,7 @@ impl Run<'_> {
                 (account_id(&c.envelope), 0, "genesis", Some(device_id(&g.device)), false)
             }
             Ok(AccountPayload::Statement(s)) => {
-                revoked = s.change.revoked();
+                (revoked, at_ms) = (s.change.revoked(), s.at_ms);
                 (s.account, s.number, s.change.name(), s.change.device(), s.change.removes_rights())
             }
             Err(e) => return Ok(draft.refuse(e.to_string())),
@@ -51,7 +51,7 @@ impl Run<'_> {
         if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
         }
-        let now_ms = draft.time_ms();
+        let now_ms = self.judged_ms(draft, restricts.then_some(at_ms));
         let checked = check_account_statement(self.kv, &deployment, now_ms, c.source, &c.envelope);
         let history = match checked? {
             Ok(history) => history,

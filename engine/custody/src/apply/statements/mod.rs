@@ -13,6 +13,7 @@ use super::trust::shares_a_key;
 use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
+use crate::leader::time::OFF_MS_MAX;
 use crate::state::rows::{ChatRow, ForkRow, LinkRow};
 use crate::state::{chains, memberships, tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
@@ -70,6 +71,17 @@ impl MembershipReads for Reads<'_> {
 }
 
 impl Run<'_> {
+    /// Returns the time by which a statement is judged, given its date if it takes a right away.
+    ///
+    /// By a wrong entry time, such a statement would seem postdated, or its signer expired.
+    fn judged_ms(&self, draft: &Draft<'_>, restricts_ms: Option<WallMs>) -> WallMs {
+        match restricts_ms {
+            Some(at_ms) if self.clock_ms == 0 => draft.time_ms().max(at_ms),
+            Some(_) if draft.time_ms().saturating_sub(self.clock_ms) > OFF_MS_MAX => self.clock_ms,
+            _ => draft.time_ms(),
+        }
+    }
+
     pub(super) fn rotate_authority(
         &mut self,
         draft: &mut Draft<'_>,
@@ -114,9 +126,11 @@ impl Run<'_> {
             Ok(payload) => payload,
             Err(e) => return Ok(draft.refuse(e.to_string())),
         };
-        let (chat, number, change) = match &payload {
-            ChatPayload::Genesis(_) => (chat_id(&c.envelope), 0, "genesis"),
-            ChatPayload::Statement(s) => (s.chat, s.number, s.change.name()),
+        let (chat, number, change, restricts_ms) = match &payload {
+            ChatPayload::Genesis(_) => (chat_id(&c.envelope), 0, "genesis", None),
+            ChatPayload::Statement(s) => {
+                (s.chat, s.number, s.change.name(), s.change.restricts().then_some(s.at_ms))
+            }
         };
         let chain = ChainId::Chat(chat);
         draft.record(Event::ChatStatement(ChainLink { number, change: change.into() }));
@@ -139,12 +153,8 @@ impl Run<'_> {
         let row = tables::CHAT_SUMMARY.get(self.kv, chat)?;
         let reads = Reads { kv: &*self.kv, chat };
         let source = if kept.is_some() { Source::Vouched } else { c.source };
-        let ctx = MembershipContext {
-            deployment: &deployment,
-            now_ms: draft.time_ms(),
-            source,
-            reads: &reads,
-        };
+        let now_ms = self.judged_ms(draft, restricts_ms);
+        let ctx = MembershipContext { deployment: &deployment, now_ms, source, reads: &reads };
         let next = match (&row, number) {
             (Some(_), 0) => return Ok(Effect::Unchanged),
             (None, 0) => membership::genesis(&c.envelope, &ctx)?,
@@ -154,7 +164,7 @@ impl Run<'_> {
         if let (ChatPayload::Statement(s), Some(row), None) = (&payload, &row, kept) {
             match &next {
                 Ok(_) | Err(MembershipRefusal::SequenceError(SequenceError::Fork { .. })) => {
-                    if let Some(reason) = self.unvouched_refusal((c, s), draft.time_ms())? {
+                    if let Some(reason) = self.unvouched_refusal((c, s), now_ms)? {
                         return Ok(draft.refuse_statement(StatementCode::Unvouched, reason));
                     }
                 }
@@ -178,14 +188,14 @@ impl Run<'_> {
         self.save_undo(&delta)?;
         match &payload {
             ChatPayload::Genesis(g) => tables::HOME_CHAT.insert(self.kv, (&g.home, chat))?,
-            ChatPayload::Statement(s) => memberships::record_change(self.kv, s, draft.time_ms())?,
+            ChatPayload::Statement(s) => memberships::record_change(self.kv, s, now_ms)?,
         }
         memberships::keep_former_writers(self.kv, &delta)?;
         self.write_membership(draft, &delta)?;
         if kept.is_some() {
             self.reopen_if_complete(&chat, number)?;
         }
-        let restricts = matches!(&payload, ChatPayload::Statement(s) if s.change.restricts());
+        let restricts = restricts_ms.is_some();
         if restricts {
             self.announce(&chain)?;
         }
@@ -199,9 +209,10 @@ impl Run<'_> {
         delta: &MembershipDelta,
     ) -> Result<(), KvError> {
         let chat = delta.summary.chat;
+        let now_ms = draft.time_ms().max(self.judged_ms(draft, Some(delta.summary.tip.at_ms)));
         if chains::chat(self.kv, &chat)?.is_some_and(|old| old.loses_subscribers(&delta.summary)) {
-            memberships::record_departure(self.kv, &chat, draft.time_ms())?;
-            tables::LAST_REMOVAL.put(self.kv, chat, &draft.time_ms())?;
+            memberships::record_departure(self.kv, &chat, now_ms)?;
+            tables::LAST_REMOVAL.put(self.kv, chat, &now_ms)?;
         }
         // Leaving last must end a chat no sooner than deleting it, which waits after any departure.
         if delta.summary.members == 0
@@ -210,9 +221,9 @@ impl Run<'_> {
             tables::LAST_REMOVAL.put(self.kv, chat, &at_ms)?;
         }
         for (who, member) in &delta.members {
-            memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), draft.time_ms())?;
+            memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), now_ms)?;
             tables::CLOSURES.set_member(self.kv, (&chat, who), member.as_ref())?;
-            let times = (delta.summary.tip.at_ms, draft.time_ms());
+            let times = (delta.summary.tip.at_ms, now_ms);
             memberships::moved(self.kv, (who, &chat), member.is_some(), times)?;
         }
         for (key, invite) in &delta.invites {

@@ -23,6 +23,13 @@ impl Charges {
         self.0.range(Self::first_counted_hour(now_ms)..).map(|(_, units)| units).sum()
     }
 
+    /// Moves the charges from after `max_ms` to its hour, so that they count for a day from then.
+    pub(crate) fn cap_dates(&mut self, max_ms: WallMs) {
+        for units in self.0.split_off(&(max_ms / HOUR_MS)).into_values() {
+            *self.0.entry(max_ms / HOUR_MS).or_default() += units;
+        }
+    }
+
     pub(super) fn add(&mut self, hour: u64, units: u64, now_ms: WallMs) {
         self.0 = self.0.split_off(&Self::first_counted_hour(now_ms));
         *self.0.entry(hour).or_default() += units;
@@ -62,4 +69,14 @@ pub(crate) struct HomeErasures {
     pub(super) of_accounts: Charges,
     /// When an erasure last had to wait. It is renewed once an hour.
     pub(super) exceeded_ms: Option<WallMs>,
+}
+
+impl HomeErasures {
+    /// Moves all that happened after `max_ms` to that time, and charges to `due_ms` at most.
+    pub(crate) fn cap_dates(&mut self, max_ms: WallMs, due_ms: WallMs) {
+        let fewest = self.lowest.split_off(&(max_ms / DAY_MS)).into_values().min();
+        self.lowest.extend(fewest.map(|keys| (max_ms / DAY_MS, keys)));
+        self.charges.cap_dates(due_ms);
+        self.exceeded_ms = self.exceeded_ms.min(Some(max_ms));
+    }
 }

@@ -60,11 +60,13 @@ pub fn register_row(kv: &dyn KvRead, home: &HomeId) -> Result<Option<RegisterSee
 /// Returns the time of an entry that is not pruned. For an archived one, it can be hours too late.
 pub(crate) fn entry_time(kv: &dyn KvRead, index: u64) -> Result<WallMs, KvError> {
     let damaged = |why: String| KvError(format!("entry {index}: {why}"));
-    let Some(json) = entry_bytes(kv, index)? else {
-        return archived_time(kv, index)?.ok_or_else(|| damaged("missing".into()));
+    let time_ms = match entry_bytes(kv, index)? {
+        Some(json) => Entry::from_json(&json).map_err(|e| damaged(e.to_string()))?.time_ms,
+        None => archived_time(kv, index)?.ok_or_else(|| damaged("missing".into()))?,
     };
-    let entry = Entry::from_json(&json).map_err(|e| damaged(e.to_string()))?;
-    Ok(entry.time_ms)
+    // An entry from a false future would keep all later ones from expiring.
+    let set_back = tables::SET_BACK.get(kv, ())?.filter(|row| index < row.entry);
+    Ok(set_back.map_or(time_ms, |row| row.time_ms.min(time_ms)))
 }
 
 /// Returns the next pruning that the retention period `keep_ms` allows.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | release under a grant or deletion statement | at commit |
 //! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
-//! | **permission**: revision of the charter, order, thaw, legal hold, cancelled erasures, budget for erasures or releases, policy, move, lost custodians, home, authority, custodians, node, key slot, auditor, new officer or key; a lower quorum or wait | when its entry is cosigned |
+//! | **permission**: revision of the charter, order, thaw, legal hold, cancelled erasures, budget for erasures or releases, policy, move, lost custodians, home, authority, custodians, node, key slot, auditor, new officer or key, earlier time; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
 //! *Cosigned* means by more than half of the other approved custodians, so two histories cannot
@@ -91,13 +91,17 @@ pub fn has_stored_shares(kv: &dyn KvRead) -> Result<bool, KvError> {
 }
 
 pub fn waits_for(kv: &dyn KvRead) -> Result<WaitsFor, KvError> {
-    let others = custodians(kv)?.map(|row| row.others).unwrap_or_default();
-    if others.is_empty() {
+    if custodians(kv)?.is_none_or(|row| row.others.is_empty()) {
         return Ok(WaitsFor::Nobody);
     }
     if !has_stored_shares(kv)? {
         return Ok(WaitsFor::NothingYet);
     }
+    Ok(WaitsFor::Witnesses(witnesses(kv)?))
+}
+
+pub(crate) fn witnesses(kv: &dyn KvRead) -> Result<Witnesses, KvError> {
+    let others = custodians(kv)?.map(|row| row.others).unwrap_or_default();
     let by = cosigned(kv)?.map(|row| row.by).unwrap_or_default();
     let (lost, majority) = (lost_witnesses(kv, &others)?, others.len() / 2 + 1);
     let seen = others.into_keys().filter(|id| !lost.contains(id)).map(|id| {
@@ -108,7 +112,7 @@ pub fn waits_for(kv: &dyn KvRead) -> Result<WaitsFor, KvError> {
     let roster = tables::ROSTER.get(kv, ())?;
     // The set of custodians may have shrunk since the officers chose the number.
     let needed = roster.and_then(|r| r.witnesses()).unwrap_or(majority).min(seen.len());
-    Ok(WaitsFor::Witnesses(Witnesses { needed, seen, lost }))
+    Ok(Witnesses { needed, seen, lost })
 }
 
 /// Returns the waiting permissions with their entry indexes, oldest first.
