@@ -280,14 +280,7 @@ impl World {
         let (mut lasting, mut passing) = (Vec::new(), Vec::new());
         for finding in findings.iter().filter(|finding| !self.is_explained(finding)) {
             let Finding { code, whom, entries, what, .. } = finding;
-            let mut what = format!("the audit says {code} about {whom} {entries:?}: {what}");
-            if [NO_RECEIPT, "register_disputed"].contains(&code.as_str())
-                && finding
-                    .first_entry()
-                    .is_some_and(|at| self.model.postdated_entries.contains(&at))
-            {
-                what += "; that entry is from before a restore, but dated after it";
-            }
+            let what = format!("the audit says {code} about {whom} {entries:?}: {what}");
             let lacks_witnesses =
                 code == "log_not_believed" && what.contains("cosignatures do not meet");
             // A custodian goes by its log's time when it gives up waiting for cosignatures.

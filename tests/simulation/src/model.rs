@@ -419,8 +419,6 @@ pub struct Model {
     pub misdeeds: Vec<Misdeed>,
     /// The codes of the findings that an event explains, and what they must cite.
     pub excuses: Vec<(&'static [&'static str], Citation)>,
-    /// The log entries whose time was still in the future at a later takeover.
-    pub postdated_entries: BTreeSet<(&'static str, u64)>,
     /// The keys of which officers have tried to shred a share.
     pub shredded_keys: Vec<KeyId>,
     /// The name of each report, proof and result, and the command that verifies it.

@@ -178,6 +178,19 @@ pub fn delay(cluster: &str, one_way: Duration) {
     });
 }
 
+/// Moves the wall clocks of these clusters, and gives all others the right time.
+pub fn skew(clusters: &[&str], by_ms: i64) {
+    with(|d, _| {
+        let hosts = clusters.iter().flat_map(|cluster| d.hosts_of(cluster));
+        let skews_ms = hosts.map(|host| (host, by_ms)).collect();
+        d.machines.set_conditions(quorate_simulation::machine::Conditions {
+            skews_ms,
+            ..Default::default()
+        });
+    });
+    sleep(Duration::from_secs(20));
+}
+
 /// Waits until every running node is ready.
 pub fn wait_ready() {
     let reasons = |d: &Deployment| {

@@ -153,19 +153,6 @@ fn excuse_orphans(w: &mut World, home: &str, from_ms: u64) {
     w.excuse(&["margin_lost", "key_lost"], Citation::Keys(keys));
 }
 
-/// Notes the entries before a home's newest takeover that are dated in the future.
-fn note_postdated_entries(w: &mut World, home: &str) {
-    let newest = w.logs.entries.keys().map(|at| w.logs.takeover_before(at, home, u64::MAX)).max();
-    for (custodian, log) in &w.logs.entries {
-        let ahead =
-            log.values().rev().map(|seen| &seen.entry).take_while(|entry| entry.time_ms > now_ms());
-        let own = ahead.filter(|entry| entry.home.as_ref().is_some_and(|of| of.as_str() == home));
-        let earlier =
-            own.filter(|entry| Some(w.logs.takeover_before(custodian, home, entry.index)) < newest);
-        w.model.postdated_entries.extend(earlier.map(|entry| (*custodian, entry.index)));
-    }
-}
-
 /// Loses all disks of a home, and restores its newest backup.
 pub fn restore(w: &mut World) -> Option<()> {
     let home = w.pick_home(|home| home.is_restorable() && !home.has_other_nodes)?;
@@ -199,7 +186,6 @@ pub fn restore(w: &mut World) -> Option<()> {
         return None;
     }
     excuse_orphans(w, home, backup_ms);
-    note_postdated_entries(w, home);
     w.model.home_mut(home).restore_ms = Some(now_ms());
     w.model.doubt_restrictions(home, backup_ms);
     for chat in w.model.chats_of(home) {
@@ -267,7 +253,6 @@ pub fn restore_beside_home(w: &mut World) -> Option<()> {
     end_incidents(w);
     take_over(w, home)?;
     excuse_orphans(w, home, reply.began_ms);
-    note_postdated_entries(w, home);
     back_up_again(w, home);
     result
 }

@@ -147,7 +147,11 @@ impl World {
         while self.calm_ms() < Some(calm_ms) {
             self.run_for(100);
             if self.logs.ahead_ms() > 0 && self.faultless_ms() >= Some(RECOVERY_MS) {
-                // The time of a log never goes back, so the true time must pass the wrong one.
+                // A restart without witnesses can gain two minutes, which everybody waits out.
+                if self.logs.ahead_ms() > 120 * SECOND_MS {
+                    let what = "one company's clocks have moved a log's time ahead".to_owned();
+                    self.violate(Invariant::VisibleFailure, None, what);
+                }
                 (self.interludes.before_waiting)(self);
                 self.tell(format!(
                     "everybody waits {} s for the time of a log",

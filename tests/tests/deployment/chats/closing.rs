@@ -333,7 +333,7 @@ fn an_absent_account_closes_by_the_clocks_of_a_majority() {
     });
     refused.unwrap();
 
-    for cluster in ["ch", "is", HOME] {
+    for cluster in ["ch", "is", "sg", HOME] {
         restart_ahead(&mut world, cluster, absence_ms(6) + DAY_MS);
     }
     wait_for_shares(&world, &CUSTODIANS, 1);

@@ -1,7 +1,7 @@
 //! Disclosure orders through the CLI, from approval to decryption by the recipient.
 //!
 //! To skip the one-hour cool-off, real custodians restart with the failpoint `custodian-clock` set
-//! two hours ahead.
+//! ahead.
 
 use crate::audits::verdicts::{could_not_tell, state_of, with_clock};
 use crate::custody::officers::{Officers, done, refused};
@@ -14,7 +14,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const AHEAD: (&str, &str) = ("FAILPOINTS", "custodian-clock=return(7200000)");
 const NO_QUORUM: Option<i32> = Some(4);
 const BATCH: usize = 256;
 /// Timeout for the home to reconnect to a restarted custodian.
@@ -42,7 +41,7 @@ pub(crate) fn fill(world: &World, chat: &str) {
     }
 }
 
-/// Has two officers approve the order, then skips the cool-off.
+/// Has two officers approve the order. On simulated machines, it also skips the cool-off.
 pub(crate) fn approve(world: &mut World, keys: &[(&str, PathBuf)], custodian: &str, order: &str) {
     for (_, key) in keys {
         let yes = ["--key", text(key), "--reason", "lawful here", "--yes"];
@@ -50,12 +49,20 @@ pub(crate) fn approve(world: &mut World, keys: &[(&str, PathBuf)], custodian: &s
         world.quorate_ok(&args);
     }
     if simulated::is_active() {
-        return simulated::skip(Duration::from_secs(2 * 3_600));
+        simulated::skip(Duration::from_secs(2 * 3_600));
     }
-    let at = node(custodian, 1);
-    world.d.stop(&at).unwrap();
-    world.d.start_node_with(&at, &[AHEAD]).unwrap();
+}
+
+/// Restarts the real custodians with their clocks ahead. One alone would not move its time.
+fn pass_hours(world: &mut World, hours: i64) {
+    crate::deletion::timers::restart_shifted(world, &["ch", "is", "sg"], hours);
     world.wait_ready();
+    let serves = eventually(BACK_MAX, || {
+        let is_wrong = |name| world.metric(&node(name, 1), "quorate_custodian_time_wrong");
+        anyhow::ensure!(["ch", "is", "sg"].map(is_wrong) == [0.0; 3]);
+        Ok(())
+    });
+    serves.unwrap();
 }
 
 fn copied(from: &Path, to: &Path) {
@@ -370,6 +377,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
 
     let execute = ["order", "execute", text(&signed_statement), "--out", text(&dir)];
     approve(&mut world, &officers, "ch", &id);
+    pass_hours(&mut world, 1);
     let alone_answer = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
         assert_eq!(ran.code, NO_QUORUM, "{ran:?}");
@@ -382,6 +390,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     for custodian in ["is", "sg"] {
         approve(&mut world, &officers, custodian, &id);
     }
+    pass_hours(&mut world, 2);
     let answer = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
         anyhow::ensure!(ran.code == Some(0), "{ran:?}");

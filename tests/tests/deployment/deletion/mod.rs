@@ -4,4 +4,4 @@ mod commands;
 mod crashes;
 mod old_images;
 pub(crate) mod pending;
-mod timers;
+pub(crate) mod timers;

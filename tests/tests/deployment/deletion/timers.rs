@@ -206,7 +206,7 @@ fn timers_end_on_time_despite_wrong_clocks_and_the_home_forgets_within_a_year() 
     check_seen(world, text(&file), group);
     let timed = &check_chat_timer(world, text(&file));
 
-    // The home's clock and one custodian's are wrong by ten years. That custodian stays ahead.
+    // The home's clock and one custodian's are wrong by ten years. That custodian stays unavailable.
     for hours in [-10 * YEAR_HOURS, 10 * YEAR_HOURS] {
         restart_shifted(world, &["ch", HOME], hours);
         assert_eq!(history(world, 0, timed), ["before!", "day!", "after"]);

@@ -12,3 +12,4 @@ mod logs_and_tasks;
 pub(crate) mod old_disks;
 pub(crate) mod panics;
 mod started_twice;
+mod wrong_time;

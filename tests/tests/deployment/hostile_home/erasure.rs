@@ -48,7 +48,7 @@ fn attestation(world: &World, chat: ChatId, key: KeyId) -> Result<Attestation, K
     erase(&Hostile::new(world), chat, &EraseCause::Expiry, key, None)
 }
 
-/// Restarts ch with its clock ahead, and returns its stored log entries with their fields' count.
+/// Restarts ch and a witness with their clocks ahead. Returns ch's entries with their fields' count.
 fn restart(world: &mut World, hours: u64) -> Vec<(quorate_log::Entry, usize)> {
     let ch = node("ch", 1);
     world.d.stop(&ch).unwrap();
@@ -61,6 +61,8 @@ fn restart(world: &mut World, hours: u64) -> Vec<(quorate_log::Entry, usize)> {
         (0..).map_while(read).collect()
     });
     let failpoint = format!("custodian-clock=return({})", hours * 3_600_000);
+    crate::deletion::timers::restart_shifted(world, &["is"], hours as i64);
+    world.wait_ready();
     world.d.start_node_with(&ch, &[("FAILPOINTS", &failpoint)]).unwrap();
     world.wait_ready();
     log
