@@ -68,6 +68,12 @@ pub fn contains(kv: &dyn KvRead, seen: &RegisterSeen) -> KvResult<bool> {
     Ok(entry(kv, seen.number)?.is_some_and(|entry| entry.hash().0 == seen.hash))
 }
 
+/// Whether a custodian has recorded a later entry of this register than was known.
+pub fn is_progress(kv: &dyn KvRead, by: &CustodianId, seen: &RegisterSeen) -> KvResult<bool> {
+    let known = table::REGISTER_SEEN.get(kv, by)?;
+    Ok(known.is_none_or(|known| known.number < seen.number) && contains(kv, seen)?)
+}
+
 /// Returns what a custodian must record next: a disclosure, or the newest entry.
 pub fn next_checkpoint(
     kv: &dyn KvRead,

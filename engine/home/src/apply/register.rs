@@ -3,7 +3,7 @@
 use crate::apply::context::Context;
 use crate::command::{RegisterStep, Reply};
 use crate::limits::OPERATOR_NAME_BYTES_MAX;
-use crate::register::{ENTRIES_READ_MAX, contains, entry, marks, program, register_tip};
+use crate::register::{ENTRIES_READ_MAX, entry, is_progress, marks, program, register_tip};
 use crate::rows::{KvResult, table};
 use quorate_protocol::api::register::{HomeEvent, RegisterEntry, register_hash};
 
@@ -13,8 +13,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: RegisterStep) -> KvResult<Reply> 
     match step {
         RegisterStep::Enter(event) => enter(cx, event),
         RegisterStep::Witnessed(custodian, seen) => {
-            let known = table::REGISTER_SEEN.get(cx.kv, &custodian)?;
-            if known.is_none_or(|k| k.number < seen.number) && contains(cx.kv, &seen)? {
+            if is_progress(cx.kv, &custodian, &seen)? {
                 table::REGISTER_SEEN.put(cx.kv, &custodian, &seen)?;
             }
             Ok(Reply::Done)

@@ -6,3 +6,4 @@ pub mod lease;
 pub mod opening;
 mod planted;
 pub mod quorum;
+pub mod rollbacks;

@@ -154,7 +154,7 @@ pub(crate) struct CustodianState {
     answered_at: Option<u64>,
     /// Whether its last answer was that it serves another cluster of this home.
     pub serves_other: bool,
-    /// From its latest feed, on its own wall clock.
+    /// The latest rollback that this node acts on, by the custodian's wall clock.
     pub rolled_back_ms: u64,
     /// Whether each node answered its last request.
     pub up: BTreeMap<NodeId, bool>,

@@ -114,7 +114,9 @@ async fn sync(cx: &Context, shard: &Shard, custodian: &CustodianId) -> Result<bo
         }
         reply = now;
     }
-    if let Some(seen) = reply.seen {
+    if let Some(seen) = reply.seen
+        && shard.view(|kv| register::is_progress(kv, custodian, &seen))?
+    {
         shard.propose(Command::Register(RegisterStep::Witnessed(custodian.clone(), seen))).await?;
     }
     Ok(has_all)

@@ -2,6 +2,7 @@
 
 use crate::context::{Context, CustodianStanding};
 use quorate_core::types::CustodianId;
+use quorate_home::rollbacks::Rollbacks;
 use quorate_net::workers::{Next, Signal, Step, WorkResult, Worker, Workers};
 use quorate_protocol::peer::to_custodian;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ struct FeedPoller {
     check_nodes: Signal,
     /// Raised when it is time to ask which programs its nodes run.
     fetch_programs: Signal,
+    rollbacks: Rollbacks,
     turn: u64,
     /// The position of the latest feed, or 0 after a failure.
     seen: u64,
@@ -50,6 +52,7 @@ pub fn start(cx: &Arc<Context>, custodian: CustodianId, workers: &Workers) {
         custodian,
         check_nodes,
         fetch_programs,
+        rollbacks: Rollbacks::default(),
         turn: 0,
         seen: 0,
         reported: None,
@@ -90,7 +93,8 @@ impl FeedPoller {
         let request = to_custodian::Feed { since };
         let feed = cx.custodians.ask(custodian, request, FEED_WAIT_MS).await?;
         cx.leases.on_feed(custodian, &feed);
-        cx.custodians.state(custodian).rolled_back_ms = feed.rolled_back_ms;
+        cx.custodians.state(custodian).rolled_back_ms =
+            self.rollbacks.admit(asked, feed.rolled_back_ms);
         cx.custodians.state(custodian).has_feed = true;
         let mut changes = cx.changes.write();
         changes.on_feed(asked, cx.clock.mono(), custodian, &feed);
