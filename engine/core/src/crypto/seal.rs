@@ -11,6 +11,7 @@
 //! fails to open.
 
 use super::{aead, fields::Fields, labels};
+use crate::types::bound::ByteString;
 use crate::types::{ChatId, CustodianId, DeploymentId, KeyId, KeyPurpose, PolicyId, Secret, Share};
 use hpke::aead::{AeadCtxR, AeadCtxS, ExportOnlyAead};
 use hpke::kdf::HkdfSha256;
@@ -83,7 +84,7 @@ pub struct RecipientKey {
 
 /// An unvalidated X-Wing public key of [`PUBLIC_LEN`] bytes.
 #[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct RecipientPublic(#[serde(with = "serde_bytes")] pub Vec<u8>);
+pub struct RecipientPublic(#[serde(with = "ByteString::<PUBLIC_LEN>")] pub Vec<u8>);
 
 impl fmt::Debug for RecipientPublic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -58,9 +58,13 @@ impl Checksum {
 pub struct Parts(Zeroizing<Vec<u8>>);
 
 impl Parts {
+    pub const fn bytes_for(keys: usize) -> usize {
+        CHECKSUM_BYTES + keys * BLOCK_BYTES
+    }
+
     /// Returns `None` unless `bytes` has the length for this many keys.
     pub fn from_bytes(bytes: Zeroizing<Vec<u8>>, keys: usize) -> Option<Self> {
-        (bytes.len() == CHECKSUM_BYTES + keys * BLOCK_BYTES).then_some(Self(bytes))
+        (bytes.len() == Self::bytes_for(keys)).then_some(Self(bytes))
     }
 
     pub fn expose(&self) -> &[u8] {

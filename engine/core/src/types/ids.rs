@@ -218,6 +218,8 @@ impl RequestId {
     }
 }
 
+const NAME_BYTES_MAX: usize = 32;
+
 macro_rules! name_ids {
     ($($(#[$doc:meta])* $name:ident;)+) => {$(
         $(#[$doc])*
@@ -228,7 +230,7 @@ macro_rules! name_ids {
         impl $name {
             /// Parses a name: 1 to 32 characters of `a-z`, `0-9`, `-`, starting with a letter.
             pub fn new(s: &str) -> Result<Self, IdError> {
-                let ok = (1..=32).contains(&s.len())
+                let ok = (1..=NAME_BYTES_MAX).contains(&s.len())
                     && s.as_bytes()[0].is_ascii_lowercase()
                     && s.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
                 if ok { Ok(Self(s.to_owned())) } else {
@@ -260,7 +262,7 @@ macro_rules! name_ids {
         }
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-                Self::new(&String::deserialize(d)?).map_err(serde::de::Error::custom)
+                super::bound::parse_text(d, NAME_BYTES_MAX, Self::new)
             }
         }
     )+};

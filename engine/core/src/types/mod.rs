@@ -1,5 +1,6 @@
 //! Basic types: identifiers, secrets, the codec, the key-value interface and its tables.
 
+pub mod bound;
 pub mod checkpoint;
 pub mod codec;
 pub mod content;

@@ -70,7 +70,8 @@ macro_rules! open_enum {
 
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                <String as serde::Deserialize>::deserialize(from).map(|text| text.as_str().into())
+                let text: String = $crate::types::bound::FreeText::deserialize(from)?;
+                Ok(text.as_str().into())
             }
         }
     };
