@@ -7,6 +7,7 @@ use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, PUBLIC_LEN, SIGNATURE_LEN, SigningKey};
 use quorate_core::refusal::require;
 use quorate_core::types::DeploymentId;
+use quorate_core::types::bound::AtMost;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -21,8 +22,10 @@ pub const ENVELOPE_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + 256 * SIGNATURES_MAX;
 #[serde(deny_unknown_fields)]
 pub struct Envelope {
     /// The UTF-8 JSON that was signed, at most [`PAYLOAD_BYTES_MAX`].
+    #[serde(with = "AtMost::<PAYLOAD_BYTES_MAX>")]
     pub payload: String,
     /// 1 to [`SIGNATURES_MAX`], by distinct keys.
+    #[serde(with = "AtMost::<SIGNATURES_MAX>")]
     pub signatures: Vec<Signature>,
 }
 
@@ -30,8 +33,10 @@ pub struct Envelope {
 #[serde(deny_unknown_fields)]
 pub struct Signature {
     /// Ed25519 public key, 64 hex characters.
+    #[serde(with = "AtMost::<{ 2 * PUBLIC_LEN }>")]
     pub key: String,
     /// Ed25519 signature, 128 hex characters.
+    #[serde(with = "AtMost::<{ 2 * SIGNATURE_LEN }>")]
     pub signature: String,
 }
 

@@ -24,9 +24,9 @@ impl<const N: usize> Serialize for HexBytes<N> {
 }
 impl<'de, const N: usize> Deserialize<'de> for HexBytes<N> {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(d)?;
-        let mut out = [0; N];
-        hex::decode_to_slice(&text, &mut out).map_err(serde::de::Error::custom)?;
-        Ok(Self(out))
+        quorate_core::types::bound::parse_text(d, 2 * N, |text| {
+            let mut out = [0; N];
+            hex::decode_to_slice(text, &mut out).map(|()| Self(out))
+        })
     }
 }

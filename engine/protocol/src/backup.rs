@@ -8,9 +8,11 @@
 //! `quorate` moves the files between the operator plane and the target. See `docs/format.md`.
 
 use crate::binary::Binary;
+use crate::limits::STATEMENTS_PER_REPLY_MAX;
 use quorate_authz::deletion::pending::chat_and_date;
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
+use quorate_core::types::bound::{AtMost, Both};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, DeploymentId, EpochNo, KeyId, MessageId, StatementHash, WallMs,
     codec,
@@ -35,6 +37,8 @@ pub const DELETIONS_PER_PAGE: usize = 64;
 pub const DUE_KEYS_MAX: usize = 256;
 /// Limit for [`FormerDescriptors`].
 pub const FORMER_DESCRIPTORS_MAX: usize = 8;
+/// No file has room for more hashes or chat ids.
+const HASHES_MAX: usize = BACKUP_FILE_BYTES_MAX / size_of::<PartHash>();
 
 /// The first byte of no table, and above all of them. See [`PartRows`].
 pub const REMOVED_ROW: u8 = 0xfe;
@@ -92,6 +96,7 @@ pub struct Manifest {
     /// When the home's first backup began. It tells a restored home from one that started empty.
     pub first_ms: WallMs,
     /// The index pages of each shard: those of a full backup, then those of later changes.
+    #[serde(with = "AtMost::<HASHES_MAX, AtMost<HASHES_MAX>>")]
     pub shards: Vec<Vec<PartHash>>,
     pub parts: u64,
     pub records: u64,
@@ -182,7 +187,11 @@ pub enum BackupRequest {
     /// Returns an encoded [`SignedFile`], or null if the chunk has been deleted or replaced.
     Chunk(ChunkName),
     /// Returns the payload of an encoded [`SignedFile`], or null if this home did not sign it.
-    Verify(Option<ChunkName>, Binary, FormerDescriptors),
+    Verify(
+        Option<ChunkName>,
+        Binary,
+        #[serde(with = "AtMost::<FORMER_DESCRIPTORS_MAX>")] FormerDescriptors,
+    ),
     /// Stops making deletions wait for backups.
     Disable,
     /// Restores the backup of this time.
@@ -254,9 +263,14 @@ pub enum RestoreRequest {
     /// Fails unless the node agrees on whether this is a drill.
     Begin { level: u32, shards: u32, is_drill: bool },
     /// Loads the next part, or records that its records are lost.
-    Part { shard: u32, number: u64, rows: Result<Binary, Vec<(ChatId, u64)>> },
+    Part {
+        shard: u32,
+        number: u64,
+        #[serde(with = "Both::<(), AtMost<HASHES_MAX>>")]
+        rows: Result<Binary, Vec<(ChatId, u64)>>,
+    },
     /// Stores an encoded [`SignedFile`]. Returns whether it is valid.
-    Chunk(ChunkName, Binary, FormerDescriptors),
+    Chunk(ChunkName, Binary, #[serde(with = "AtMost::<FORMER_DESCRIPTORS_MAX>")] FormerDescriptors),
     /// Gives up the object that needs this chunk.
     SkipChunk(ChunkName),
     /// Returns whether a restore of any backup has begun on these nodes.
@@ -314,7 +328,7 @@ pub struct ChatLoss {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InventoryRequest {
     pub chat: ChatId,
-    /// At most [`INVENTORY_KEYS_MAX`].
+    #[serde(with = "AtMost::<INVENTORY_KEYS_MAX>")]
     pub keys: Vec<KeyId>,
     pub since_ms: WallMs,
     pub from_statement: u64,
@@ -331,12 +345,15 @@ pub enum ShareState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
     /// One state for each requested key.
+    #[serde(with = "AtMost::<INVENTORY_KEYS_MAX>")]
     pub keys: Vec<ShareState>,
     /// The keys stored since the requested time, even if they are destroyed.
+    #[serde(with = "AtMost::<RECENT_KEYS_MAX>")]
     pub recent: Vec<(EpochNo, KeyId)>,
     /// Whether any share of the chat is held.
     pub holds_any: bool,
     /// As many as fit into one message.
+    #[serde(with = "AtMost::<STATEMENTS_PER_REPLY_MAX>")]
     pub statements: Vec<Envelope>,
 }
 
@@ -347,6 +364,7 @@ pub struct HandedStatement {
     /// The keys that the home has to destroy for it, up to [`DUE_KEYS_MAX`].
     ///
     /// Only the home knows which of an epoch's keys open the deleted content.
+    #[serde(with = "AtMost::<DUE_KEYS_MAX>")]
     pub keys: Vec<KeyId>,
 }
 
@@ -369,6 +387,7 @@ impl DeletionCursor {
 /// Chats of which a custodian holds a share for the asking home.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldChats {
+    #[serde(with = "AtMost::<CHATS_PER_PAGE>")]
     pub chats: Vec<ChatId>,
     /// The list is complete up to this id, inclusive.
     pub until: ChatId,

@@ -4,11 +4,14 @@
 //! nothing is answered from the custodian's state, without a log entry.
 
 use crate::api::schema;
+use crate::limits::{KEYS_PER_REQUEST_MAX, UNFINISHED_MOVES_MAX};
+use crate::reshare::GENERATIONS_MAX;
 use crate::signature::{StatementError, check_signature, signed};
 use quorate_authz::deletion::{ERASURE_LIFE_MS, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyEpoch, KeyId, PolicyId, WallMs,
 };
@@ -37,7 +40,8 @@ pub struct EraseRequest {
     pub deployment: DeploymentId,
     pub chat: ChatId,
     pub cause: EraseCause,
-    /// 1 to [`KEYS_PER_REQUEST_MAX`](crate::peer::KEYS_PER_REQUEST_MAX), each key id once.
+    /// 1 to [`KEYS_PER_REQUEST_MAX`], each key id once.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub keys: Vec<EraseKey>,
 }
 
@@ -123,11 +127,13 @@ impl KeptReason {
 pub struct RemainingKeys {
     /// The oldest keys of the same epoch, ascending.
     #[schema(value_type = Vec<schema::Hex16>)]
+    #[serde(with = "AtMost::<REMAINING_KEYS_MAX>")]
     pub of_epoch: Vec<KeyId>,
     /// Whether `of_epoch` may lack newer keys.
     pub has_more: bool,
     /// The chat's two lowest epochs with a content key. `None` if it had too many keys to search.
     #[schema(value_type = Option<Vec<u32>>)]
+    #[serde(default, with = "AtMost::<2>")]
     pub first_epochs: Option<Vec<EpochNo>>,
 }
 
@@ -149,9 +155,11 @@ pub struct Attestation {
     pub policy: Option<PolicyId>,
     /// The other policies under which it still held a share, if the key was moving.
     #[schema(value_type = Vec<schema::Hex32>)]
+    #[serde(with = "AtMost::<GENERATIONS_MAX>")]
     pub earlier: Vec<PolicyId>,
     /// The targets of unfinished moves. Their custodians may hold shares that the home hides.
     #[schema(value_type = Vec<schema::Hex32>)]
+    #[serde(with = "AtMost::<UNFINISHED_MOVES_MAX>")]
     pub dealt_into: Vec<PolicyId>,
     /// The index of the log entry that records the destruction.
     pub entry: u64,

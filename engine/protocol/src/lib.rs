@@ -11,6 +11,7 @@ pub mod backup;
 pub mod binary;
 pub mod code;
 pub mod erasure;
+pub mod limits;
 pub mod order_chats;
 pub mod peer;
 pub mod possession;
@@ -22,6 +23,8 @@ pub mod reshare;
 pub mod signature;
 pub mod statement;
 pub mod takeover;
+#[cfg(test)]
+mod tests;
 
 /// Format version of requests and replies.
 pub const PROTOCOL_VERSION: u8 = 1;

@@ -10,10 +10,11 @@ use quorate_authz::orders::SCOPE_MAX;
 use quorate_core::crypto::disclosure::chats_info;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::seal::{
-    RecipientKey, RecipientPublic, SealError, open_parts, seal_parts,
+    ENCAPSULATED_LEN, RecipientKey, RecipientPublic, SealError, open_parts, seal_parts,
 };
-use quorate_core::crypto::sign::SigningKey;
+use quorate_core::crypto::sign::{SIGNATURE_LEN, SigningKey};
 use quorate_core::policy::Policy;
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId, OrderId};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
@@ -34,9 +35,12 @@ pub type ChatHomes = BTreeMap<ChatId, HomeId>;
 #[serde(deny_unknown_fields)]
 pub struct SealedChats {
     pub custodian: CustodianId,
+    #[serde(with = "AtMost::<{ 2 * ENCAPSULATED_LEN }>")]
     pub encapsulated: String,
+    #[serde(with = "AtMost::<SEALED_CHARS_MAX>")]
     pub sealed: String,
     /// By the custodian's log key.
+    #[serde(with = "AtMost::<{ 2 * SIGNATURE_LEN }>")]
     pub signature: String,
 }
 
@@ -70,13 +74,11 @@ impl SealedChats {
         signed(labels::SIGN_ORDER_CHATS, &(deployment, custodian, order, encapsulated, sealed))
     }
 
-    /// Whether it is within the limit, and the custodian with this log key signed it for the order.
+    /// Whether the custodian with this log key signed it for the order.
     pub fn is_by(&self, of: OrderRef<'_>, log_key: &[u8; 32]) -> bool {
-        self.encapsulated.len() + self.sealed.len() <= SEALED_CHARS_MAX
-            && STANDARD.decode(&self.signature).is_ok_and(|signature| {
-                check_signature(log_key, &self.signed_bytes(of), &signature, &self.custodian)
-                    .is_ok()
-            })
+        STANDARD.decode(&self.signature).is_ok_and(|signature| {
+            check_signature(log_key, &self.signed_bytes(of), &signature, &self.custodian).is_ok()
+        })
     }
 
     fn open(&self, of: OrderRef<'_>, key: &RecipientKey) -> Option<ChatHomes> {

@@ -5,28 +5,39 @@
 //! certificate of the connection.
 
 use crate::PROTOCOL_VERSION;
-use crate::backup::{DeletionCursor, HandedStatement, HeldChats, Inventory, InventoryRequest};
+use crate::backup::{
+    DELETIONS_PER_PAGE, DeletionCursor, HandedStatement, HeldChats, Inventory, InventoryRequest,
+};
 use crate::code::StatementCode;
 use crate::erasure::{EraseOutcome, EraseRequest};
-use crate::order_chats::SealedChats;
+pub use crate::limits::KEYS_PER_REQUEST_MAX;
+use crate::limits::{
+    ADDRESS_BYTES_MAX, APPROVED_MAX, CHANGES_PER_FEED_MAX, COSIGNED_BYTES_MAX, FREEZES_MAX,
+    STATEMENTS_PER_REPLY_MAX, VOTERS_MAX,
+};
+use crate::order_chats::{ORDER_CHATS_MAX, SealedChats};
 use crate::program::StartedRow;
 use crate::releases::KeyReleases;
 use crate::reshare::{
-    Batch, Check, Dealt, Delivery, Generation, Holdings, MoveRefusal, RetireRequest, Retirement,
-    SealedParts, Signed, StoredBatch,
+    Batch, Check, Dealt, Delivery, GENERATIONS_MAX, Generation, Holdings, MoveRefusal,
+    RetireRequest, Retirement, SealedParts, Signed, StoredBatch,
 };
 use crate::signature::signed;
 use crate::takeover::{ClusterToken, SignedTakeover, Takeovers};
 pub use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::GrantRefusal;
-use quorate_authz::identity::{AccountState, IdentityRefusal};
+use quorate_authz::grant::{GRANT_BYTES_MAX, GrantRefusal};
+use quorate_authz::identity::{ACCOUNT_STATEMENTS_MAX, AccountState, IdentityRefusal};
+use quorate_authz::orders::SCOPE_MAX;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels;
-use quorate_core::crypto::seal::RecipientPublic;
+use quorate_core::crypto::seal::{ENCAPSULATED_LEN, RecipientPublic, SEALED_LEN};
+use quorate_core::crypto::sign::SIGNATURE_LEN;
+use quorate_core::policy::{POLICY_BYTES_MAX, POLICY_CUSTODIANS_MAX};
 use quorate_core::sharing::reshare::Origin;
-use quorate_core::types::codec::{self, CodecError};
+use quorate_core::types::bound::{AtMost, Both, ByteString, FreeText};
+use quorate_core::types::codec::{self, CodecError, DECODE_BYTES_MAX};
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyEpoch, KeyId, Mono, NodeId,
     OrderId, PolicyId, RequestId, SessionId, WallMs,
@@ -40,8 +51,6 @@ use utoipa::ToSchema;
 pub const ACCOUNTS_PER_PAGE: usize = 256;
 /// Most chats in one lookup.
 pub const CHATS_PER_LOOKUP_MAX: usize = 64;
-/// Most keys in one request. This keeps a `Release` log entry below 60 KiB.
-pub const KEYS_PER_REQUEST_MAX: usize = 256;
 
 crate::requests! {
     /// A request from a home node to a custodian's leader.
@@ -51,7 +60,7 @@ crate::requests! {
     /// Another request, from a cluster that has a token. It is encoded, so that it cannot nest.
     WithToken {
         token: ClusterToken,
-        #[serde(with = "serde_bytes")]
+        #[serde(with = "ByteString::<DECODE_BYTES_MAX>")]
         request: Vec<u8>,
     };
     /// A custodian's reply to a home.
@@ -61,26 +70,29 @@ crate::requests! {
         NotLeader {
             leader: Option<NodeId>,
             /// The leader's address, for homes whose descriptor does not list that node yet.
+            #[serde(with = "AtMost::<ADDRESS_BYTES_MAX>")]
             address: Option<String>,
         },
         /// Nothing was done; asking again later may help.
-        Busy { reason: String, retry_ms: u64 },
+        Busy { #[serde(with = "FreeText")] reason: String, retry_ms: u64 },
         /// The outcome is unknown, for example because leadership was lost after the proposal.
-        Unknown { reason: String },
+        Unknown { #[serde(with = "FreeText")] reason: String },
         /// The request is invalid and will never succeed.
-        Invalid { reason: String },
+        Invalid { #[serde(with = "FreeText")] reason: String },
         /// Nothing was done, because the custodian serves another cluster of this home.
         Replaced(Box<Takeovers>),
     }
 
     SealingKey => SealingKey(SealingKeyStatement),
     /// Stores shares. The reply has one outcome per item, in order.
-    Store(request: StoreRequest) => Store(Vec<StoreOutcome>),
+    Store(request: StoreRequest)
+        => Store(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] Vec<StoreOutcome>),
     Release(request: ReleaseRequest)
     | OrderRelease(request: OrderReleaseRequest)
     | MandateRelease(request: MandateReleaseRequest) => Release(ReleaseReply),
     /// Tombstones the keys of epochs that never opened. One outcome per key, in order.
-    Abandon(request: AbandonRequest) => Abandon(Vec<AbandonOutcome>),
+    Abandon(request: AbandonRequest)
+        => Abandon(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] Vec<AbandonOutcome>),
     /// Polls for freezes, which end leases, and for changes of accounts and chats.
     Feed {
         /// The feed position that the home knows. Without news, the reply is delayed by up to
@@ -100,7 +112,7 @@ crate::requests! {
     /// The reply is `None` if this custodian releases nothing under the order.
     OrderAccounts(request: OrderAccountsRequest) => OrderAccounts(Option<OrderAccountsReply>),
     /// Asks which program each node reports to run.
-    Programs => Programs(Vec<(NodeId, StartedRow)>),
+    Programs => Programs(#[serde(with = "AtMost::<{ 2 * VOTERS_MAX }>")] Vec<(NodeId, StartedRow)>),
     /// Asks for proof that the entries named in receipts are in the log.
     ///
     /// The reply is `None` if no checkpoint is cosigned yet.
@@ -110,11 +122,11 @@ crate::requests! {
     /// The reply is the newest register entry that this custodian recorded, if any.
     Register(request: RegisterRequest) => Register(RegisterReply),
     /// Destroys shares after a deletion. One outcome per key, in order.
-    Erase(request: EraseRequest) => Erased(Vec<EraseOutcome>),
+    Erase(request: EraseRequest)
+        => Erased(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] Vec<EraseOutcome>),
     /// Asks for the closed accounts in order of closing, without the first `skip`.
-    ///
-    /// The reply has at most [`ACCOUNTS_PER_PAGE`].
-    ClosedAccounts { skip: u64 } => ClosedAccounts(Vec<AccountId>),
+    ClosedAccounts { skip: u64 }
+        => ClosedAccounts(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] Vec<AccountId>),
     /// Asks for an account's releases to this home, from log entry `from` on.
     KeyReleases { account: AccountId, from: Option<u64> } => KeyReleases(KeyReleases),
     Reshare(step: Box<ReshareRequest>) => Reshare(Box<ReshareReply>),
@@ -123,9 +135,11 @@ crate::requests! {
     /// Hands over deletion statements, so that an audit can follow them and a restore can repeat them.
     ///
     /// The reply says for each whether it is durable. If not, it is invalid or its chains are behind.
-    KeepDeletions(statements: Vec<HandedStatement>) => DeletionsKept(Vec<bool>),
+    KeepDeletions(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] statements: Vec<HandedStatement>)
+        => DeletionsKept(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] Vec<bool>),
     /// Asks for the next page of a chat's kept deletion statements. An empty page is the end.
-    KeptDeletions { chat: ChatId, after: DeletionCursor } => KeptDeletions(Vec<Envelope>),
+    KeptDeletions { chat: ChatId, after: DeletionCursor }
+        => KeptDeletions(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] Vec<Envelope>),
     /// Submits a step of a takeover, or only asks. Custodians answer any cluster of the home.
     Takeover(step: Option<Box<SignedTakeover>>) => Takeovers(Box<Takeovers>),
 }
@@ -160,30 +174,44 @@ crate::requests! {
 
     /// Asks whether the custodian would take part in a move between two canonical policies.
     Ready {
+        #[serde(with = "ByteString::<POLICY_BYTES_MAX>")]
         from: Vec<u8>,
+        #[serde(with = "ByteString::<POLICY_BYTES_MAX>")]
         to: Vec<u8>,
         /// The old custodians that the home would ask to deal.
+        #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
         dealers: BTreeSet<CustodianId>,
     } => Ready(()),
     /// Asks which generations it holds of up to [`KEYS_PER_REQUEST_MAX`] keys.
-    Holdings(keys: Vec<KeyRef>) => Holdings(Holdings),
+    Holdings(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] keys: Vec<KeyRef>)
+        => Holdings(Holdings),
     Deal(request: DealRequest) => Dealt(Dealt),
     Check(delivery: Delivery) => Checked(Signed<Check>),
     /// Needs the checks of all new custodians.
-    Store(delivery: Delivery, checks: Vec<Signed<crate::reshare::Check>>) => Stored(StoredBatch),
+    Store(
+        delivery: Delivery,
+        #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
+        checks: Vec<Signed<crate::reshare::Check>>,
+    ) => Stored(StoredBatch),
     Retire(request: RetireRequest) => Retired(Signed<Retirement>),
     /// Asks a dealer for parts of the shares that the owner of this sealing key lacks.
     RepairParts(delivery: Delivery, absent: SealingKeyStatement) => RepairParts(SealedParts),
     /// Has each dealer's answer in the place of its parts, and the commitments of each key's shares.
-    Repair(delivery: Delivery, commitments: Vec<Vec<[u8; 32]>>) => Repaired(()),
+    Repair(
+        delivery: Delivery,
+        #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX, AtMost<POLICY_CUSTODIANS_MAX>>")]
+        commitments: Vec<Vec<[u8; 32]>>,
+    ) => Repaired(()),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DealRequest {
     pub batch: Batch,
     /// One for every custodian of the new policy, or in a repair for every dealer.
+    #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
     pub sealing_keys: Vec<SealingKeyStatement>,
     /// For each key, the commitments of all shares if generation 0 is dealt, or else nothing.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX, AtMost<POLICY_CUSTODIANS_MAX>>")]
     pub commitments: Vec<Vec<[u8; 32]>>,
 }
 
@@ -191,7 +219,7 @@ pub struct DealRequest {
 pub struct ProveRequest {
     pub home: HomeId,
     pub deployment: DeploymentId,
-    /// At most [`KEYS_PER_REQUEST_MAX`].
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub entries: Vec<u64>,
 }
 
@@ -199,6 +227,7 @@ pub struct ProveRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogProof {
     /// The checkpoint with its signatures.
+    #[serde(with = "AtMost::<COSIGNED_BYTES_MAX>")]
     pub note: String,
     /// Proves the requested entries that the checkpoint covers.
     pub hashes: PathHashes,
@@ -214,7 +243,7 @@ pub struct SealingKeyStatement {
     /// At most 7 days after the statement was signed.
     pub expires_ms: WallMs,
     /// Ed25519 over [`SealingKeyStatement::signed_bytes`], 64 bytes.
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<SIGNATURE_LEN>")]
     pub signature: Vec<u8>,
 }
 
@@ -224,7 +253,7 @@ pub struct StoreRequest {
     pub home: HomeId,
     pub deployment: DeploymentId,
     pub session: SealSession,
-    /// At most [`KEYS_PER_REQUEST_MAX`].
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub items: Vec<SealedItem>,
 }
 
@@ -239,7 +268,7 @@ pub struct SealSession {
     /// Expiry of the key version. Shares that are undelivered by then are lost.
     pub expires_ms: WallMs,
     /// The encapsulation, 1,120 bytes.
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<ENCAPSULATED_LEN>")]
     pub encapsulated: Vec<u8>,
 }
 
@@ -257,7 +286,7 @@ pub struct SealedItem {
     pub commitment: [u8; 32],
     /// Keeps a share that a home invents later out of a move of this key.
     pub origin: Origin,
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<SEALED_LEN>")]
     pub sealed: Vec<u8>,
     /// When the custodian deletes the share. Fixed at the key split; `None` keeps it until a shred.
     pub expires_ms: Option<WallMs>,
@@ -312,8 +341,9 @@ pub struct ReleaseRequest {
     pub lease_key: RecipientPublic,
     pub reason: Reason,
     /// The grant that allows it, in compact form.
+    #[serde(with = "AtMost::<GRANT_BYTES_MAX>")]
     pub grant: String,
-    /// At most [`KEYS_PER_REQUEST_MAX`].
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub keys: Vec<KeyRef>,
 }
 
@@ -328,7 +358,7 @@ pub struct OrderReleaseRequest {
     pub lease_key: RecipientPublic,
     /// The sealed shares are bound to this id.
     pub order: OrderId,
-    /// At most [`KEYS_PER_REQUEST_MAX`].
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub keys: Vec<KeyRef>,
 }
 
@@ -344,8 +374,10 @@ pub struct OrderAccountsRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderAccountsReply {
     /// This home's chats that the order names, or that its accounts had when it was submitted.
+    #[serde(with = "AtMost::<{ SCOPE_MAX + ORDER_CHATS_MAX }>")]
     pub chats: BTreeSet<ChatId>,
     /// The accounts' devices, including revoked ones. Empty if they have no chat at this home.
+    #[serde(with = "AtMost::<{ SCOPE_MAX * ACCOUNT_STATEMENTS_MAX }>")]
     pub devices: BTreeSet<DeviceId>,
     /// The chats of all homes, for the order's recipient.
     pub list: SealedChats,
@@ -363,7 +395,7 @@ pub struct MandateReleaseRequest {
     pub lease_key: RecipientPublic,
     /// The deletion statement. The sealed shares are bound to the hash of its payload.
     pub statement: Envelope,
-    /// At most [`KEYS_PER_REQUEST_MAX`].
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub keys: Vec<KeyRef>,
 }
 
@@ -378,9 +410,10 @@ pub struct KeyRef {
 pub struct ReleaseReply {
     pub receipt: Receipt,
     /// Encapsulation to the lease key; empty when nothing was released.
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<ENCAPSULATED_LEN>")]
     pub encapsulated: Vec<u8>,
     /// One result per requested key, in order.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub shares: Vec<ShareResult>,
 }
 
@@ -388,13 +421,16 @@ pub struct ReleaseReply {
 pub enum ShareResult {
     /// Sealed to the lease key.
     Share {
-        #[serde(with = "serde_bytes")]
+        #[serde(with = "ByteString::<SEALED_LEN>")]
         sealed: Vec<u8>,
     },
     /// The refusal is recorded in the log.
     Refused(Refusal),
     /// Replaces `Share` once a key has moved: every generation held, sealed under its own policy.
-    Generations(Vec<(Generation, Vec<u8>)>),
+    Generations(
+        #[serde(with = "AtMost::<GENERATIONS_MAX, Both<(), ByteString<SEALED_LEN>>>")]
+        Vec<(Generation, Vec<u8>)>,
+    ),
 }
 
 impl ShareResult {
@@ -460,7 +496,7 @@ pub struct Receipt {
     pub time_ms: WallMs,
     pub request: RequestId,
     /// Ed25519 by the custodian's log key over [`Receipt::signed_bytes`], 64 bytes.
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<SIGNATURE_LEN>")]
     pub signature: Vec<u8>,
 }
 
@@ -486,7 +522,7 @@ pub struct SignedTip {
     pub entry: u64,
     pub time_ms: WallMs,
     /// Ed25519 by the custodian's log key over [`SignedTip::signed_bytes`], 64 bytes.
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<SIGNATURE_LEN>")]
     pub signature: Vec<u8>,
 }
 
@@ -506,8 +542,10 @@ pub struct ChainReply {
     pub tip: SignedTip,
     pub state: Box<AccountState>,
     /// The homes that the custodian serves, at each of which the account may have data.
+    #[serde(with = "AtMost::<APPROVED_MAX>")]
     pub homes: Vec<HomeId>,
     /// The statements starting at `from`, as many as fit into one message.
+    #[serde(with = "AtMost::<STATEMENTS_PER_REPLY_MAX>")]
     pub statements: Vec<Envelope>,
 }
 
@@ -515,6 +553,7 @@ pub struct ChainReply {
 #[error("{reason}")]
 pub struct StatementRefused {
     pub code: StatementCode,
+    #[serde(with = "FreeText")]
     pub reason: String,
     /// The number of this custodian's tip, if the statement does not follow it.
     pub have: Option<u64>,
@@ -533,7 +572,7 @@ pub struct LookupRequest {
     pub deployment: DeploymentId,
     pub account: AccountId,
     pub device: DeviceId,
-    /// At most [`CHATS_PER_LOOKUP_MAX`].
+    #[serde(with = "AtMost::<CHATS_PER_LOOKUP_MAX>")]
     pub chats: Vec<ChatId>,
     /// A chat statement by this device that follows. Changes of the account wait for it.
     pub reserve: Option<quorate_core::types::StatementHash>,
@@ -548,6 +587,7 @@ pub struct LookupReply {
     pub position: u64,
     pub device: DeviceStanding,
     /// One membership per requested chat, in order.
+    #[serde(with = "AtMost::<CHATS_PER_LOOKUP_MAX>")]
     pub chats: Vec<MemberStanding>,
     /// When a live device expires.
     pub expires_ms: WallMs,
@@ -595,7 +635,7 @@ pub struct RegisterSeen {
 pub struct AbandonRequest {
     pub home: HomeId,
     pub deployment: DeploymentId,
-    /// At most [`KEYS_PER_REQUEST_MAX`].
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub keys: Vec<KeyRef>,
 }
 
@@ -620,7 +660,8 @@ quorate_core::key_part! { enum FreezeScope { All = 0, Chat(chat) = 1 } }
 pub struct Feed {
     /// The log position that this feed reflects. Homes discard releases older than a known freeze.
     pub position: u64,
-    /// The active freezes, each with the log position at which it began.
+    /// The active freezes, each with the log position at which it began. A rollback adds one.
+    #[serde(with = "AtMost::<{ FREEZES_MAX + 1 }>")]
     pub freezes: Vec<(FreezeScope, u64)>,
     /// When the custodian last found that it was rolled back, or 0. After a change, it may hold
     /// shares again whose destruction it had attested.
@@ -637,6 +678,7 @@ pub struct ChainChanges {
     /// The list is complete from this log entry on. It can be later than the requested one.
     pub from: u64,
     /// Each chain with the entry that changed it.
+    #[serde(with = "AtMost::<CHANGES_PER_FEED_MAX>")]
     pub chains: Vec<(ChainId, u64)>,
 }
 

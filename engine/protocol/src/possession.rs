@@ -7,8 +7,10 @@
 //! release can. Auditors use decoy chats of their own to catch a custodian that invents proofs.
 
 use crate::peer::KEYS_PER_REQUEST_MAX;
+use crate::reshare::GENERATIONS_MAX;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, SigningKey};
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::codec;
 use quorate_core::types::{AuditorId, CustodianId, DeploymentId, KeyId, WallMs};
 use quorate_log::{EntryRef, HexBytes};
@@ -26,6 +28,7 @@ pub struct PossessionRequest {
     /// Must be random and unknown to the custodian beforehand.
     pub nonce: HexBytes<32>,
     /// 1 to [`KEYS_PER_REQUEST_MAX`], each once.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub keys: Vec<KeyId>,
 }
 
@@ -71,6 +74,7 @@ pub struct ShareFound {
     pub proof: Option<HexBytes<32>>,
     /// The proofs of later generations, while the key moves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(with = "AtMost::<GENERATIONS_MAX>")]
     pub newer: Vec<HexBytes<32>>,
     /// The log entry that destroyed the share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -87,6 +91,7 @@ pub struct PossessionAnswer {
     pub entry: u64,
     pub time_ms: WallMs,
     /// One result per key, in request order.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub shares: Vec<ShareFound>,
     /// Ed25519 by the custodian's log key.
     pub signature: HexBytes<64>,

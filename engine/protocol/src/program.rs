@@ -1,5 +1,7 @@
 //! The program and configuration that a node reports when it starts.
 
+use crate::limits::PROGRAM_VERSION_BYTES_MAX;
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{NodeId, WallMs};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -29,6 +31,7 @@ impl FileHash {
 /// The program that a node reports to run. Its operator could lie, so this proves nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
+    #[serde(with = "AtMost::<PROGRAM_VERSION_BYTES_MAX>")]
     pub version: String,
     /// SHA-256 of the running program's file.
     pub binary: [u8; 32],

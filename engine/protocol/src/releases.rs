@@ -1,12 +1,20 @@
 //! The keys that a custodian released for one account, as its owner sees them.
 
+use crate::limits::{KEYS_PER_REQUEST_MAX, RELEASES_PER_PAGE};
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{AccountId, CustodianId};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+/// A page that is not full is continued with one from the archive.
+const RELEASES_MAX: usize = 2 * RELEASES_PER_PAGE;
+/// An id in hex, or a word.
+const TEXT_BYTES_MAX: usize = 64;
+
 /// A page of releases, the newest first. A page can be empty and still have a successor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyReleases {
+    #[serde(with = "AtMost::<RELEASES_MAX>")]
     pub releases: Vec<KeyRelease>,
     /// Pass as `from` for the next page; absent at the end.
     pub next: Option<u64>,
@@ -19,14 +27,17 @@ pub struct AccountAllowance {
     /// The keys that can be released at once.
     pub keys: u64,
     pub keys_per_hour: u64,
+    #[serde(with = "AtMost::<2>")]
     pub extra: Vec<ExtraBudgetView>,
 }
 
 /// A release budget that officers gave an account, besides its ordinary one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExtraBudgetView {
+    #[serde(with = "AtMost::<TEXT_BYTES_MAX>")]
     pub account: String,
     /// The only device that can use it, if it is for an export.
+    #[serde(default, with = "AtMost::<TEXT_BYTES_MAX>")]
     pub export_device: Option<String>,
     /// The keys that are left.
     pub keys: u64,
@@ -42,10 +53,13 @@ pub struct KeyRelease {
     /// Unix milliseconds.
     pub time_ms: u64,
     /// The purpose that the home stated, such as `read`.
+    #[serde(default, with = "AtMost::<TEXT_BYTES_MAX>")]
     pub reason: Option<String>,
     /// The signing device, hex.
+    #[serde(default, with = "AtMost::<TEXT_BYTES_MAX>")]
     pub device: Option<String>,
     /// The keys' chats, hex.
+    #[serde(with = "AtMost::<{ KEYS_PER_REQUEST_MAX + 1 }, AtMost<TEXT_BYTES_MAX>>")]
     pub chats: Vec<String>,
     /// The number of released shares.
     pub released: usize,

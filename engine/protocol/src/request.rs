@@ -89,11 +89,14 @@ impl<W> Replied<W> {
 /// - Variants are encoded by position, so add a new line at the end.
 /// - If a field's type has the name of a request, write it with its path.
 /// - `wrapped in Name { fields };` after the first line adds a variant that has no reply of its own.
+/// - A generated test fails if a field lacks a [bound](quorate_core::types::bound). For a
+///   service within one cluster, `unbounded within "a home";` after the first line omits it.
 #[macro_export]
 macro_rules! requests {
     (
         $(#[$request_meta:meta])*
         pub enum $family:ident, typed in $module:ident, handled as $call:ident;
+        $(unbounded within $cluster:literal;)?
         $(wrapped in $(#[$wrapper_meta:meta])* $wrapper:ident $wrapper_fields:tt;)?
         $(#[$reply_meta:meta])*
         pub enum $wire_reply:ident {
@@ -103,9 +106,9 @@ macro_rules! requests {
             $(
                 $(#[$meta:meta])*
                 $name:ident
-                $(($($item:ident: $item_type:ty),+))?
+                $(($($(#[$item_meta:meta])* $item:ident: $item_type:ty),+ $(,)?))?
                 $({$($(#[$field_meta:meta])* $field:ident: $field_type:ty),+ $(,)?})?
-            )|+ => $variant:ident($reply:ty),
+            )|+ => $variant:ident($(#[$bound:meta])* $reply:ty),
         )+
     ) => {
         $(#[$request_meta])*
@@ -113,14 +116,16 @@ macro_rules! requests {
             $($(#[$wrapper_meta])* $wrapper $wrapper_fields,)?
             $($(
                 $(#[$meta])*
-                $name $(($($item_type),+))? $({$($(#[$field_meta])* $field: $field_type),+})?,
+                $name
+                $(($($(#[$item_meta])* $item_type),+))?
+                $({$($(#[$field_meta])* $field: $field_type),+})?,
             )+)+
         }
 
         $(#[$reply_meta])*
         pub enum $wire_reply {
             $($(#[$failure_meta])* $failure $(($($a)*))? $({$($b)*})?,)*
-            $($variant($reply),)+
+            $($variant($(#[$bound])* $reply),)+
         }
 
         impl $crate::request::Family for $family {
@@ -133,6 +138,7 @@ macro_rules! requests {
             $($($crate::requests! {
                 @struct $(#[$meta])* $name $(($($item_type),+))? $({$($field: $field_type),+})?
             })+)+
+            $crate::requests! { @test $family $wire_reply $($cluster)? }
         }
 
         $($(
@@ -178,6 +184,16 @@ macro_rules! requests {
                     ),)+)+
                 }
             }
+        }
+    };
+
+    (@test $family:ident $wire_reply:ident $cluster:literal) => {};
+    (@test $family:ident $wire_reply:ident) => {
+        #[test]
+        fn each_field_has_a_bound() {
+            use ::quorate_core::types::bound::largest_encoding;
+            largest_encoding::<$family>().expect("fields of requests lack a bound");
+            largest_encoding::<$wire_reply>().expect("fields of replies lack a bound");
         }
     };
 

@@ -18,10 +18,13 @@
 //! Repair       that custodian   joins these parts, checks the commitments, and stores the shares
 //! ```
 
-use quorate_core::crypto::labels;
-use quorate_core::crypto::sign::{self, SigningKey};
-use quorate_core::policy::Policy;
-use quorate_core::sharing::reshare::{Checksum, Origin, outliers, value_of};
+use crate::limits::KEYS_PER_REQUEST_MAX;
+use quorate_core::crypto::seal::ENCAPSULATED_LEN;
+use quorate_core::crypto::sign::{self, SIGNATURE_LEN, SigningKey};
+use quorate_core::crypto::{aead, labels};
+use quorate_core::policy::{POLICY_BYTES_MAX, POLICY_CUSTODIANS_MAX, Policy};
+use quorate_core::sharing::reshare::{Checksum, Origin, Parts, outliers, value_of};
+use quorate_core::types::bound::{AtMost, ByteString, FreeText};
 use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, PolicyId, WallMs, codec,
 };
@@ -32,6 +35,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const DEALING_LIFE_MS: u64 = 10 * 60 * 1000;
 /// Most generations of one key that a custodian holds at a time.
 pub const GENERATIONS_MAX: usize = 64;
+const SEALED_PARTS_BYTES_MAX: usize = Parts::bytes_for(KEYS_PER_REQUEST_MAX) + aead::OVERHEAD;
+/// A refusal can name the custodians of two policies.
+const NAMED_MAX: usize = 2 * POLICY_CUSTODIANS_MAX;
 const SIGNED_VERSION: u8 = 1;
 
 /// Numbers the splits of one key. The home's own split is 0; later ones are Unix milliseconds.
@@ -43,14 +49,15 @@ pub struct Batch {
     pub deployment: DeploymentId,
     pub home: HomeId,
     /// The old policy in canonical form.
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<POLICY_BYTES_MAX>")]
     pub from: Vec<u8>,
     /// The new policy in canonical form. For a refresh it equals `from`.
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<POLICY_BYTES_MAX>")]
     pub to: Vec<u8>,
     /// Larger than that of any earlier attempt to store these keys, or 0 for a repair.
     pub generation: Generation,
     /// 1 to 256, each key id once.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub keys: Vec<MovedKey>,
 }
 
@@ -96,7 +103,7 @@ pub trait BatchStatement: Serialize {
 pub struct Signed<T> {
     pub custodian: CustodianId,
     pub body: T,
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<SIGNATURE_LEN>")]
     pub signature: Vec<u8>,
 }
 
@@ -123,9 +130,9 @@ impl<T: BatchStatement> Signed<T> {
 pub struct SealedParts {
     /// The version of the receiver's sealing key.
     pub version: u32,
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<ENCAPSULATED_LEN>")]
     pub encapsulated: Vec<u8>,
-    #[serde(with = "serde_bytes")]
+    #[serde(with = "ByteString::<SEALED_PARTS_BYTES_MAX>")]
     pub sealed: Vec<u8>,
 }
 
@@ -144,12 +151,15 @@ pub struct Dealing {
     /// The dealer's log index after its newest statement about any account or chat.
     pub chains_end: u64,
     /// For each key, when its epoch reached the dealer. Disclosure orders select by this date.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub stored_ms: Vec<WallMs>,
     /// Equal for dealers whose shares belong together. See [`Dealing::sources_of`].
     pub sources: [u8; 32],
     /// The hash of each receiver's sealed parts.
+    #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
     pub parts: BTreeMap<CustodianId, [u8; 32]>,
     /// The masked checksum of each receiver's parts. Together they are a valid sharing.
+    #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
     pub proof: BTreeMap<CustodianId, Checksum>,
 }
 
@@ -171,6 +181,7 @@ impl Dealing {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dealt {
     pub dealing: Signed<Dealing>,
+    #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
     pub parts: BTreeMap<CustodianId, SealedParts>,
 }
 
@@ -179,6 +190,7 @@ pub struct Dealt {
 pub struct Delivery {
     pub batch: Batch,
     /// The same dealers in the same order for every receiver.
+    #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
     pub dealings: Vec<(Signed<Dealing>, SealedParts)>,
 }
 
@@ -199,6 +211,7 @@ impl Delivery {
 /// Identifies the dealings that a generation is computed from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transcript {
+    #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
     pub dealers: BTreeSet<CustodianId>,
     pub hash: [u8; 32],
 }
@@ -220,6 +233,7 @@ impl Transcript {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     pub transcript: [u8; 32],
+    #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
     pub errors: BTreeMap<CustodianId, Checksum>,
 }
 
@@ -235,6 +249,7 @@ pub struct Confirmation {
 pub struct Retirement {
     pub entry: u64,
     pub time_ms: WallMs,
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub kept: BTreeMap<KeyId, KeyRefusal>,
 }
 
@@ -256,8 +271,10 @@ impl BatchStatement for Retirement {
 pub struct RetireRequest {
     pub batch: Batch,
     /// One from every custodian of the new policy.
+    #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
     pub confirmations: Vec<Signed<Confirmation>>,
     /// Keys whose old shares the home still needs.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub keep: BTreeSet<KeyId>,
     /// The home opened the other keys with the new shares. Required without redundancy.
     pub opened: bool,
@@ -268,6 +285,7 @@ pub struct RetireRequest {
 pub struct Holding {
     pub origin: Origin,
     /// Generation, policy and commitment, oldest first.
+    #[serde(with = "AtMost::<GENERATIONS_MAX>")]
     pub shares: Vec<(Generation, PolicyId, [u8; 32])>,
 }
 
@@ -275,9 +293,8 @@ pub struct Holding {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holdings {
     /// One for each key, in order.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub keys: Vec<Option<Holding>>,
-    /// The canonical form of their policies.
-    pub policies: Vec<Vec<u8>>,
 }
 
 /// A custodian's answer after it has stored the new shares of a batch.
@@ -285,6 +302,7 @@ pub struct Holdings {
 pub struct StoredBatch {
     pub confirmation: Signed<Confirmation>,
     /// The commitment to each new share, in order.
+    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
     pub commitments: Vec<[u8; 32]>,
 }
 
@@ -308,20 +326,27 @@ pub enum MoveRefusal {
     #[error("the dealers cannot be checked against each other; old shares stay until a first read")]
     NoRedundancy,
     #[error("it refuses {} keys of the batch", .0.len())]
-    Keys(BTreeMap<KeyId, KeyRefusal>),
+    Keys(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] BTreeMap<KeyId, KeyRefusal>),
     #[error("invalid batch: {0}")]
-    Invalid(String),
+    Invalid(#[serde(with = "FreeText")] String),
     /// `custodians` are those that did not deal, and those that are declared lost already.
     #[error(
         "no spare dealer; if the shares of the other custodians are lost, its officers run `quorate officer propose … declare-lost --policy {policy} {}`",
         as_arguments(.custodians)
     )]
-    NotDeclaredLost { policy: PolicyId, custodians: BTreeSet<CustodianId> },
+    NotDeclaredLost {
+        policy: PolicyId,
+        #[serde(with = "AtMost::<NAMED_MAX>")]
+        custodians: BTreeSet<CustodianId>,
+    },
     #[error(
         "its officers have decided, but the decision waits for cosignatures; missing: {}. {LOST_WITNESS_ADVICE}",
         as_arguments(.missing)
     )]
-    Uncosigned { missing: BTreeSet<CustodianId> },
+    Uncosigned {
+        #[serde(with = "AtMost::<NAMED_MAX>")]
+        missing: BTreeSet<CustodianId>,
+    },
 }
 
 /// The next step when a decision waits for cosignatures.
@@ -365,9 +390,9 @@ pub enum KeyRefusal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Lie {
     #[error("{} dealt wrong shares", suspects(.0))]
-    Dealer(BTreeSet<CustodianId>),
+    Dealer(#[serde(with = "AtMost::<NAMED_MAX>")] BTreeSet<CustodianId>),
     #[error("{} signed a wrong check of the new shares", suspects(.0))]
-    Receiver(BTreeSet<CustodianId>),
+    Receiver(#[serde(with = "AtMost::<NAMED_MAX>")] BTreeSet<CustodianId>),
 }
 
 fn suspects(set: &BTreeSet<CustodianId>) -> String {

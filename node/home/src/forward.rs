@@ -65,6 +65,7 @@ quorate_protocol::requests! {
     /// A request about the memory of one node, which need not lead.
     #[derive(Serialize, Deserialize)]
     pub enum NodeRequest, typed in to_node, handled as NodeCall;
+    unbounded within "a home";
     /// A node's reply.
     #[derive(Serialize, Deserialize)]
     pub enum NodeReply {}

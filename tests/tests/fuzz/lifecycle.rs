@@ -62,10 +62,7 @@ fn messages() -> (Vec<ReshareRequest>, Vec<ReshareReply>) {
     let retirement = Retirement { entry: 9, time_ms: 2, kept: [(KEY, KeyRefusal::Held)].into() };
     let holding = Holding { origin: key.origin, shares: vec![(7, policy().id(), [8; 32])] };
     let replies = vec![
-        ReshareReply::Holdings(Holdings {
-            keys: vec![Some(holding), None],
-            policies: vec![canonical.clone()],
-        }),
+        ReshareReply::Holdings(Holdings { keys: vec![Some(holding), None] }),
         ReshareReply::Dealt(dealt[0].clone()),
         ReshareReply::Checked(checks[0].clone()),
         ReshareReply::Stored(StoredBatch {

@@ -1,8 +1,10 @@
 //! The state of an account: its devices, authorities and pending recovery.
 
-use super::statement::AccountChange;
+use super::statement::{AccountChange, CHANGE_ITEMS_MAX};
 use crate::chain::{STATEMENT_AHEAD_MS_MAX, Tip};
+use crate::envelope::PAYLOAD_BYTES_MAX;
 use crate::standing::DeviceStanding;
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{AccountId, AuthorityId, DeviceId, PublicKey, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +52,7 @@ pub struct Recovery {
     /// Fixed at the start, so that changing the setting cannot shorten a pending recovery.
     pub ready_ms: WallMs,
     /// The issuers of the logins on which authorities relied.
+    #[serde(with = "AtMost::<CHANGE_ITEMS_MAX, AtMost<PAYLOAD_BYTES_MAX>>")]
     pub providers: BTreeMap<AuthorityId, String>,
 }
 
@@ -81,9 +84,12 @@ pub fn absence_ms(months: u8) -> u64 {
 pub struct AccountState {
     pub account: AccountId,
     pub tip: Tip,
+    #[serde(with = "AtMost::<CHANGE_ITEMS_MAX>")]
     pub authorities: BTreeSet<AuthorityId>,
     /// Unrevoked devices, including expired ones.
+    #[serde(with = "AtMost::<{ AccountState::ITEMS_MAX }>")]
     pub devices: BTreeMap<DeviceId, DeviceRecord>,
+    #[serde(with = "AtMost::<{ AccountState::ITEMS_MAX }>")]
     pub revoked: BTreeMap<DeviceId, RevokedDevice>,
     /// The public key of the account secret, where one is set.
     pub secret: Option<PublicKey>,
@@ -98,10 +104,16 @@ pub struct AccountState {
     /// Whether its owner has restricted the use of its data to reading and writing.
     pub restricted: bool,
     /// Empty if the account never forked.
+    #[serde(with = "AtMost::<{ AccountState::ITEMS_MAX }>")]
     pub fork: Vec<ForkedStatement>,
 }
 
 impl AccountState {
+    /// Bound for devices and forked statements.
+    ///
+    /// No stored history reaches it, because each of them takes over 64 bytes there.
+    const ITEMS_MAX: usize = quorate_core::types::codec::DECODE_BYTES_MAX / 64;
+
     /// Returns the statements of a fork that is not settled.
     pub fn disputed(&self) -> impl Iterator<Item = &ForkedStatement> {
         self.fork.iter().filter(|s| s.status == ForkStatus::Disputed)

@@ -1,12 +1,16 @@
 //! Payloads of account statements.
 
-use crate::envelope::Envelope;
+use crate::envelope::{Envelope, PAYLOAD_BYTES_MAX};
 use quorate_core::crypto::labels;
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, DeviceId, HomeId, Nonce, PublicKey, StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Bound for the lists of an [`AccountChange`]. The rules allow fewer, and explain their refusal.
+pub(super) const CHANGE_ITEMS_MAX: usize = 1024;
 
 pub fn device_id(public: &PublicKey) -> DeviceId {
     DeviceId(blake3::derive_key(labels::DEVICE_ID, &public.0))
@@ -77,6 +81,7 @@ pub enum AccountChange {
         public: PublicKey,
         /// For each authority that relies on a login: the issuer of that login.
         #[serde(default)]
+        #[serde(with = "AtMost::<CHANGE_ITEMS_MAX, AtMost<PAYLOAD_BYTES_MAX>>")]
         providers: BTreeMap<AuthorityId, String>,
     },
     /// Cancels a pending recovery. Signed by any live device.
@@ -87,7 +92,10 @@ pub enum AccountChange {
     SetSecret { public: Option<PublicKey> },
     /// Replaces the set. Signed by a live device, one old authority and every new one, and by the
     /// recovery code if it removes an authority.
-    SetAuthorities { authorities: BTreeSet<AuthorityId> },
+    SetAuthorities {
+        #[serde(with = "AtMost::<CHANGE_ITEMS_MAX>")]
+        authorities: BTreeSet<AuthorityId>,
+    },
     /// Permanent. Signed by a live device, an authority, and the account secret if set.
     Close,
     /// Sets after how long an absence the account closes. Signed like `Close`.
@@ -101,6 +109,7 @@ pub enum AccountChange {
         code: PublicKey,
         next_code: PublicKey,
         /// Devices that are revoked in the same step, so that they cannot revoke the new one.
+        #[serde(with = "AtMost::<CHANGE_ITEMS_MAX>")]
         revoke: BTreeSet<DeviceId>,
     },
     /// Starts the wait for a `SetCode` without the present code.

@@ -3,7 +3,7 @@
 //! Every refusal comes from the checks, which write nothing, so a revision is never half in effect.
 
 use super::decisions::{ActionResult, impossible};
-use super::trust::{APPROVED_MAX, check_entity, require, shares_a_key};
+use super::trust::{check_entity, require, shares_a_key};
 use super::{Draft, Run};
 use crate::command::trust::CUSTODIANS_MAX;
 use crate::state::charter::charter;
@@ -22,6 +22,7 @@ use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
+use quorate_protocol::limits::APPROVED_MAX;
 use std::collections::BTreeSet;
 
 const MERGE: &str = "if other companies have accepted the other branch, ask a home for a revision that follows both: `quorate setup revise --merge CHARTER`";

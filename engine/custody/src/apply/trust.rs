@@ -22,10 +22,8 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, HomeId, PublicKey};
 use quorate_log::Event;
 use quorate_protocol::code::StatementCode;
+use quorate_protocol::limits::APPROVED_MAX;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Most approved homes, and most approved authorities.
-pub(super) const APPROVED_MAX: usize = 64;
 
 pub(super) fn require(condition: bool, otherwise: impl std::fmt::Display) -> ActionResult<()> {
     if condition { Ok(()) } else { Err(impossible(otherwise)) }

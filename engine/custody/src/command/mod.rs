@@ -6,11 +6,10 @@ pub(crate) mod reply;
 mod shares;
 pub(crate) mod trust;
 
-/// The feed of freezes must fit into one peer message. Beyond this, freeze everything.
-pub const FREEZES_MAX: usize = 65_536;
 /// Chats that one person can have frozen at a time. Each needs a thaw of its own by officers.
 pub const FREEZES_PER_PERSON_MAX: usize = 64;
 
+pub use quorate_protocol::limits::{FREEZES_MAX, VOTERS_MAX};
 pub use {keys::*, log::*, shares::*};
 
 use crate::command::trust::{CUSTODIANS_MAX, RecoverOfficers, Unapproved};
@@ -29,6 +28,7 @@ use quorate_log::{EntryRandomness, Operator};
 use quorate_protocol::api::audit::AUDIT_NOTE_BYTES_MAX;
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DUE_KEYS_MAX, HandedStatement};
 use quorate_protocol::erasure::EraseCause;
+use quorate_protocol::limits::{COSIGNED_BYTES_MAX, PROGRAM_VERSION_BYTES_MAX};
 use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX, KeyRef};
 use quorate_protocol::takeover::{ClusterId, SignedTakeover};
 use rand_core::CryptoRng;
@@ -39,14 +39,10 @@ const PROPOSAL_VERSION: u8 = 1;
 pub const COMMANDS_PER_PROPOSAL_MAX: usize = 256;
 pub const REASON_BYTES_MAX: usize = 1024;
 pub const OPERATOR_NAME_BYTES_MAX: usize = 128;
-pub const VOTERS_MAX: usize = 64;
-/// Limit for a checkpoint with all its cosignatures.
-const COSIGNED_BYTES_MAX: usize = 32 << 10;
 /// Limit for the entries of one [`ArchiveStep::RestoreRows`]. The largest entry is much smaller.
 pub const RESTORE_BYTES_MAX: usize = 512 << 10;
 const URL_BYTES_MAX: usize = 400;
 const WITNESSES_MAX: usize = 64;
-const PROGRAM_VERSION_BYTES_MAX: usize = 64;
 
 /// One raft entry: a batch of commands with one timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -480,8 +476,10 @@ fn moved(c: &Move) -> Result<(), String> {
 fn enveloped(e: &Envelope) -> Result<(), String> {
     at_most("bytes of statement", e.payload.len(), PAYLOAD_BYTES_MAX)?;
     at_most("signatures", e.signatures.len(), SIGNATURES_MAX)?;
-    let longest = e.signatures.iter().map(|s| s.key.len() + s.signature.len()).max();
-    fewer("bytes in a signature", longest.unwrap_or(0), 2 * (PUBLIC_LEN + SIGNATURE_LEN) + 1)
+    e.signatures.iter().try_for_each(|s| {
+        fewer("bytes in a key", s.key.len(), 2 * PUBLIC_LEN + 1)?;
+        fewer("bytes in a signature", s.signature.len(), 2 * SIGNATURE_LEN + 1)
+    })
 }
 
 fn named(operator: &Operator) -> Result<(), String> {

@@ -16,12 +16,12 @@ use quorate_core::types::codec::DECODE_BYTES_MAX;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeploymentId, HomeId, StatementHash, WallMs};
 use quorate_log::Log;
+use quorate_protocol::limits::{CHANGES_PER_FEED_MAX, STATEMENTS_PER_REPLY_MAX};
 use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, ChainChanges};
 use std::collections::BTreeMap;
 
 /// The feed can name the changes of this many of the newest log entries.
 pub(crate) const ANNOUNCED_ENTRIES: u64 = 1 << 20;
-const CHANGES_PER_FEED_MAX: usize = 4_096;
 // Limits for the row of an account's history. Each leaves room for the more urgent changes.
 const HISTORY_BYTES_MAX: usize = 6 << 20;
 const HISTORY_WITH_RECOVERY_BYTES_MAX: usize = 7 << 20;
@@ -170,7 +170,7 @@ pub fn account_branch(
         let envelope = link_at(kv, &history.account, positions[&hash])?.envelope;
         let signatures = envelope.signatures.iter().map(|s| s.key.len() + s.signature.len());
         bytes += envelope.payload.len() + signatures.sum::<usize>();
-        if bytes > STATEMENTS_BYTES_MAX {
+        if bytes > STATEMENTS_BYTES_MAX || out.len() == STATEMENTS_PER_REPLY_MAX {
             break;
         }
         out.push(envelope);

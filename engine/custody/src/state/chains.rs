@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 /// Limit for one read of statements. The first statement is returned whatever its size.
 pub const STATEMENTS_BYTES_MAX: usize = 1 << 20;
 const STATEMENTS_MAX: usize = 1024;
+const _: () = assert!(STATEMENTS_MAX <= quorate_protocol::limits::STATEMENTS_PER_REPLY_MAX);
 const FORKS_READ_MAX: usize = 4096;
 
 /// The tip of a chain at this custodian.

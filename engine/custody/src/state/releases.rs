@@ -13,11 +13,10 @@ use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, HomeId};
 use quorate_log::archive::{ArchivedEntry, EntryMetadata, is_archived};
 use quorate_log::{DisclosedField, DisclosedKind, Entry, EntryKind, KeyOutcome, PREVIOUS};
+use quorate_protocol::limits::RELEASES_PER_PAGE;
 use quorate_protocol::releases::{KeyRelease, KeyReleases};
 use std::collections::BTreeMap;
 
-/// The entries that are read for one page.
-pub const RELEASES_PER_PAGE: usize = 64;
 /// Limit for the links that are followed to remove an erased entry from its list.
 const LINKS_FOLLOWED_MAX: usize = 4_096;
 

@@ -10,7 +10,9 @@ use quorate_authz::identity::AccountState;
 use quorate_authz::membership::ChatSummary;
 use quorate_authz::officers::{Action, ApprovedCustodian, DocumentHash, OrderScope, ProposalId};
 use quorate_authz::standing::Role;
+use quorate_core::policy::POLICY_BYTES_MAX;
 use quorate_core::sharing::reshare::Origin;
+use quorate_core::types::bound::{AtMost, ByteString};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, DeviceId, EpochNo,
@@ -19,6 +21,7 @@ use quorate_core::types::{
 use quorate_log::publish::SeenCheckpoint;
 use quorate_log::{Hash, Operator};
 use quorate_protocol::backup::DeletionCursor;
+use quorate_protocol::limits::FREEZES_MAX;
 use quorate_protocol::peer::{FreezeScope, SealingKeyStatement};
 use quorate_protocol::reshare::Generation;
 use serde::{Deserialize, Serialize};
@@ -463,8 +466,10 @@ quorate_core::key_part! { struct PeriodKey { chat, statement } }
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreezeReport {
     /// Its approved policies, in canonical form.
+    #[serde(with = "AtMost::<{ super::view::LIST_MAX }, ByteString<POLICY_BYTES_MAX>>")]
     pub policies: Vec<Vec<u8>>,
     /// Without inherited freezes, which would otherwise keep each other in force.
+    #[serde(with = "AtMost::<FREEZES_MAX>")]
     pub scopes: BTreeSet<FreezeScope>,
 }
 

@@ -10,12 +10,12 @@ use super::retention::{
 };
 use super::rows::{
     AcceptedErasure, AccountRow, ArchiveRow, AuditedRow, Cancellation, CharterRow, ChatRow,
-    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles,
-    FreezeKind, FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow,
-    KeptDeletionKey, LastRelease, LinkRow, LossDeclaration, LossReport, LostRow, MandateRow,
-    MembershipPeriod, MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow,
-    RequestKey, RequestRow, SetBackRow, ShareRow, StorageRow, SweepRow, Tombstone, UnloggedRow,
-    VersionRow, WaitingRow, Withdrawals, WitnessedRow,
+    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles, FreezeKind,
+    FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow, KeptDeletionKey, LastRelease,
+    LinkRow, LossDeclaration, LossReport, LostRow, MandateRow, MembershipPeriod, MoveApproval,
+    PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestKey, RequestRow, SetBackRow,
+    ShareRow, StorageRow, SweepRow, Tombstone, UnloggedRow, VersionRow, WaitingRow, Withdrawals,
+    WitnessedRow,
 };
 use crate::command::Move;
 use quorate_authz::auditor::Auditor;

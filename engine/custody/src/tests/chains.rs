@@ -497,8 +497,7 @@ fn without_a_deployment_no_statement_counts() {
         payload: "x".repeat(quorate_authz::envelope::PAYLOAD_BYTES_MAX + 1),
         ..founded(1)
     };
-    let effect = b.effect(of_account(over, Source::Client));
-    assert!(matches!(effect, Effect::Refused { reason, .. } if reason.starts_with("over a limit")));
+    assert!(exceeds_a_bound(&of_account(over, Source::Client)));
 }
 
 #[test]
@@ -574,10 +573,10 @@ fn an_account_stops_growing_before_its_row_becomes_unreadable() {
         let providers = [(AuthorityId::new("bank").unwrap(), "x".to_owned())].into();
         let begin = AccountChange::RecoverBegin { public: public(3), providers };
         w.b.effect(of_account(w.account_next(begin, &[100, 102, 3]), Source::Client));
-        // The row has the provider twice: in the statement, and in the state.
-        let provider = "x".repeat((mebibytes << 20) / 2);
+        // The row has the providers twice: in the statement, and in the state.
+        let providers = (0..32 * mebibytes).map(|n| (format!("a{n}"), "x".repeat(16 << 10)));
         edit_history(&mut w, |json| {
-            json["links"][1]["change"]["recover_begin"]["providers"]["bank"] = provider.into();
+            json["links"][1]["change"]["recover_begin"]["providers"] = providers.collect();
         });
         let changes = [
             AccountChange::SetRestricted { restricted: true },

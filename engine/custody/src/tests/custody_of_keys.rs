@@ -74,7 +74,7 @@ fn what_a_node_runs_stands_in_the_log_until_it_votes_no_more() {
         rows.iter().map(|(node, row)| (*node, row.run)).collect()
     };
     assert_eq!(runs(&b), [(1, 5), (2, 7)], "the newest start of each");
-    assert!(matches!(b.effect(started(1, 8, &"x".repeat(65))), Effect::Refused { .. }));
+    assert!(exceeds_a_bound(&started(1, 8, &"x".repeat(65))));
     b.effect(voters(&[1, 3]));
     assert_eq!(runs(&b), [(1, 5)]);
 }

@@ -54,6 +54,13 @@ const CA: [u8; 32] = [0xca; 32];
 /// Table of test overrides for devices and members.
 const SAID: u8 = 0x7e;
 
+/// Whether no leader proposes the command, and no node would decode it.
+fn exceeds_a_bound(command: &Command) -> bool {
+    use quorate_core::types::codec::{decode, encode};
+    command.within_limits().is_err()
+        && decode::<Command>("command", 1, &encode(1, command)).is_err()
+}
+
 fn machine(name: &str, identity: [u8; 32]) -> Custody {
     Custody::new(custodian(name), identity).serving(DEPLOYMENT).with_standings(Arc::new(Said))
 }

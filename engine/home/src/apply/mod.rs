@@ -39,8 +39,6 @@ use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::table::TableId;
 use quorate_protocol::peer::SealSession;
 
-/// An X-Wing encapsulation has 1,120 bytes.
-const ENCAPSULATED_BYTES_MAX: usize = 4096;
 /// At this interval of log indexes, any command also deletes some expired rows.
 const SWEEP_EVERY: u64 = 16;
 /// Rows of each kind that such a command deletes.
@@ -152,9 +150,6 @@ fn seal_sessions(cx: &mut Context<'_>, sessions: Vec<SealSession>) -> KvResult<R
     }
     let mut fresh = Vec::new();
     for session in sessions {
-        if session.encapsulated.len() > ENCAPSULATED_BYTES_MAX {
-            return Ok(Reply::invalid("an encapsulation is too long"));
-        }
         if session.expires_ms <= cx.now {
             return Ok(Reply::invalid(format!("{}'s sealing key has expired", session.custodian)));
         }

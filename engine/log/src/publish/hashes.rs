@@ -5,13 +5,17 @@
 
 use crate::merkle::Hash;
 use crate::proof::{NodeSource, ProofError, inclusion_proof, verify_inclusion};
+use quorate_core::types::bound::AtMost;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+/// Enough for 256 entries of any log.
+const HASHES_MAX: usize = 256 * 64;
+
 /// Roots of perfect subtrees, by level (0 for leaves) and index.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PathHashes(pub BTreeMap<(u8, u64), Hash>);
+pub struct PathHashes(#[serde(with = "AtMost::<HASHES_MAX>")] pub BTreeMap<(u8, u64), Hash>);
 
 impl NodeSource for PathHashes {
     fn node(&self, level: u8, index: u64) -> Result<Hash, ProofError> {

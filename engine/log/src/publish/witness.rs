@@ -15,6 +15,7 @@ use crate::proof::verify_consistency;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::bound::FreeText;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -38,7 +39,7 @@ pub struct Submission {
 pub enum WitnessRefusal {
     /// Status 400.
     #[error("not a request for a cosignature: {0}")]
-    Form(String),
+    Form(#[serde(with = "FreeText")] String),
     /// Status 400.
     #[error("the old size {old} is above the checkpoint's {size}: a log does not shrink")]
     Shrunk { old: u64, size: u64 },
@@ -56,7 +57,7 @@ pub enum WitnessRefusal {
     TwoRoots { size: u64 },
     /// Status 422.
     #[error("inconsistent with the checkpoint recorded here: {0}")]
-    Proof(String),
+    Proof(#[serde(with = "FreeText")] String),
 }
 
 /// The newest checkpoint of a log that a witness has recorded.

@@ -1,6 +1,8 @@
 //! Moving shares to other custodians, on a home's operator plane.
 
 use super::operator::OPERATOR_BODY_BYTES_MAX;
+use quorate_core::policy::POLICY_CUSTODIANS_MAX;
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{CustodianId, PolicyId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -29,6 +31,7 @@ pub struct MoveRequest {
     /// Custodians that take no part, and that the move does not wait for, besides the charter's.
     #[serde(default)]
     #[schema(value_type = BTreeSet<String>)]
+    #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
     pub lost: BTreeSet<CustodianId>,
     #[serde(default)]
     pub lower_fault_tolerance: bool,

@@ -2,8 +2,10 @@
 
 use crate::api::schema;
 use crate::peer::SignedTip;
-use quorate_authz::envelope::{Envelope, Signature};
+use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX, Signature};
 use quorate_authz::identity::{AccountState, DeviceRecord, ForkStatus, ForkedStatement};
+use quorate_core::crypto::sign::{PUBLIC_LEN, SIGNATURE_LEN};
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{AccountId, DeviceId};
 use quorate_log::LoggedName;
 use serde::{Deserialize, Serialize};
@@ -17,8 +19,10 @@ pub const REGISTRY_BODY_BYTES_MAX: usize = 32 << 10;
 #[serde(deny_unknown_fields)]
 pub struct Statement {
     /// The exact JSON text that was signed.
+    #[serde(with = "AtMost::<PAYLOAD_BYTES_MAX>")]
     pub payload: String,
     /// At most one for each key.
+    #[serde(with = "AtMost::<SIGNATURES_MAX>")]
     pub signatures: Vec<StatementSignature>,
 }
 
@@ -28,9 +32,11 @@ pub struct Statement {
 pub struct StatementSignature {
     /// Ed25519 public key, 64 hex characters.
     #[schema(value_type = schema::Hex32)]
+    #[serde(with = "AtMost::<{ 2 * PUBLIC_LEN }>")]
     pub key: String,
     /// Ed25519 signature, 128 hex characters.
     #[schema(value_type = schema::HexSignature)]
+    #[serde(with = "AtMost::<{ 2 * SIGNATURE_LEN }>")]
     pub signature: String,
 }
 

@@ -35,6 +35,7 @@ quorate_protocol::requests! {
     /// A request to another node of this custodian.
     #[derive(Serialize, Deserialize)]
     pub enum NodeRequest, typed in to_node, handled as NodeCall;
+    unbounded within "a custodian";
     /// A node's reply. It travels inside a `Result`, whose error is the reason for a failure.
     #[derive(Serialize, Deserialize)]
     pub enum NodeReply {}

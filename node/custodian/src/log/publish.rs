@@ -5,7 +5,7 @@
 //! publishes a smaller tree.
 
 use crate::consensus::submit::Replica;
-use crate::consensus::{RequestResult, busy, invalid};
+use crate::consensus::{RequestResult, busy};
 use crate::log::archive::{Archive, ArchiveError, Leaves};
 use crate::signing::Signing;
 use crate::trust::approved::Trust;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, HomeId};
-use quorate_custody::{RELEASES_PER_PAGE, account_releases, bundle_files};
+use quorate_custody::{account_releases, bundle_files};
 use quorate_http::audit::{AuditError, AuditResult};
 use quorate_log::archive::{
     ArchivedEntry, BUNDLE_ENTRIES, BundleFiles, WithLeaves, bundle_range, lacks_leaves,
@@ -24,7 +24,8 @@ use quorate_log::publish::{
 };
 use quorate_log::{Log, NodeRows, disclosed_fields, entry_bytes};
 use quorate_platform::panics;
-use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, LogProof};
+use quorate_protocol::limits::RELEASES_PER_PAGE;
+use quorate_protocol::peer::LogProof;
 use quorate_protocol::releases::KeyReleases;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -159,10 +160,6 @@ impl Publisher {
 
     /// Proves the inclusion of `entries` in the newest cosigned checkpoint.
     pub(crate) async fn log_proof(&self, entries: Vec<u64>) -> RequestResult<Option<LogProof>> {
-        if entries.len() > KEYS_PER_REQUEST_MAX {
-            let n = entries.len();
-            return Err(invalid(format!("{n} entries, at most {KEYS_PER_REQUEST_MAX} per proof")));
-        }
         let alone = self.trust.directory.custodians().is_empty();
         let plain = alone.then(|| self.publish()).transpose()?;
         let mut leaves = Leaves::new();

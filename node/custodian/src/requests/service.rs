@@ -139,9 +139,15 @@ impl HomeService {
         is_drill: bool,
         body: Bytes,
     ) -> Result<Answer, ServiceError> {
-        let request = codec::decode("request to a custodian", PROTOCOL_VERSION, &body)
-            .map_err(|e| ServiceError::Invalid(e.to_string()))?;
-        let (reply, leaving) = self.answer_held(&from, is_drill, request).await;
+        let (reply, leaving) =
+            match codec::decode("request to a custodian", PROTOCOL_VERSION, &body) {
+                Ok(request) => self.answer_held(&from, is_drill, request).await,
+                // Another node may know this version, so the home tries again.
+                Err(e @ codec::CodecError::Version { .. }) => {
+                    return Err(ServiceError::Invalid(e.to_string()));
+                }
+                Err(e) => (self.error_reply(invalid(e).into()), None),
+            };
         Ok(Answer {
             body: codec::encode(PROTOCOL_VERSION, &reply),
             departing: leaving.map(ReleaseGuard::departing),

@@ -28,8 +28,7 @@ use quorate_log::EntryRef;
 use quorate_protocol::api::registry::{Account, AccountTip};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{
-    CHATS_PER_LOOKUP_MAX, ChainReply, ChainRequest, LookupReply, LookupRequest, SignedTip,
-    StatementRefused,
+    ChainReply, ChainRequest, LookupReply, LookupRequest, SignedTip, StatementRefused,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -361,10 +360,6 @@ impl Chains {
 
     /// Returns the status of a device, and of its account in the given chats.
     pub(crate) async fn lookup(&self, r: &LookupRequest) -> RequestResult<LookupReply> {
-        if r.chats.len() > CHATS_PER_LOOKUP_MAX {
-            let n = r.chats.len();
-            return Err(invalid(format!("{n} chats, a lookup has at most {CHATS_PER_LOOKUP_MAX}")));
-        }
         self.replica.consensus.read_index().await?;
         if let Some(statement) = r.reserve {
             self.reservations.reserve(&r.home, r.account, statement)?;

@@ -41,8 +41,6 @@ pub const EXCHANGE_EVERY: Duration = Duration::from_secs(2);
 const WANTED_MS: u64 = 25;
 /// The timeout for all of one peer's tips in a round.
 const TIPS_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Tips per reply.
-pub(crate) const TIPS_MAX: usize = 256;
 /// Replies per peer and round.
 const PAGES_MAX: usize = 64;
 /// Statements per chain and round.
@@ -268,13 +266,12 @@ impl Exchange {
         let (mut since, mut leader) = self.at.lock().get(&other.id).copied().unwrap_or_default();
         for _ in 0..PAGES_MAX {
             let ask = to_peer::Changed { since };
-            let Ok(Some(mut page)) =
+            let Ok(Some(page)) =
                 tokio::time::timeout_at(until, self.trust.ask_leader(other, &mut leader, ask))
                     .await
             else {
                 break;
             };
-            page.truncate(TIPS_MAX);
             // Also stop if the peer's log went backwards, or this would not make progress.
             let Some(last) = page.last().filter(|tip| tip.entry >= since) else { break };
             since = last.entry.saturating_add(1);

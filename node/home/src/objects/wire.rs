@@ -35,6 +35,7 @@ quorate_protocol::requests! {
     /// A request about chunks to another node of this home.
     #[derive(Serialize, Deserialize)]
     pub enum ChunkRequest, typed in about_chunk, handled as ChunkCall;
+    unbounded within "a home";
     /// A node's reply about chunks.
     #[derive(Serialize, Deserialize)]
     pub enum ChunkReply {}

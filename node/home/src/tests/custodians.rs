@@ -52,6 +52,10 @@ pub struct Faults {
     pub clock_ahead_ms: u64,
     /// The rollback that feeds report. Only peer custodians can detect a real one.
     pub rolled_back_ms: u64,
+    /// Adds this many policies to each attestation, and signs it.
+    pub pads_attestations: usize,
+    /// The number of attestations so far.
+    pub attestations: u64,
     /// Refuses every statement of a chat with this code, without passing it on.
     pub refuses: Option<&'static str>,
     /// Number of upcoming mandate releases that lose their reply.
@@ -216,6 +220,8 @@ impl TestCustodian {
                 for outcome in outcomes {
                     // A real purge takes days, because the sealing key must expire first.
                     if let EraseOutcome::Destroyed(a) = outcome {
+                        a.earlier.extend(vec![policy().id(); faults.pads_attestations]);
+                        faults.attestations += 1;
                         *a = Attestation { purged: true, ..a.clone() }.sign(&DEPLOYMENT, key);
                     }
                 }

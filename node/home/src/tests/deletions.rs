@@ -100,6 +100,19 @@ async fn the_old_key_leaves_the_lease_then_waits_for_all_voters_and_is_erased_ag
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signed_attestation_that_is_too_large_is_not_stored() {
+    let (w, chat) = written().await;
+    let d = of_messages(chat, &[2]);
+    w.net.get("ch").faults().pads_attestations = quorate_protocol::reshare::GENERATIONS_MAX + 1;
+    submit(&w, &d, true).await.unwrap();
+    until("ch is asked again", WAIT_MS, || w.net.get("ch").faults().attestations > 1).await;
+    let shown = wait_for(&w, &d, |shown| shown.keys[0].remaining().len() <= 1).await;
+    assert_eq!(shown.keys[0].shares[&id("ch")], ShareStatus::Pending);
+    w.net.get("ch").faults().pads_attestations -= 1;
+    wait_for(&w, &d, |shown| shown.keys[0].remaining().is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_uses_the_mandate_and_asks_again_after_a_lost_answer() {
     let (w, chat) = written().await;
     w.drop_leases();

@@ -5,14 +5,13 @@ use super::link::{self, Dialer, Link, Outgoing, Ticket};
 use super::{CallError, NodeGuard, PeerIdentity, PeerTarget, RefusedCertificate, ServiceId};
 use parking_lot::{Mutex, RwLock};
 use quorate_deployment::pki::{CertSource, TrustStore};
+use quorate_protocol::limits::ADDRESS_BYTES_MAX;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
 
 /// Maximum number of addresses learned from peers.
 const LEARNED_MAX: usize = 256;
-/// Enough for a DNS name and a port.
-const ADDRESS_BYTES_MAX: usize = 260;
 
 #[derive(Clone, Copy, Debug)]
 pub struct PeerClientOptions {

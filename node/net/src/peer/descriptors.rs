@@ -14,6 +14,7 @@ use crate::workers::{Next, Step, WorkResult, Worker, Workers};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{NodeId, codec};
 use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_platform::join_few;
@@ -52,6 +53,7 @@ pub struct DescriptorNews {
     /// The revision of each descriptor that the sender trusts.
     pub revisions: BTreeMap<String, u64>,
     /// Unverified JSON.
+    #[serde(with = "AtMost::<DESCRIPTORS_MAX>")]
     pub descriptors: Vec<String>,
 }
 
@@ -73,11 +75,7 @@ impl DescriptorNews {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(format!("more than {MESSAGE_BYTES_MAX} bytes"));
         }
-        let news: Self = codec::decode("descriptors", FORMAT, bytes).map_err(|e| e.to_string())?;
-        if news.descriptors.len() > DESCRIPTORS_MAX {
-            return Err(format!("more than {DESCRIPTORS_MAX} descriptors"));
-        }
-        Ok(news)
+        codec::decode("descriptors", FORMAT, bytes).map_err(|e| e.to_string())
     }
 
     /// Stores the valid updates, and returns the answer to this message.

@@ -23,6 +23,7 @@ pub use server::{PeerServer, ServerOptions};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use quorate_core::types::NodeId;
+use quorate_core::types::bound::FreeText;
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::CertIdentity;
 use serde::{Deserialize, Serialize};
@@ -108,19 +109,19 @@ pub type PeerTarget = PeerIdentity;
 pub enum ServiceError {
     /// Too many requests of this service in flight from this peer; nothing was done.
     #[error("busy: {0}")]
-    Busy(String),
+    Busy(#[serde(with = "FreeText")] String),
     /// The peer's role or cluster may not use this service; nothing was done.
     #[error("forbidden: {0}")]
-    Forbidden(String),
+    Forbidden(#[serde(with = "FreeText")] String),
     /// No such service here (another version, or still starting); nothing was done.
     #[error("no service {0} here")]
     NoService(ServiceId),
     /// The request cannot be decoded or breaks a limit; nothing was done.
     #[error("invalid request: {0}")]
-    Invalid(String),
+    Invalid(#[serde(with = "FreeText")] String),
     /// The service failed, and the outcome is unknown.
     #[error("failed: {0}")]
-    Failed(String),
+    Failed(#[serde(with = "FreeText")] String),
 }
 
 impl ServiceError {

@@ -18,6 +18,7 @@ quorate_protocol::requests! {
     /// A request to another node of this cluster.
     #[derive(Serialize, Deserialize)]
     pub enum Message, typed in to_member, handled as RaftCall;
+    unbounded within "a raft group";
     /// A node's reply.
     #[derive(Debug, Serialize, Deserialize)]
     pub enum Answer {

@@ -13,6 +13,7 @@ use quorate_authz::officers::Action;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, HomeId, PolicyId, WallMs};
+use quorate_protocol::limits::UNFINISHED_MOVES_MAX;
 use quorate_protocol::peer::KeyRef;
 use quorate_protocol::reshare::{
     Batch, GENERATIONS_MAX, Generation, Holding, Holdings, KeyRefusal, MoveRefusal, MovedKey,
@@ -243,6 +244,11 @@ impl Route {
     ) -> Result<Vec<ShareRow>, MoveError> {
         self.each_key(kv, batch, now_ms, |key, held| {
             let Held::Share(row) = held else { return Err(KeyRefusal::NotHeld) };
+            // An attestation has to list all targets.
+            let is_full = row.dealt_into.len() >= UNFINISHED_MOVES_MAX;
+            if is_full && self.from != self.to && !row.dealt_into.contains_key(&self.to.id()) {
+                return Err(KeyRefusal::Conflict);
+            }
             let named = |r: &ShareRow| (r.generation, r.policy) == (key.generation, self.from.id());
             row.generations().find(named).ok_or(KeyRefusal::NotHeld)
         })
@@ -332,11 +338,5 @@ pub fn holdings(kv: &dyn KvRead, home: &HomeId, asked: &[KeyRef]) -> Result<Hold
             _ => None,
         })
     };
-    let keys = asked.iter().map(holding).collect::<Result<Vec<_>, KvError>>()?;
-    let ids: BTreeSet<_> = keys.iter().flatten().flat_map(|h| &h.shares).map(|s| s.1).collect();
-    let mut policies = Vec::new();
-    for id in &ids {
-        policies.extend(view::approved_policy(kv, id)?.map(|row| row.canonical));
-    }
-    Ok(Holdings { keys, policies })
+    Ok(Holdings { keys: asked.iter().map(holding).collect::<Result<_, KvError>>()? })
 }

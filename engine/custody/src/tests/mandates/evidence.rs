@@ -154,7 +154,7 @@ fn no_evidence_works_as_a_credential_even_with_the_help_of_the_home() {
             Erase { cause: EraseCause::Statement(envelope), ..erase(&good(), 1, Some(2)) };
         if is_too_long {
             for command in [Command::MandateRelease(release), Command::Erase(erasure)] {
-                assert!(matches!(b.effect(command), Effect::Refused { .. }));
+                assert!(exceeds_a_bound(&command));
             }
             continue;
         }

@@ -3,6 +3,7 @@
 use super::*;
 use quorate_authz::budget::{MOVE_BUDGET, Spender};
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome};
+use quorate_protocol::limits::UNFINISHED_MOVES_MAX;
 
 #[test]
 fn keys_open_wherever_a_move_stops_and_the_next_attempt_cleans_up() {
@@ -255,6 +256,22 @@ fn a_dealer_attests_the_new_policy_until_the_move_is_confirmed() {
     let confirmations = s.stored(OLD, NEW);
     s.retire(OLD, &confirmations, false).unwrap();
     assert!(attested(&mut s, 'b').is_empty());
+}
+
+#[test]
+fn a_key_is_dealt_into_no_more_policies_than_an_attestation_can_list() {
+    let mut s = Scene::new();
+    let mut set_targets = |name, count: usize| {
+        let kv = &mut s.at(name).bench.kv;
+        let mut row = tables::SHARE.get(kv, key(1)).unwrap().unwrap();
+        row.dealt_into
+            .extend((0..count as u8).map(|n| (quorate_core::types::PolicyId([n; 32]), 1)));
+        tables::SHARE.put(kv, key(1), &row).unwrap();
+    };
+    set_targets('a', UNFINISHED_MOVES_MAX);
+    set_targets('b', UNFINISHED_MOVES_MAX - 1);
+    assert_eq!(s.deal("a"), refused_keys(&[1], KeyRefusal::Conflict));
+    assert!(s.deal("bb").is_ok(), "the last target fits, also when the request is repeated");
 }
 
 #[test]

@@ -9,6 +9,7 @@ use crate::api::registry;
 use crate::api::schema;
 use crate::code::ErrorCode;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
+use quorate_core::types::bound::AtMost;
 use quorate_core::types::{AccountId, ChatId, MessageId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -21,6 +22,7 @@ use utoipa::{IntoParams, ToSchema};
 pub struct Append {
     /// 1 to 256 messages, appended in this order, all or none.
     #[schema(min_items = 1, max_items = 256)]
+    #[serde(with = "AtMost::<MESSAGES_PER_CALL_MAX>")]
     pub messages: Vec<NewMessage>,
 }
 
