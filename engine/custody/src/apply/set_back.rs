@@ -16,7 +16,7 @@ use crate::state::tables;
 use quorate_authz::budget::HOUR_MS;
 use quorate_authz::officers::{Action, HOLD_MS, MOVE_MS, NODE_APPROVAL_MS, ProposalOutcome};
 use quorate_core::types::WallMs;
-use quorate_core::types::kv::KvError;
+use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::table::{Key, KeyPart, Table};
 use quorate_log::{EntryRandomness, Event, FIELDS_KEEP_MS, HexBytes};
 use quorate_protocol::erasure::ERASE_DELAY_MS;

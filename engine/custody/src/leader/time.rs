@@ -155,6 +155,7 @@ impl ConfirmedTime {
                 fits(now_ms) && (restricts || c.source == Source::Vouched)
             }
             Command::Officers(c) => is_urgent(kv, &c.statement)?,
+            Command::KeepDeletions(c) => c.only_cancels(),
             Command::KeyEvent(c) => c.what != KeyEventKind::Rotation,
             // A cosignature states a time.
             Command::Witness(_) => fault != WrongTime::Unconfirmed,

@@ -117,7 +117,7 @@ quorate_core::tables! {
         { about: About::Custodian,
           kept: for_ever("it outdates permissions that were signed before a rollback") };
     /// The latest time that officers set the log back to.
-    pub SET_BACK: Table<(), SetBackRow> = Table::new(0xe4, "time-set-back"),
+    pub SET_BACK: Table<(), SetBackRow> = Table::new(0xe4, "time-set-back").up_to(4 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
 
     // Shares

@@ -7,12 +7,11 @@
 
 use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;
-use crate::state::log::audits::{due_sweep, entry_time, fields_are_due, fields_kept_from};
+use crate::state::log::audits::{due_sweep, entry_time, fields_kept_from};
 use crate::state::retention::{Age, Expiry, Named, Retention};
 use crate::state::rows::SweepRow;
 use crate::state::tables;
-use quorate_core::types::kv::KvError;
-use quorate_core::types::kv::KvRead;
+use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, WallMs};
 use quorate_log::{DisclosedField, DisclosedKind, Event, FIELDS_KEEP_MS};
@@ -56,8 +55,10 @@ impl Run<'_> {
         // Pruned entries can be young, so the log must not claim that they expired.
         let mut expired = tables::FIELDS_KEPT.get(self.kv, ())?.unwrap_or(0);
         let (metadata, mut accounts) = (metadata_tables(), 0);
+        let is_due = (first < end && entry_time(self.kv, first)? + FIELDS_KEEP_MS <= now_ms)
+            || due_sweep(self.kv, now_ms)?.is_some();
         // While old rows are left, the entries stay due, so that the command is repeated.
-        let may_advance = fields_are_due(self.kv, now_ms)? && self.forget_oldest(now_ms)?;
+        let may_advance = is_due && self.forget_oldest(now_ms)?;
         while may_advance
             && next < end
             && accounts < ACCOUNTS_MAX

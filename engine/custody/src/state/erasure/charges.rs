@@ -77,6 +77,7 @@ impl HomeErasures {
         let fewest = self.lowest.split_off(&(max_ms / DAY_MS)).into_values().min();
         self.lowest.extend(fewest.map(|keys| (max_ms / DAY_MS, keys)));
         self.charges.cap_dates(due_ms);
+        self.of_accounts.cap_dates(due_ms);
         self.exceeded_ms = self.exceeded_ms.min(Some(max_ms));
     }
 }
