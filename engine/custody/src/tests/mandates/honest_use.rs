@@ -8,7 +8,10 @@ use crate::state::epochs;
 use crate::state::erasure::budget::{Affordable, Charge, Payer};
 use crate::state::erasure::charges::HomeErasures;
 use crate::tests::officers::DAY;
-use quorate_authz::budget::{Budget, HOME_NODE_BUDGET, OVERALL_BUDGET, ReleaseBudget, Spender};
+use quorate_authz::budget::{
+    Budget, HOME_NODE_BUDGET, KEPT_DELETION_BUDGET, LOGGED_DELETION_BUDGET, OVERALL_BUDGET, QUOTA,
+    ReleaseBudget, STATEMENT_BUDGET, Spender,
+};
 use quorate_authz::officers::ErasureBudget;
 use quorate_authz::orders::StoredEpoch;
 use rand::RngExt;
@@ -21,9 +24,17 @@ const DAYS: u64 = 45;
 const BUSY_HOURS: u64 = 8;
 const WEEK: u64 = 7 * DAY;
 const KEYS_PER_USER_AND_WEEK: u64 = 5;
+// What one act pays, with its deposit, rounded up.
+const MESSAGE_BYTES: u64 = 16 << 10;
+const FILE_BYTES: u64 = 10 << 20;
+const STATEMENT_BYTES: u64 = 16 << 10;
 
 #[derive(Clone, Copy, Debug)]
 enum Act {
+    Send,
+    SendFile,
+    /// A chat statement, such as one that adds a member.
+    ChangeChat,
     Read,
     Search,
     /// An edit or a deletion of a new message.
@@ -37,7 +48,10 @@ enum Act {
 }
 
 /// Each act, how often the average user does it in a day, and how many users are simulated.
-const ACTS: [(Act, f64, u64); 7] = [
+const ACTS: [(Act, f64, u64); 10] = [
+    (Act::Send, 40.0, SAMPLE),
+    (Act::SendFile, 2.0, SAMPLE),
+    (Act::ChangeChat, 1.0, SAMPLE),
     (Act::Read, 20.0, SAMPLE),
     (Act::Search, 1.0 / 7.0, SAMPLE),
     (Act::Edit, 2.0, SAMPLE),
@@ -69,7 +83,17 @@ impl Deployment {
         // The worst case: the device's clock is slow, so that the key looks newer than the statement.
         let signer = Payer::signer(&d, false, (self.now_ms + 1, self.now_ms));
         let creator = Payer::creator(self.account);
+        let account = Spender::Account(self.account);
+        if matches!(act, Act::Edit | Act::EndDraft | Act::DeleteAnyMessage | Act::DeleteChat) {
+            self.spend(QUOTA, account.clone(), MESSAGE_BYTES)?;
+            self.spend(LOGGED_DELETION_BUDGET, account.clone(), STATEMENT_BYTES)?;
+            let of_all = STATEMENT_BYTES * self.weight;
+            self.spend(KEPT_DELETION_BUDGET, Spender::Home(home("ae")), of_all)?;
+        }
         match act {
+            Act::Send => self.spend(QUOTA, account, MESSAGE_BYTES),
+            Act::SendFile => self.spend(QUOTA, account, FILE_BYTES),
+            Act::ChangeChat => self.spend(STATEMENT_BUDGET, account, STATEMENT_BYTES),
             Act::Read => self.release(1, false),
             Act::Search => self.release(KEYS_PER_USER_AND_WEEK * (week + 1), true),
             Act::Edit => self.replace_key(chat, week, signer),
