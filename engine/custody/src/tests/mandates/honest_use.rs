@@ -49,7 +49,7 @@ enum Act {
 
 /// Each act, how often the average user does it in a day, and how many users are simulated.
 const ACTS: [(Act, f64, u64); 10] = [
-    (Act::Send, 40.0, SAMPLE),
+    (Act::Send, 50.0, SAMPLE),
     (Act::SendFile, 2.0, SAMPLE),
     (Act::ChangeChat, 1.0, SAMPLE),
     (Act::Read, 20.0, SAMPLE),
