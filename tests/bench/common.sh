@@ -77,6 +77,8 @@ quorate_up() {
     for cluster in ${clusters:-ch is sg ae}; do
         for config in "$dir/$name/$cluster"/node-*/config.toml; do
             configs+=("$config")
+            # One account causes all the load. With the largest quota, it is still counted.
+            sed -i "s/^account_quota_bytes = .*/account_quota_bytes = $((1 << 42))/" "$config"
             spawn "$name-$cluster-${#configs[@]}" "$bin/quorate-node" --config "$config"
         done
     done
