@@ -29,7 +29,9 @@ fn load(
     let (budget, row) = (quota(setting.bytes), table::QUOTA.get(kv, account)?.unwrap_or_default());
     // If the entry time was set back, the account must not wait until it has caught up again.
     let refill = now_ms.abs_diff(row.time_ms).saturating_mul(budget.per_hour);
-    Ok(Some((budget, QuotaRow { used: row.used.saturating_sub(refill), time_ms: now_ms })))
+    // A lowered quota must not lock an account out for more than 30 days.
+    let used = row.used.min(budget.capacity.saturating_mul(2 * HOUR_MS));
+    Ok(Some((budget, QuotaRow { used: used.saturating_sub(refill), time_ms: now_ms })))
 }
 
 /// Returns the bytes that an account has left, or `u64::MAX` if it has no limit.

@@ -198,6 +198,7 @@ pub(super) fn reseal_profile(cx: &mut Context<'_>, c: ResealProfile) -> KvResult
         Ok(open) => open.epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
+    cx.pay(&c.admin, DEPOSIT_BYTES + c.sealed.len() as u64)?;
     cx.note_copy(&id, 0, old.epoch)?;
     let row = RecordRow { epoch, key_id, sealed: c.sealed, ..old };
     records::put_record(cx.kv, (&id, 0), &row, false)?;

@@ -132,6 +132,12 @@ pub async fn require_right(
     refusal()?.map_or(Ok(()), |why| Err(HomeError::Forbidden { why }.into()))
 }
 
+/// Fails unless the account has more than `bytes` of its quota left.
+pub fn require_quota(shard: &Shard, account: AccountId, bytes: u64) -> Result<()> {
+    let refusal = shard.view(|kv| quorate_home::quota::refusal(kv, &account, bytes))?;
+    refusal.map_or(Ok(()), |why| Err(HomeError::Forbidden { why }.into()))
+}
+
 pub fn require_chat(grant: &Grant, chat: &ChatId) -> Result<()> {
     let named = grant.claims().chats.iter().any(|c| c.chat == *chat);
     named.then_some(()).ok_or_else(|| denied(GrantRefusal::ChatNotGranted))

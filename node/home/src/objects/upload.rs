@@ -1,6 +1,6 @@
 //! Runs uploads on the shard's leader.
 
-use crate::access::{Author, AuthorizedCaller, require_right};
+use crate::access::{Author, AuthorizedCaller, require_quota, require_right};
 use crate::data_keys::{DataKeys, create_epoch};
 use crate::error::{OperationError, Result, invalid, no_chat, not_done, rejected};
 use crate::objects::description::{self, Description};
@@ -8,7 +8,7 @@ use crate::objects::store::SealedChunk;
 use crate::objects::{Objects, damaged, download, no_object, no_upload, replicas};
 use crate::shard::{Shard, blocking};
 use bytes::Bytes;
-use quorate_authz::membership::ChatAction;
+use quorate_authz::membership::{ChatAction, ChatRefusal};
 use quorate_core::crypto::blob::{self, BlobKey, CHUNK_BYTES_MAX, CHUNKS_MAX, Layout, Manifest};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::command::Reply;
@@ -27,6 +27,21 @@ use std::sync::Arc;
 
 /// Consecutive conflicts before an attempt fails.
 const ATTEMPTS_MAX: usize = 12;
+
+/// Requires the right to write, but no quota: the upload's beginning has paid for each chunk once.
+async fn require_right_to_continue(
+    shard: &Shard,
+    who: &AuthorizedCaller,
+    of: &ObjectRef,
+) -> Result<()> {
+    match require_right(shard, &of.chat, who.account(), ChatAction::Write).await {
+        // The quota is checked last, so no other refusal applies.
+        Err(OperationError::Home(HomeError::Forbidden { why: ChatRefusal::QuotaExhausted })) => {
+            Ok(())
+        }
+        checked => checked,
+    }
+}
 
 fn refusal(why: UploadRefusal, detail: impl Into<String>) -> OperationError {
     OperationError::Home(HomeError::Upload { why, detail: detail.into() })
@@ -78,11 +93,7 @@ pub async fn begin(
             return Err(no_chat(&chat));
         }
         require_right(shard, &chat, who.account(), ChatAction::Write).await?;
-        if let Some(why) =
-            shard.view(|kv| quorate_home::quota::refusal(kv, &who.account(), layout.length()))?
-        {
-            return Err(HomeError::Forbidden { why }.into());
-        }
+        require_quota(shard, who.account(), layout.length())?;
         if about.seen_ttl_s.is_some() && shard.chat(&chat)?.summary.kind.partner().is_none() {
             return Err(invalid("only objects in a dialogue can expire after being seen"));
         }
@@ -221,7 +232,10 @@ pub async fn put_chunk(
     (of, index): (ObjectRef, u32),
     plain: Bytes,
 ) -> Result<u64> {
-    require_right(shard, &of.chat, who.account(), ChatAction::Write).await?;
+    require_right_to_continue(shard, who, &of).await?;
+    if shard.view(|kv| read::chunks(kv, &of, index, 1))?.iter().any(|stored| stored.0 == index) {
+        require_quota(shard, who.account(), 0)?;
+    }
     let row = own_upload(shard, who, &of)?;
     let layout = row.header.layout;
     if layout.chunk_len(index) != Some(plain.len()) {
@@ -280,7 +294,7 @@ pub async fn complete(
             }
             return Ok((at, download::describe(data_keys, who, of, object).await?));
         }
-        require_right(shard, &of.chat, who.account(), ChatAction::Write).await?;
+        require_right_to_continue(shard, who, of).await?;
         let row = own_upload(shard, who, of)?;
         let chunks = row.header.layout.chunks();
         if row.stored < chunks {

@@ -102,6 +102,8 @@ impl LeaderOperation for ResealProfile {
         if profile_epoch(shard, &chat)?.is_none_or(|epoch| epoch == last) {
             return Ok((index, Nothing));
         }
+        shard.group.check_space()?;
+        access::require_quota(shard, who.account(), 0)?;
         let profile = open_records::message(&leader.data_keys, &who, chat, 0).await?;
         let admin = Author::Person(who);
         Ok((
@@ -245,6 +247,7 @@ async fn create(
     who: &AuthorizedCaller,
     statement: Envelope,
 ) -> Result<bool> {
+    access::require_quota(&leader.shard, who.account(), 0)?;
     // A later block refuses the profile instead, and a chat without one is never shown.
     if let Some(partner) = kind.partner() {
         require_not_blocked(&leader.shard, &partner, &who.account()).await?;

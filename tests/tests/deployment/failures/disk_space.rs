@@ -62,6 +62,9 @@ fn an_only_node_refuses_writes_before_its_disk_is_full_and_gives_safe_advice() {
     let (stored, error) = (0..30).find_map(|n| Some((n, send(&text).err()?))).unwrap();
     assert_disk_full(&error);
     assert!(stored > 0);
+    let invented = quorate_core::types::AccountId([7; 32]);
+    assert_disk_full(&world.wait(client.block(invented)).unwrap_err());
+    assert_disk_full(&world.wait(client.ban(chat.parse().unwrap(), invented)).unwrap_err());
     let status = world.quorate(&["status"]).out;
     assert!(status.contains("the disk of node 1 is nearly full"), "{status}");
 

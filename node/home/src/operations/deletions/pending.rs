@@ -119,6 +119,9 @@ fn to_api((mandate, row): (Mandate, PendingRow), meta: &Meta) -> PendingDeletion
 pub(super) async fn move_profile(leader: &Leader, who: &AuthorizedCaller, clear: &Mandate) {
     let chat = clear.deletion().chat;
     let work = async {
+        // The new epoch allows another free `clear`, so without these checks that would never end.
+        leader.shard.group.check_space()?;
+        access::require_quota(&leader.shard, who.account(), 0)?;
         let profile = open_records::message(&leader.data_keys, who, chat, 0).await?;
         let admin = Author::Person(who.clone());
         write_records::reseal_profile(
