@@ -98,7 +98,15 @@ fn add_id_and_dates(message: &mut Value, id: u64, sent_ms: u64, edited_ms: Optio
 
 impl Exporter<'_> {
     async fn run(mut self, chat: &str, partial: bool) -> Result<ExportSummary, Failure> {
-        let profile = read_profile(self.client, chat).await?;
+        let profile = match read_profile(self.client, chat).await {
+            // A salvage can lose the profile of a chat that still exists.
+            Err(e) if e.exit == Exit::Conflict => {
+                self.client.chat(chat, false).await?;
+                self.skip(chat, "its profile is missing");
+                Content::new()
+            }
+            profile => profile?,
+        };
         if profile.contains_key(ARCHIVE) {
             self.archive(chat, profile, partial).await?;
         } else {

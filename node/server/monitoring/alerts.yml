@@ -324,7 +324,7 @@ groups:
 
       - alert: QuorateNodeNotReady
         expr: |
-          quorate_ready{scope="node"} == 0
+          (quorate_ready{scope="node"} == 0 or on (company, instance) quorate_custodian_time_wrong == 1)
           unless on (company, instance) (quorate_custodian_unlocked == 0 or quorate_custodian_closed == 1)
           unless on (company) max by (company, group) (quorate_raft_has_majority) == 0
         for: 5m

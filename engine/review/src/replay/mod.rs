@@ -154,6 +154,8 @@ pub struct Replay {
     deleted: BTreeMap<KeyId, (WallMs, u16)>,
     /// Keys that were refused for their expiry and not stored later: the home, and the first entry.
     timer_mismatches: BTreeMap<KeyId, (u16, u64)>,
+    /// The time of the last forced recovery. If it was a salvage, older shares may be lost.
+    recovered_ms: Option<WallMs>,
     /// The generation before which each moved key's shares were destroyed, and when.
     retired: BTreeMap<(u16, KeyId), (u64, WallMs)>,
     /// The hash of each batch of new shares, by entry.
@@ -336,6 +338,7 @@ impl Replay {
                 }
             }
             Event::CheckpointLost { checkpoint: None, .. } => {
+                self.recovered_ms = Some(entry.time_ms);
                 self.change(entry, "recovered without a majority of its nodes".to_owned());
             }
             Event::CheckpointLost { checkpoint: Some(checkpoint), kept } => {
@@ -445,9 +448,16 @@ impl Replay {
         }
         for line in entry.keys.iter().filter(stored) {
             self.timer_mismatches.remove(&line.key);
-            if self.shares.contains_key(&line.key) {
-                let what = format!("key {} was stored a second time", line.key);
-                self.find(Code::ReleaseNotHeld, entry, what);
+            if let Some(share) = self.shares.get_mut(&line.key) {
+                let may_be_lost = share.home == home
+                    && share.destroyed.is_none()
+                    && self.recovered_ms.is_some_and(|ms| share.stored_ms <= ms);
+                if may_be_lost && entry.kind() == EntryKind::MoveStore {
+                    share.generations = (generation, generation);
+                } else {
+                    let what = format!("key {} was stored a second time", line.key);
+                    self.find(Code::ReleaseNotHeld, entry, what);
+                }
                 continue;
             }
             if self.tombstones.contains(&line.key) {

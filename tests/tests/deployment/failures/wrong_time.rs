@@ -17,7 +17,7 @@ fn log_ms(custodian: &str) -> u64 {
 
 fn assert_unavailable(world: &World, custodian: &str, why: &str) {
     let own = world.quorate(&["custodian", "status", custodian]);
-    assert!(own.code != Some(0) && own.out.contains(why), "{own:?}");
+    assert!(own.out.contains("OUTAGE") && own.out.contains(why), "{own:?}");
     assert_eq!(world.metric(&node(custodian, 1), "quorate_custodian_time_wrong"), 1.0);
     let status = world.quorate(&["--json", "status"]).out;
     let status: Value = serde_json::from_str(status.lines().next().unwrap()).unwrap();
