@@ -56,7 +56,7 @@ fn describe_type(rust_type: &str) -> &'static str {
         "String" | "DeploymentId" | "AccountId" => "text",
         "PathBuf" => "path",
         "SocketAddr" => "`IP:PORT`",
-        "Vec<String>" | "Vec<IpAddr>" => "list of texts",
+        "Vec<String>" | "Vec<IpAddr>" | "Vec<quorate_core::types::AccountId>" => "list of texts",
         "toml::Table" | "BTreeMap<String, Vec<String>>" => "table",
         other => panic!("describe the type {other} here"),
     }
