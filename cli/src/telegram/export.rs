@@ -100,7 +100,7 @@ impl Exporter<'_> {
     async fn run(mut self, chat: &str, partial: bool) -> Result<ExportSummary, Failure> {
         let profile = match read_profile(self.client, chat).await {
             // A salvage can lose the profile of a chat that still exists.
-            Err(e) if e.exit == Exit::Conflict => {
+            Err(e) if e.code == ErrorCode::NotFound => {
                 self.client.chat(chat, false).await?;
                 self.skip(chat, "its profile is missing");
                 Content::new()

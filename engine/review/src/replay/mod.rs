@@ -451,6 +451,7 @@ impl Replay {
             if let Some(share) = self.shares.get_mut(&line.key) {
                 let may_be_lost = share.home == home
                     && share.destroyed.is_none()
+                    && share.generations.1 <= generation
                     && self.recovered_ms.is_some_and(|ms| share.stored_ms <= ms);
                 if may_be_lost && entry.kind() == EntryKind::MoveStore {
                     share.generations = (generation, generation);

@@ -136,6 +136,9 @@ impl RaftWorld {
         for _ in 0..200 {
             let wait = Duration::from_secs(5);
             let asked = target(to);
+            // No other custodian runs, so only the home's clock can confirm the time.
+            let clock = system_clock()().to_be_bytes().to_vec();
+            let _ = self.home.call(&asked, services::CONDITION, clock, wait).await;
             let call = self.home.call(&asked, services::CUSTODIAN, body.clone(), wait);
             let next = self.nodes.keys().copied().find(|n| *n > to);
             let next = next.unwrap_or(*self.nodes.keys().next().unwrap());

@@ -103,6 +103,7 @@ async fn the_old_key_leaves_the_lease_then_waits_for_all_voters_and_is_erased_ag
 async fn a_signed_attestation_that_is_too_large_is_not_stored() {
     let (w, chat) = written().await;
     let d = of_messages(chat, &[2]);
+    set_lag(&w, 0);
     w.net.get("ch").faults().pads_attestations = quorate_protocol::reshare::GENERATIONS_MAX + 1;
     submit(&w, &d, true).await.unwrap();
     until("ch is asked again", WAIT_MS, || w.net.get("ch").faults().attestations > 1).await;

@@ -109,7 +109,8 @@ fn the_scrub_stops_a_running_sole_node_and_a_salvage_loses_only_the_damaged_mess
     world.d.start_node(&home).unwrap();
     world.wait_ready();
     world.send(&chat, &["after".into()]);
-    let kept = world.texts(&chat);
+    let page = world.wait(world.client().page(&chat, 1, 100)).unwrap().messages;
+    let kept = Vec::from_iter(page.iter().map(|m| m.content["text"].as_str().unwrap().to_owned()));
     let lost = texts.iter().filter(|text| !kept.contains(text)).count();
     assert!(!kept.contains(&texts[19]) && lost < 10 && kept.len() == 41 - lost, "{lost}");
     assert!(plan.out.contains(&format!("records of chat {chat}: {lost}\n")), "{plan:?}");
@@ -118,10 +119,11 @@ fn the_scrub_stops_a_running_sole_node_and_a_salvage_loses_only_the_damaged_mess
 
 #[test]
 #[ignore = "slow"]
-fn a_salvaged_custodian_is_closed_until_its_officers_accept_the_loss() {
+fn a_salvaged_custodian_waits_for_its_officers_and_gets_its_shares_back_with_a_clean_audit() {
     use quorate_custody::tables::SHARE;
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (ch, chats) = (node("ch", 1), Vec::from_iter((0..50).map(|_| world.chat("a"))));
+    let key = crate::audits::audit::auditor(&world);
     let config = world.d.node(&ch).config.clone();
     world.d.stop(&ch).unwrap();
     let held = || crate::world::offline(&config, 0, |kv| SHARE.all().keys(kv, 999).unwrap());
@@ -148,4 +150,28 @@ fn a_salvaged_custodian_is_closed_until_its_officers_accept_the_loss() {
         .set("CLOSED", "ch")
         .run_until("incidents#a-custodian-is-closed-after-a-rollback", "");
     world.wait_ready();
+
+    let until = |args: &[&str], expected: &str| {
+        let attempt = || {
+            let ran = world.quorate(args);
+            anyhow::ensure!(ran.code == Some(0) && ran.out.contains(expected), "{ran:?}");
+            Ok(ran.out)
+        };
+        eventually(2 * WAIT, attempt).unwrap()
+    };
+    until(&["custodian", "refresh", "--yes", "--no-wait"], "");
+    let waiting = until(&["move", "status"], "declare-lost --policy ");
+    let policy = &waiting.split_once("declare-lost --policy ").unwrap().1[..64];
+    for custodian in ["ch", "is", "sg"] {
+        world.decide(custodian, &["declare-lost", "--policy", policy, "ch"]);
+    }
+    until(&["move", "status"], "Finished");
+    let keep = world.scratch().join("kept");
+    let [key, keep] = [&key, &keep].map(|path| path.to_str().unwrap());
+    let audit = world.quorate_ok(&["--json", "audit", "run", "--key", key, "--keep", keep]);
+    let audit: serde_json::Value = serde_json::from_str(&audit).unwrap();
+    assert_eq!(audit["clean"], true, "{audit}");
+    world.d.stop(&ch).unwrap();
+    let after = held();
+    assert!(before.iter().all(|id| after.contains(id)));
 }

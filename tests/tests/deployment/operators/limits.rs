@@ -125,7 +125,7 @@ fn an_account_without_quota_reads_and_deletes_while_others_write_until_it_is_rai
     let refused = world.quorate(&["message", "send", &chat, "refused"]);
     assert!(refused.err.contains("quota") && refused.err.contains("operator"), "{refused:?}");
     world.quorate_ok(&["message", "delete", &chat, "1", "--now", "--wait", "unreadable"]);
-    assert_eq!(world.texts(&chat).len(), 199);
+    assert_eq!(world.wait(world.client().page(&chat, 1, 1)).unwrap().messages[0].id, 2);
     world.quorate_ok(&["login", "--name", "bo"]);
     let other = world.quorate_as("bo", &["chat", "create", "other"]);
     assert_eq!(other.code, Some(0), "{other:?}");
