@@ -160,6 +160,8 @@ impl<'a> Hostile<'a> {
                     anyhow::bail!("{reply:?}")
                 }
                 CustodianReply::Busy { .. } | CustodianReply::Unknown { .. } => {
+                    // A custodian that started without its peers waits for a home's clock.
+                    self.call(custodian, services::CONDITION, now_ms().to_be_bytes().to_vec())?;
                     anyhow::bail!("{reply:?}")
                 }
                 reply => Ok(reply),

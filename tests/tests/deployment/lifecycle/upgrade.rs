@@ -14,7 +14,7 @@ use quorate_net::peer::{
 };
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::backup::{BACKUP_VERSION, Manifest, SignedFile};
-use quorate_protocol::peer::CustodianRequest;
+use quorate_protocol::peer::{CustodianReply, CustodianRequest};
 use quorate_tests::deployment::{NodeName, tail};
 use std::time::Duration;
 
@@ -106,13 +106,11 @@ async fn send_unknown_requests(home: &Config) -> anyhow::Result<()> {
     let role = quorate_deployment::config::ClusterRole::Custodian;
     let to = PeerIdentity { role, cluster: "sg".into(), node: 1 };
     let call = |service, variant| client.call(&to, service, vec![PROTOCOL_VERSION, variant], WAIT);
-    let refused = [call(services::CUSTODIAN, 250).await, call(999, 0).await];
-    use ServiceError::{Invalid, NoService};
-    let expected = matches!(
-        refused,
-        [Err(CallError::Refused(Invalid(_))), Err(CallError::Refused(NoService(_)))]
-    );
-    ensure!(expected, "{refused:?}");
+    let reply: CustodianReply =
+        codec::decode("reply", PROTOCOL_VERSION, &call(services::CUSTODIAN, 250).await?)?;
+    ensure!(matches!(reply, CustodianReply::Invalid { .. }), "{reply:?}");
+    let refused = call(999, 0).await;
+    ensure!(matches!(refused, Err(CallError::Refused(ServiceError::NoService(_)))), "{refused:?}");
     client.call(&to, services::CUSTODIAN, CustodianRequest::SealingKey.encode(None), WAIT).await?;
     Ok(())
 }
