@@ -58,6 +58,7 @@ const honest =
     if (path === "/v1/chats")
       return body ? { id: chatId(body.genesis.payload) } : { chats: listed(...rows) };
     if (path.endsWith("/releases")) return { releases: [], budget: BUDGET };
+    if (path === "/v1/blocks") return { accounts: [] };
     if (path === "/v1/status" || path.startsWith("/v1/blocks")) return {};
     const { genesis } = rows.find(({ chat }) => path.includes(chat)) ?? {};
     if (body?.messages) return { messages: [{ id: 2, revision: 0, at_ms: 1 }] };
@@ -264,7 +265,7 @@ test("a home gets the blocks that it lacks, and cannot spread its own", async (t
     (...accounts: string[]): Answer =>
     (request) =>
       request.path === "/v1/blocks" ? { accounts } : honest()(request);
-  const homes = { ae: blocking(common, OTHER), us: honest() };
+  const homes = { ae: blocking(common, OTHER), us: blocking("no id") };
   const { me, at } = await session(t, homes);
   const changed = (home: "ae" | "us") =>
     at(home).flatMap(({ path }) => path.match(/^\/v1\/blocks\/(.+)/)?.[1] ?? []);
