@@ -50,13 +50,13 @@ fn parse_canonical<T: FromStr + fmt::Display>(text: &str) -> Option<T> {
     T::from_str(text).ok().filter(|id| id.to_string() == text)
 }
 
-/// Deserializes an optional field that must not be `null`.
-pub(super) fn not_null<'de, D, T>(d: D) -> Result<Option<T>, D::Error>
+/// Deserializes an optional field that must be an object, and not `null`.
+pub(super) fn object<'de, D, T>(d: D) -> Result<Option<T>, D::Error>
 where
     D: Deserializer<'de>,
-    T: Deserialize<'de>,
+    T: DeserializeOwned,
 {
-    T::deserialize(d).map(Some)
+    Object::<T>::deserialize(d).map(|Object(value)| Some(value))
 }
 
 pub(super) fn encode(bytes: &[u8]) -> String {

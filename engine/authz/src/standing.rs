@@ -2,7 +2,7 @@
 //!
 //! Decisions about grants, membership and deletions use these types instead of stored rows.
 
-use quorate_core::types::EpochNo;
+use quorate_core::types::{EpochNo, KeyTerms, WallMs};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,24 +41,35 @@ pub enum Role {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberStanding {
-    /// May read `from_epoch` and later epochs.
-    Member { role: Role, from_epoch: EpochNo },
+    /// May read `from_epoch` and later epochs, unless they are dated before `since_ms`.
+    Member { role: Role, from_epoch: EpochNo, since_ms: WallMs },
     /// The chat is known, the account is not in it.
     NotMember,
     /// The chat's genesis statement has not arrived here.
     UnknownChat,
     /// Two statements have the same number. The chain is halted and its members count as unknown.
     Forked,
-    /// The account is not in the chat, but may read content from `from_epoch` on.
-    Subscriber { from_epoch: EpochNo },
+    /// The account is not in the chat, but may read content within the same limits.
+    Subscriber { from_epoch: EpochNo, since_ms: WallMs },
 }
 
 impl MemberStanding {
     /// Returns the first epoch that a member or subscriber may read.
     pub fn first_epoch(self) -> Option<EpochNo> {
+        self.history().map(|(from_epoch, _)| from_epoch)
+    }
+
+    /// Returns the first epoch and the earliest date that a member or subscriber may read.
+    pub fn history(self) -> Option<(EpochNo, WallMs)> {
         match self {
-            Self::Member { from_epoch, .. } | Self::Subscriber { from_epoch } => Some(from_epoch),
+            Self::Member { from_epoch, since_ms, .. }
+            | Self::Subscriber { from_epoch, since_ms } => Some((from_epoch, since_ms)),
             Self::NotMember | Self::UnknownChat | Self::Forked => None,
         }
+    }
+
+    /// Whether the account's history includes a key of this epoch.
+    pub fn includes(self, epoch: EpochNo, terms: &KeyTerms) -> bool {
+        self.history().is_some_and(|(first, since_ms)| epoch >= first && !terms.is_before(since_ms))
     }
 }

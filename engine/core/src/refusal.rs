@@ -54,8 +54,8 @@ refusals! {
     Type, "type", "the grant's typ is not quorate-grant+jwt";
     Payload, "payload", "the grant's payload has missing, unknown or malformed claims";
     Actions, "actions", "the grant's act must name some of search, read and write, each once";
-    Chats, "chats", "the grant must name at most 64 chats, each once, with from no greater than to";
-    Ceiling, "ceiling", "the grant's ceiling must be at least 1";
+    Chats, "chats", "the grant must name at most 64 chats, each once";
+    Old, "old", "the grant's old must have a from below its to, and a to below 2^53";
     Lifetime, "lifetime", "the grant's exp must be 1 to 900 seconds after its nbf";
     SignatureForm, "signature_form", "the grant's signature is not 64 bytes";
     OtherDeployment, "other_deployment", "the grant is for another deployment";
@@ -67,15 +67,12 @@ refusals! {
     NotYetValid, "not_yet_valid", "the grant's nbf is ahead of the custodian's clock; check the device's clock";
     Expired, "expired", "the grant has expired; sign a new one";
     ActionNotGranted, "action_not_granted", "the grant does not allow the requested action";
-    IdReused, "id_reused", "the device signed another grant with this jti; generate a new one";
     ChatNotGranted, "chat_not_granted", "the grant does not name the key's chat";
-    EpochBeforeRange, "epoch_before_range", "the key's epoch is before the range granted for its chat";
-    EpochAfterRange, "epoch_after_range", "the key's epoch is after the range granted for its chat";
     ChatUnknown, "chat_unknown", "this custodian has not received the chat's genesis statement";
     ChatForked, "chat_forked", "the chat's membership chain has forked; this custodian releases none of its keys";
     NotMember, "not_member", "the account is not a member of the chat";
     EpochBeforeMembership, "epoch_before_membership", "the account's membership begins with a later epoch";
-    CeilingSpent, "ceiling_spent", "the grant's key ceiling is exhausted at this custodian; sign a new grant";
+    DateNotGranted, "date_not_granted", "the key is not from the last 30 days, and the grant's old does not include its date";
     ServiceCredential, "service_credential", "a service credential's token is not a grant and cannot release keys";
     Secret, "secret", "the lease key is not signed with the grant's secret; check the claim secret_ed25519";
 }
@@ -91,7 +88,7 @@ refusals! {
     DeviceRevoked, "device_revoked", "the device was revoked; sign the deletion with another device";
     Signature, "signature", "the deletion statement must be signed by its device and by no other key";
     NotYetValid, "not_yet_valid", "the deletion statement is dated in the future; check the device's clock";
-    HorizonOver, "horizon_over", "the statement releases keys for 24 hours and destroys them for 60 days; sign it again";
+    HorizonOver, "horizon_over", "a home records a statement for 24 hours, and custodians follow it for 60 days; sign it again";
     ChatNotNamed, "chat_not_named", "the deletion statement does not name the key's chat";
     EpochNotNamed, "epoch_not_named", "the deletion statement does not name the key's epoch";
     ChatUnknown, "chat_unknown", "this custodian has not received the chat's genesis statement";
@@ -100,9 +97,10 @@ refusals! {
     RoleMissing, "role_missing", "only admins can delete other members' messages or clear a chat, and only its creator can delete it";
     NeverWrote, "never_wrote", "the account could never write in the chat, so it has no messages to delete";
     EpochBeforeMembership, "epoch_before_membership", "the account's membership begins with a later epoch";
+    KeyTooNew, "key_too_new", "the key is of a later round, so it opens nothing that the statement deletes";
+    DateNotNamed, "date_not_named", "the key is not from the 30 days before the statement, whose old does not include its date";
     LeaseKeyUsed, "lease_key_used", "the epoch was already released to this lease key; use a new one";
-    ReleasesSpent, "releases_spent", "the epoch was released eight times under this mandate; sign the deletion again";
-    KeyTooNew, "key_too_new", "the key was made after the deletion, so it opens nothing that the statement deletes";
+    ReleasesSpent, "releases_spent", "the epoch was released eight times today under this mandate; wait a day, or retry the deletion";
 }
 
 refusals! {

@@ -12,7 +12,7 @@ use crate::event::{EntryKind, Event};
 use hmac::{Hmac, KeyInit, Mac};
 use quorate_core::crypto::labels;
 use quorate_core::refusal::{GrantRefusal, MandateRefusal};
-use quorate_core::types::{ChatId, CustodianId, HomeId, KeyEpoch, KeyId, WallMs};
+use quorate_core::types::{ChatId, CustodianId, HomeId, KeyEpoch, KeyId, KeyTerms, WallMs};
 use rand_core::CryptoRng;
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -27,7 +27,7 @@ pub const UNLOGGED_SUFFIX: &str = " earlier refusals were not logged)";
 pub const FORMAT: u8 = 1;
 /// The `reason` of a release to the node of a restore drill. No caller can state it.
 pub const RESTORE_DRILL: &str = "restore_drill";
-/// The `reason` of a release that counts against an account's search budget.
+/// The `reason` of a release for a search.
 pub const SEARCH: &str = "search";
 
 /// What happened to one key.
@@ -77,6 +77,8 @@ pub enum KeyOutcome {
     ErasureBudget,
     /// The share was refused, because its expiry does not fit the chat's timer.
     TimerMismatch,
+    /// The share was refused, because it lacks a date or is dated over a day ahead.
+    TermsMismatch,
     /// A deletion covers the share, and the home has yet to ask for its erasure.
     Due,
     /// Written as `grant_` and the refusal's code.
@@ -129,6 +131,9 @@ pub struct KeyLine {
     /// The purpose and epoch of a stored share.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub epoch: Option<KeyEpoch>,
+    /// The date and rounds of a stored or received share.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub terms: Option<KeyTerms>,
     /// When a stored or scheduled share is to be destroyed.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub due_ms: Option<WallMs>,
@@ -148,6 +153,7 @@ impl KeyLine {
             outcome,
             version,
             epoch: None,
+            terms: None,
             due_ms: None,
             successor: None,
             stored_ms: None,

@@ -58,9 +58,6 @@ pub enum Event {
         /// For a pending deletion, the end of its 24 hours by the statement's own date.
         #[serde(skip_serializing_if = "Option::is_none", default)]
         pending_until_ms: Option<u64>,
-        /// When the home says that it removed the content. The mandate opens no later key.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        removed_ms: Option<u64>,
     },
     /// An admin cancelled a pending deletion.
     DeletionCancelled {

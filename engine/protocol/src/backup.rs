@@ -366,11 +366,6 @@ pub struct HandedStatement {
     /// Only the home knows which of an epoch's keys open the deleted content.
     #[serde(with = "AtMost::<DUE_KEYS_MAX>")]
     pub keys: Vec<KeyId>,
-    /// When the home removed the content, if it has. The mandate opens no later key.
-    pub removed_ms: Option<WallMs>,
-    /// Earlier keys of its epochs that need no replacement. The mandate does not open them either.
-    #[serde(with = "AtMost::<DUE_KEYS_MAX>")]
-    pub spared: Vec<KeyId>,
 }
 
 /// The place of a deletion statement in its chat's list, which is the same at every custodian.

@@ -32,15 +32,15 @@ use quorate_authz::identity::{ACCOUNT_STATEMENTS_MAX, AccountState, IdentityRefu
 use quorate_authz::orders::SCOPE_MAX;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels;
-use quorate_core::crypto::seal::{ENCAPSULATED_LEN, RecipientPublic, SEALED_LEN};
+use quorate_core::crypto::seal::{ENCAPSULATED_LEN, RecipientPublic, SEALED_LEN, StoreBinding};
 use quorate_core::crypto::sign::SIGNATURE_LEN;
 use quorate_core::policy::{POLICY_BYTES_MAX, POLICY_CUSTODIANS_MAX};
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::bound::{AtMost, Both, ByteString, FreeText};
 use quorate_core::types::codec::{self, CodecError, DECODE_BYTES_MAX};
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyEpoch, KeyId, Mono, NodeId,
-    OrderId, PolicyId, RequestId, SessionId, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyEpoch, KeyId, KeyTerms,
+    Mono, NodeId, OrderId, PolicyId, RequestId, SessionId, WallMs,
 };
 use quorate_log::publish::PathHashes;
 use serde::{Deserialize, Serialize};
@@ -280,8 +280,9 @@ pub struct SealSession {
 pub struct SealedItem {
     /// The chat, bound into the seal.
     pub chat: ChatId,
-    /// Stored with the share and never changed. Epoch ranges in grants refer to it.
+    /// Stored with the share and never changed.
     pub epoch: KeyEpoch,
+    pub terms: KeyTerms,
     pub key_id: KeyId,
     pub policy: PolicyId,
     /// Commitment to this leaf's share.
@@ -295,6 +296,13 @@ pub struct SealedItem {
     pub expires_ms: Option<WallMs>,
     /// A member's edit or deletion, for which the expiry may differ from the chat's timer.
     pub exemption: Option<Envelope>,
+}
+
+impl SealedItem {
+    /// Returns the fields that the seal binds only on the way to the custodian.
+    pub fn store_binding(&self) -> StoreBinding {
+        StoreBinding { epoch: self.epoch, terms: self.terms, expires_ms: self.expires_ms }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -317,6 +325,8 @@ pub enum StoreOutcome {
     HomeNotApproved,
     /// The expiry does not fit the chat's timer. Not final: this custodian may lack a statement.
     TimerMismatch,
+    /// The key lacks a date, or is dated over a day ahead. Not final: a clock may be wrong.
+    TermsMismatch,
 }
 
 /// The purpose of a release, as recorded in the log.
@@ -328,7 +338,7 @@ pub enum Reason {
     Write,
     /// A drill or test deployment.
     Drill,
-    /// A user searches. Under a grant for searches only, the account's search budget pays.
+    /// A user searches.
     Search,
     /// The node of a restore drill reads. Only custodians set this, from the node's certificate.
     RestoreDrill,

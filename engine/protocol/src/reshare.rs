@@ -26,7 +26,7 @@ use quorate_core::policy::{POLICY_BYTES_MAX, POLICY_CUSTODIANS_MAX, Policy};
 use quorate_core::sharing::reshare::{Checksum, Origin, Parts, outliers, value_of};
 use quorate_core::types::bound::{AtMost, ByteString, FreeText};
 use quorate_core::types::{
-    ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, PolicyId, WallMs, codec,
+    ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, KeyTerms, PolicyId, WallMs, codec,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +66,7 @@ pub struct Batch {
 pub struct MovedKey {
     pub chat: ChatId,
     pub epoch: KeyEpoch,
+    pub terms: KeyTerms,
     pub key_id: KeyId,
     pub expires_ms: Option<WallMs>,
     pub origin: Origin,

@@ -133,7 +133,7 @@ impl HomeNode {
         for (key, result) in keys.iter().zip(&reply.shares) {
             if let ShareResult::Share { sealed } = result {
                 let binding = self.binding(custodian, *key, policy);
-                out.push(receiver.open(&binding, Some(&release), sealed)?);
+                out.push(receiver.open(&binding, &release, sealed)?);
             }
         }
         Ok(out)

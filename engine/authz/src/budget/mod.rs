@@ -8,7 +8,7 @@ pub use tables::{BucketRow, ExtraBudget, ExtraBudgets, Spender};
 
 use decided::shared_budgets;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{AccountId, DeviceId, HomeId, NodeId, WallMs};
+use quorate_core::types::{AccountId, DeviceId, HomeId, KeyAge, NodeId, WallMs};
 
 /// The capacity and refill rate of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,15 +61,12 @@ pub const REGISTER_BUDGET: Budget =
     Budget { name: "registers", unit: "entries", capacity: 1024, per_hour: 256, id: 10 };
 /// Keys released for one account at one home.
 ///
-/// That is two epochs of 1,000 chats at once, then one key in four seconds. This slows down a stolen
+/// That is four epochs of 1,000 chats at once, then one key in four seconds. This slows down a stolen
 /// device that reads everything. A chat has one home, so more homes open no chat faster.
 pub const ACCOUNT_BUDGET: Budget =
-    Budget { name: "account", unit: "keys", capacity: 2048, per_hour: 1024, id: 3 };
-/// The bytes that one key of [`ACCOUNT_BUDGET`] or [`SEARCH_BUDGET`] pays for at a custodian.
+    Budget { name: "account", unit: "keys", capacity: 4096, per_hour: 1024, id: 3 };
+/// The bytes that one key of [`ACCOUNT_BUDGET`] pays for at a custodian.
 pub const RELEASE_BYTES: u64 = 4 << 10;
-/// Keys released for one account's searches at one home, instead of [`ACCOUNT_BUDGET`].
-pub const SEARCH_BUDGET: Budget =
-    Budget { name: "search", unit: "keys", capacity: 8192, per_hour: 1024, id: 6 };
 /// Keys released to one node of a home: a quarter of the overall budget.
 pub const HOME_NODE_BUDGET: Budget =
     Budget { name: "home node", unit: "keys", capacity: 1 << 22, per_hour: 1 << 23, id: 4 };
@@ -111,13 +108,12 @@ pub const fn quota(bytes: u64) -> Budget {
 }
 
 /// Every budget, with its default numbers.
-pub const BUDGETS: [Budget; 18] = [
+pub const BUDGETS: [Budget; 17] = [
     QUOTA,
     STATEMENT_BUDGET,
     LOGGED_DELETION_BUDGET,
     KEPT_DELETION_BUDGET,
     ACCOUNT_BUDGET,
-    SEARCH_BUDGET,
     HOME_NODE_BUDGET,
     DRILL_BUDGET,
     OVERALL_BUDGET,
@@ -233,8 +229,6 @@ pub struct ReleaseBudget {
     home: HomeId,
     time_ms: WallMs,
     buckets: [(Budget, Spender, u64); 3],
-    /// Whether this release must leave half of each bucket to others.
-    leaves_half: [bool; 3],
     /// The first bucket that counts.
     first: usize,
     extra: Option<(AccountId, ExtraBudget)>,
@@ -254,20 +248,7 @@ impl ReleaseBudget {
         node: NodeId,
     ) -> Result<Self, KvError> {
         let node = Spender::HomeNode(home.clone(), node);
-        Self::open_with(kv, time_ms, (ACCOUNT_BUDGET, account), (HOME_NODE_BUDGET, node), home)
-    }
-
-    /// Opens the buckets for a search, which leaves half of the shared ones to reads.
-    pub fn open_for_search(
-        kv: &dyn KvRead,
-        time_ms: WallMs,
-        account: &AccountId,
-        home: &HomeId,
-        node: NodeId,
-    ) -> Result<Self, KvError> {
-        let node = (HOME_NODE_BUDGET, Spender::HomeNode(home.clone(), node));
-        let budget = Self::open_with(kv, time_ms, (SEARCH_BUDGET, account), node, home)?;
-        Ok(Self { leaves_half: [false, true, true], ..budget })
+        Self::open_with(kv, time_ms, account, (HOME_NODE_BUDGET, node), home)
     }
 
     /// Opens the buckets for a restore drill, which leaves half of the account's to production.
@@ -278,14 +259,13 @@ impl ReleaseBudget {
         home: &HomeId,
     ) -> Result<Self, KvError> {
         let drills = (DRILL_BUDGET, Spender::Drills(home.clone()));
-        let budget = Self::open_with(kv, time_ms, (ACCOUNT_BUDGET, account), drills, home)?;
-        Ok(Self { leaves_half: [true, false, false], ..budget })
+        Self::open_with(kv, time_ms, account, drills, home)
     }
 
     fn open_with(
         kv: &dyn KvRead,
         time_ms: WallMs,
-        account: (Budget, &AccountId),
+        account: &AccountId,
         caller: (Budget, Spender),
         home: &HomeId,
     ) -> Result<Self, KvError> {
@@ -299,11 +279,10 @@ impl ReleaseBudget {
             home: home.clone(),
             time_ms,
             buckets: [
-                bucket(account.0, Spender::Reader(*account.1, home.clone()))?,
+                bucket(ACCOUNT_BUDGET, Spender::Reader(*account, home.clone()))?,
                 bucket(if caller.0.is(of_node) { of_node } else { caller.0 }, caller.1)?,
                 bucket(of_all, Spender::Home(home.clone()))?,
             ],
-            leaves_half: [false; 3],
             first: 0,
             extra: None,
             overall,
@@ -349,9 +328,18 @@ impl ReleaseBudget {
         [self.least.saturating_sub(self.taken), 0, 0]
     }
 
-    /// Takes the tokens for one key.
-    pub fn take(&mut self) -> Result<(), Exhausted> {
-        let owed = self.owed();
+    /// Returns the quarters of each bucket that a key must leave to others.
+    fn reserved_quarters(&self, age: KeyAge) -> [u64; 3] {
+        match age {
+            _ if self.buckets[1].0.is(DRILL_BUDGET) => [2, 0, 0],
+            KeyAge::Old => [1, 2, 2],
+            KeyAge::Undated | KeyAge::Recent => [0; 3],
+        }
+    }
+
+    /// Takes the tokens for one key. Old keys cannot use up the tokens that recent ones need.
+    pub fn take(&mut self, age: KeyAge) -> Result<(), Exhausted> {
+        let (owed, reserved) = (self.owed(), self.reserved_quarters(age));
         let extra = self.extra.as_mut().map(|(_, extra)| extra);
         // A raised budget may have the next token before the ordinary one does.
         let extra_ms = extra
@@ -361,8 +349,7 @@ impl ReleaseBudget {
         let extra = extra.filter(|extra| extra.level >= HOUR_MS);
         let first = if extra.is_some() { 1 } else { self.first };
         for (n, (of, _, level)) in self.buckets.iter().enumerate().skip(first) {
-            let needed =
-                HOUR_MS * (owed[n].max(1) + if self.leaves_half[n] { of.capacity / 2 } else { 0 });
+            let needed = HOUR_MS * (owed[n].max(1) + of.capacity * reserved[n] / 4);
             if *level < needed {
                 let own_ms = (needed - level).div_ceil(of.per_hour);
                 let retry_ms =
@@ -444,28 +431,28 @@ mod tests {
         let mut kv = MemKv::default();
         let mut budget = open(&kv, 1000, 1, 1);
         for _ in 0..ACCOUNT_BUDGET.capacity {
-            budget.take().unwrap();
+            budget.take(KeyAge::Recent).unwrap();
         }
         let retry_ms = HOUR_MS.div_ceil(ACCOUNT_BUDGET.per_hour);
         let of = ACCOUNT_BUDGET;
-        assert_eq!(budget.take(), Err(Exhausted { of, retry_ms }));
+        assert_eq!(budget.take(KeyAge::Recent), Err(Exhausted { of, retry_ms }));
         budget.save(&mut kv).unwrap();
-        assert_eq!(open(&kv, 1000, 2, 1).take(), Ok(()));
-        let early = open(&kv, 1000 + retry_ms - 1, 1, 1).take();
+        assert_eq!(open(&kv, 1000, 2, 1).take(KeyAge::Recent), Ok(()));
+        let early = open(&kv, 1000 + retry_ms - 1, 1, 1).take(KeyAge::Recent);
         assert_eq!(early, Err(Exhausted { of, retry_ms: 1 }));
-        assert_eq!(open(&kv, 1000 + retry_ms, 1, 1).take(), Ok(()));
+        assert_eq!(open(&kv, 1000 + retry_ms, 1, 1).take(KeyAge::Recent), Ok(()));
         // A clock that goes back refills nothing.
-        assert!(open(&kv, 0, 1, 1).take().is_err());
+        assert!(open(&kv, 0, 1, 1).take(KeyAge::Recent).is_err());
     }
 
     #[test]
     fn a_release_pays_for_its_keys_or_its_bytes_whichever_is_more() {
         let mut kv = MemKv::default();
         for (keys, tokens_of_bytes, released) in
-            [(1, 1000, 1), (1000, 10, 1000), (1, 49, 0), (99, 48, 48)]
+            [(1, 3048, 1), (1000, 10, 1000), (1, 49, 0), (99, 48, 48)]
         {
             let mut budget = open(&kv, 1000, 1, 1).storing(tokens_of_bytes * RELEASE_BYTES);
-            assert_eq!((0..keys).filter(|_| budget.take().is_ok()).count(), released);
+            assert_eq!((0..keys).filter(|_| budget.take(KeyAge::Recent).is_ok()).count(), released);
             budget.save(&mut kv).unwrap();
         }
     }
@@ -473,33 +460,34 @@ mod tests {
     #[test]
     fn drills_leave_half_of_each_account_and_all_of_the_nodes_to_production() {
         let (mut kv, home) = (MemKv::default(), HomeId::new("ae").unwrap());
-        let drained = [1, 2, 3, 4, 5].map(|n| {
+        let drained = [1, 2, 3].map(|n| {
             let account = AccountId([n; 32]);
             let mut drill = ReleaseBudget::open_for_drill(&kv, 1000, &account, &home).unwrap();
-            let taken = std::iter::from_fn(|| drill.take().ok()).count();
+            let taken = std::iter::from_fn(|| drill.take(KeyAge::Old).ok()).count();
             drill.save(&mut kv).unwrap();
             taken
         });
-        assert_eq!(drained, [1024, 1024, 1024, 1024, 0]);
+        assert_eq!(drained, [2048, 2048, 0]);
         let mut production = open(&kv, 1000, 1, 1);
         assert_eq!(production.buckets[1].2, HOME_NODE_BUDGET.capacity * HOUR_MS);
-        assert_eq!(std::iter::from_fn(|| production.take().ok()).count(), 1024);
+        assert_eq!(std::iter::from_fn(|| production.take(KeyAge::Recent).ok()).count(), 2048);
     }
 
     #[test]
-    fn searches_leave_half_of_the_shared_budgets_to_reads() {
+    fn old_keys_leave_a_quarter_of_the_accounts_budget_and_half_of_the_shared_ones() {
         let (account, home) = (AccountId([1; 32]), HomeId::new("ae").unwrap());
-        let node = Spender::HomeNode(home.clone(), 1);
-        for (shared, spender) in
-            [(HOME_NODE_BUDGET, node), (OVERALL_BUDGET, Spender::Home(home.clone()))]
-        {
+        for (of, spender, quarters) in [
+            (ACCOUNT_BUDGET, Spender::Reader(account, home.clone()), 3),
+            (HOME_NODE_BUDGET, Spender::HomeNode(home.clone(), 1), 2),
+            (OVERALL_BUDGET, Spender::Home(home), 2),
+        ] {
             let mut kv = MemKv::default();
-            shared.spend_for(&mut kv, &spender, 1000, shared.capacity / 2 - 1).unwrap().unwrap();
-            let mut search = ReleaseBudget::open_for_search(&kv, 1000, &account, &home, 1).unwrap();
-            assert_eq!(search.take(), Ok(()));
-            assert_eq!(search.take().map_err(|e| e.of), Err(shared));
-            search.save(&mut kv).unwrap();
-            assert_eq!(open(&kv, 1000, 1, 1).take(), Ok(()));
+            of.spend_for(&mut kv, &spender, 1000, of.capacity * quarters / 4 - 1).unwrap().unwrap();
+            let mut budget = open(&kv, 1000, 1, 1);
+            assert_eq!(budget.take(KeyAge::Old), Ok(()));
+            assert_eq!(budget.take(KeyAge::Old).map_err(|e| e.of), Err(of));
+            assert_eq!(budget.take(KeyAge::Recent), Ok(()));
+            assert_eq!(budget.take(KeyAge::Undated), Ok(()));
         }
     }
 
@@ -513,12 +501,15 @@ mod tests {
         let node = Spender::HomeNode(HomeId::new("ae").unwrap(), 1);
         dry(HOME_NODE_BUDGET, &node, &mut kv);
         let name = |r: Result<(), Exhausted>| r.map_err(|s| s.of.name);
-        assert_eq!(name(open(&kv, 1000, 1, 1).take()), Err("home node"));
-        assert_eq!(name(open(&kv, 1000, 1, 2).take()), Ok(()));
+        assert_eq!(name(open(&kv, 1000, 1, 1).take(KeyAge::Recent)), Err("home node"));
+        assert_eq!(name(open(&kv, 1000, 1, 2).take(KeyAge::Recent)), Ok(()));
         dry(OVERALL_BUDGET, &Spender::Home(HomeId::new("ae").unwrap()), &mut kv);
         let (account, other) = (AccountId([1; 32]), HomeId::new("us").unwrap());
-        assert_eq!(ReleaseBudget::open(&kv, 1000, &account, &other, 2).unwrap().take(), Ok(()));
-        assert_eq!(name(open(&kv, 1000, 1, 2).take()), Err("overall"));
+        assert_eq!(
+            ReleaseBudget::open(&kv, 1000, &account, &other, 2).unwrap().take(KeyAge::Recent),
+            Ok(())
+        );
+        assert_eq!(name(open(&kv, 1000, 1, 2).take(KeyAge::Recent)), Err("overall"));
         // An unused budget is not written to the store.
         let before = kv.clone();
         open(&kv, 9000, 1, 2).save(&mut kv).unwrap();

@@ -6,7 +6,7 @@
 //! Custodians know nothing about messages. They check the device, the membership, the epochs and
 //! the time. The home checks that the messages belong to the account and to the named epochs. A
 //! mandate therefore opens no more than a grant from the same device, but works while the device is
-//! offline.
+//! offline. It names each epoch's round, so it never opens the key that replaces the deleted one.
 //!
 //! Release counts, lease keys and budgets are tracked in the custodian's state.
 
@@ -15,40 +15,40 @@ pub mod pending;
 pub use quorate_core::refusal::MandateRefusal;
 
 use super::chain::STATEMENT_AHEAD_MS_MAX;
-use super::envelope::Envelope;
-use super::membership::{ChatAction, ChatKind};
+use super::envelope::{Envelope, PAYLOAD_BYTES_MAX};
+use super::grant::KeyFacts;
+use super::membership::{ChatAction, ChatKind, NO_EPOCH};
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use pending::PENDING_MS;
 use quorate_core::crypto::labels::SIGN_DELETION;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::refusal::require;
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, DeploymentId, DeviceId, EPOCHS_MAX, EpochNo, HomeId, KeyEpoch,
-    KeyId, MessageId, Nonce, StatementHash, WallMs,
+    AccountId, BlobId, ChatId, Dates, DeploymentId, DeviceId, EpochNo, HomeId, KeyAge, KeyEpoch,
+    KeyTerms, MessageId, Nonce, PROFILE_EPOCH, ROUND_MAX, Round, StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
 
 pub const DELETION_EPOCHS_MAX: usize = 256;
 pub const DELETION_OBJECTS_MAX: usize = 32;
-/// Keeps the payload within the size limit of an envelope.
 pub const DELETION_MESSAGES_MAX: usize = 512;
 /// The payload of a cancellation, or of a deletion without the items of its lists.
 const FIELDS_BYTES_MAX: usize = 768;
-/// Maximum releases of one epoch under one mandate, per custodian.
+/// Maximum releases of one epoch under one mandate, per custodian and day.
 pub const MANDATE_RELEASES_MAX: usize = 8;
-/// How long after its date a statement releases keys.
-pub const MANDATE_LIFE_MS: u64 = 24 * 60 * 60 * 1000;
-/// How long after its date a statement destroys keys, for custodians that were unreachable.
+/// How long after its date a home records a statement.
+pub const RECORD_LIFE_MS: u64 = 24 * 60 * 60 * 1000;
+/// How long after its date a statement releases and destroys keys, so that it outlasts an outage.
 ///
 /// A custodian does not count the time in which it delays the erasure itself.
-pub const ERASURE_LIFE_MS: u64 = 60 * MANDATE_LIFE_MS;
+pub const ERASURE_LIFE_MS: u64 = 60 * RECORD_LIFE_MS;
 
 /// What a statement deletes. Both people in a dialogue are admins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum DeletionScope {
-    /// The account's own messages and objects, for everyone.
+    /// The account's own messages and objects, for everyone. Without epochs, it only hides them.
     Own,
     /// Anybody's messages and objects, for everyone. An admin must sign.
     Anyone,
@@ -61,6 +61,8 @@ pub enum DeletionScope {
     Clear,
     /// The chat, for ever. Its creator or a person in a dialogue must sign.
     Chat,
+    /// Nothing more. It lets the home replace keys for which an earlier deletion has no mandate.
+    Rekey,
 }
 
 impl DeletionScope {
@@ -75,7 +77,7 @@ impl DeletionScope {
 
     fn required_role(self, kind: ChatKind) -> Role {
         match self {
-            Self::Own | Self::Me | Self::Former => Role::Member,
+            Self::Own | Self::Me | Self::Former | Self::Rekey => Role::Member,
             Self::Chat if kind.partner().is_none() => Role::Creator,
             Self::Anyone | Self::Clear | Self::Chat => Role::Admin,
         }
@@ -100,7 +102,13 @@ pub struct Deletion {
     /// Only for `own` and `anyone`: at most [`DELETION_OBJECTS_MAX`], ascending.
     pub objects: Vec<BlobId>,
     /// The epochs whose keys may be replaced: at most [`DELETION_EPOCHS_MAX`], ascending.
-    pub epochs: Vec<EpochNo>,
+    ///
+    /// Each has its present round, or 0 if no key of it has to be opened.
+    /// Only an admin's `former` or `rekey` may name [`PROFILE_EPOCH`].
+    pub epochs: Vec<(EpochNo, Round)>,
+    /// The dates that the user asked for. Without them, no key older than 30 days opens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old: Option<Dates>,
     /// Only for `anyone`, `clear` and `chat`: nothing is destroyed for [`PENDING_MS`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,
@@ -116,6 +124,24 @@ fn ascending<T: PartialOrd>(items: &[T], max: usize) -> bool {
     items.len() <= max && items.windows(2).all(|w| w[0] < w[1])
 }
 
+/// Returns the size limit for the payload of a statement with these lists.
+///
+/// It allows a space after each separator, but no padding, which every custodian would store.
+/// The lists are too long for one statement if it exceeds [`PAYLOAD_BYTES_MAX`].
+pub fn payload_bytes_max(
+    messages: &[MessageId],
+    epochs: &[(EpochNo, Round)],
+    objects: usize,
+) -> usize {
+    let pairs = epochs.iter().flat_map(|(epoch, round)| [u64::from(*epoch), *round]);
+    let numbers = messages.iter().copied().chain(pairs);
+    let digits: usize = numbers.map(|n| n.max(1).ilog10() as usize + "0, ".len()).sum();
+    FIELDS_BYTES_MAX
+        + digits
+        + epochs.len() * "[]".len()
+        + objects * (2 * BlobId::LEN + "\"\", ".len())
+}
+
 impl Deletion {
     /// Signs the statement with its device's key, unless it is malformed.
     pub fn sign(&self, key: &SigningKey) -> Result<Envelope, MandateRefusal> {
@@ -128,9 +154,9 @@ impl Deletion {
         self.at_ms.saturating_add(if self.pending { PENDING_MS } else { 0 })
     }
 
-    /// Returns when the mandate expires.
-    pub fn ends_ms(&self) -> WallMs {
-        self.begins_ms().saturating_add(MANDATE_LIFE_MS)
+    /// Returns the time by which a home has recorded the statement and removed its content.
+    pub fn recordable_until_ms(&self) -> WallMs {
+        self.begins_ms().saturating_add(RECORD_LIFE_MS)
     }
 
     /// Returns the named messages as inclusive ranges, ascending.
@@ -138,12 +164,28 @@ impl Deletion {
         self.messages.iter().map(|id| (*id, *id)).chain(self.range)
     }
 
+    /// Returns the named epochs, ascending.
+    pub fn epoch_numbers(&self) -> impl Iterator<Item = EpochNo> + '_ {
+        self.epochs.iter().map(|(epoch, _)| *epoch)
+    }
+
+    /// Returns the round that the statement names for `epoch`.
+    pub fn round(&self, epoch: EpochNo) -> Option<Round> {
+        let at = self.epochs.binary_search_by_key(&epoch, |(named, _)| *named).ok()?;
+        Some(self.epochs[at].1)
+    }
+
+    /// Whether it hides the account's messages for everyone, but releases and destroys no key.
+    pub fn only_hides(&self) -> bool {
+        self.what == DeletionScope::Own && self.epochs.is_empty()
+    }
+
     /// Whether the statement permits destroying the content keys of `epoch`.
     pub fn covers(&self, epoch: EpochNo) -> bool {
         match self.what {
             DeletionScope::Chat => true,
-            DeletionScope::Clear => self.epochs.last().is_some_and(|last| epoch <= *last),
-            _ => self.epochs.binary_search(&epoch).is_ok(),
+            DeletionScope::Clear => self.epochs.last().is_some_and(|(last, _)| epoch <= *last),
+            _ => self.round(epoch).is_some(),
         }
     }
 
@@ -156,24 +198,38 @@ impl Deletion {
         }
     }
 
-    /// Allows a space after each separator, but no padding, which every custodian would store.
-    fn payload_bytes_max(&self) -> usize {
-        let numbers =
-            self.messages.iter().copied().chain(self.epochs.iter().map(|n| u64::from(*n)));
-        let digits: usize = numbers.map(|n| n.max(1).ilog10() as usize + "0, ".len()).sum();
-        FIELDS_BYTES_MAX + digits + self.objects.len() * (2 * BlobId::LEN + "\"\", ".len())
+    /// Checks that the statement names the round and the date of a content key.
+    ///
+    /// The result is the same at any time, and for any signer.
+    pub fn reach(&self, epoch: EpochNo, terms: &KeyTerms) -> Result<KeyAge, MandateRefusal> {
+        // Nothing survives in an epoch that ends, so the home has no reason to open it.
+        let opens_keys = !self.retry && !self.what.ends_epochs();
+        let named = self.round(epoch).filter(|round| opens_keys && *round > 0);
+        let named = named.ok_or(MandateRefusal::EpochNotNamed)?;
+        let round = if self.pending { terms.pending_round } else { terms.round };
+        require(round <= named, MandateRefusal::KeyTooNew)?;
+        // A home can make a device date its statement this much too early.
+        let signed_ms = self.at_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
+        terms.reach(signed_ms, self.old).ok_or(MandateRefusal::DateNotNamed)
+    }
+
+    fn bytes_max(&self) -> usize {
+        payload_bytes_max(&self.messages, &self.epochs, self.objects.len())
     }
 
     fn check(&self) -> Result<(), MandateRefusal> {
-        use DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
+        use DeletionScope::{Anyone, Chat, Clear, Former, Me, Own, Rekey};
         let (messages, objects) = (!self.messages.is_empty(), !self.objects.is_empty());
         let fits_scope = match self.what {
-            Own | Anyone => (messages || objects) && !self.epochs.is_empty(),
+            Own => messages || objects,
+            Anyone => (messages || objects) && !self.epochs.is_empty(),
             Former => messages && !objects && !self.epochs.is_empty(),
             Me => messages != self.range.is_some() && !objects,
             Clear => !messages && !objects && self.epochs.len() == 1,
             Chat => !messages && !objects && self.epochs.is_empty(),
+            Rekey => !messages && !objects && !self.epochs.is_empty(),
         };
+        let last_epoch = PROFILE_EPOCH - u32::from(!matches!(self.what, Former | Rekey));
         let valid = fits_scope
             && (!self.pending || matches!(self.what, Anyone | Clear | Chat))
             && (self.range.is_none() || self.what == Me)
@@ -182,19 +238,12 @@ impl Deletion {
                 .all(|(first, last)| first <= last && (first > 0 || self.what == Former))
             && ascending(&self.messages, DELETION_MESSAGES_MAX)
             && ascending(&self.objects, DELETION_OBJECTS_MAX)
-            && ascending(&self.epochs, DELETION_EPOCHS_MAX)
-            && self.epochs.iter().all(|epoch| *epoch < EPOCHS_MAX);
+            && ascending(&Vec::from_iter(self.epoch_numbers()), DELETION_EPOCHS_MAX)
+            && self.epochs.iter().all(|(epoch, round)| *epoch <= last_epoch && *round <= ROUND_MAX)
+            && self.old.is_none_or(|old| old.is_valid())
+            && self.bytes_max() <= PAYLOAD_BYTES_MAX;
         require(valid, MandateRefusal::Form)
     }
-}
-
-/// Whether a key was made after a deletion removed its content, so that no mandate may open it.
-///
-/// Both times are by the home's clock, so a share that arrives late is judged like the others.
-/// `stored_ms`, when the share arrived, replaces a date in the id that cannot be true.
-pub fn is_made_after(id: KeyId, stored_ms: WallMs, removed_ms: WallMs) -> bool {
-    let is_possible = id.made_ms() <= stored_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
-    removed_ms < if is_possible { id.made_ms() } else { stored_ms }
 }
 
 /// A well-formed deletion statement. [`Mandate::decide`] verifies its signature.
@@ -245,7 +294,7 @@ impl MandateContext<'_> {
 
     /// Checks that a statement of this date is recent enough for a home to record it.
     pub fn require_recent(&self, at_ms: WallMs) -> Result<(), MandateRefusal> {
-        require(self.now_ms < at_ms.saturating_add(MANDATE_LIFE_MS), MandateRefusal::HorizonOver)
+        require(self.now_ms < at_ms.saturating_add(RECORD_LIFE_MS), MandateRefusal::HorizonOver)
     }
 }
 
@@ -254,7 +303,7 @@ impl Mandate {
         let form = |_| MandateRefusal::Form;
         let deletion: Deletion = envelope.read("deletion statement").map_err(form)?;
         deletion.check()?;
-        require(envelope.payload.len() <= deletion.payload_bytes_max(), MandateRefusal::Form)?;
+        require(envelope.payload.len() <= deletion.bytes_max(), MandateRefusal::Form)?;
         Ok(Self { deletion, envelope: envelope.clone(), proven_signer: None })
     }
 
@@ -277,13 +326,16 @@ impl Mandate {
 
     /// Runs the checks that do not depend on the requested key.
     ///
+    /// `frozen_ms` is how long the chat was frozen since the statement's date.
+    ///
     /// # Errors
     /// The first refusal that applies, in the order of [`MandateRefusal::ALL`].
-    pub fn decide(&self, shown: &MandateContext<'_>) -> Result<(), MandateRefusal> {
+    pub fn decide(&self, shown: &MandateContext<'_>, frozen_ms: u64) -> Result<(), MandateRefusal> {
         self.decide_signer(shown)?;
         let latest_ms = shown.now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
         require(self.deletion.begins_ms() <= latest_ms, MandateRefusal::NotYetValid)?;
-        require(shown.now_ms < self.deletion.ends_ms(), MandateRefusal::HorizonOver)
+        let age_ms = shown.now_ms.saturating_sub(self.deletion.at_ms).saturating_sub(frozen_ms);
+        require(age_ms < ERASURE_LIFE_MS, MandateRefusal::HorizonOver)
     }
 
     /// Like [`Mandate::decide`], but accepts a statement of any age.
@@ -309,9 +361,13 @@ impl Mandate {
             MemberStanding::NotMember | MemberStanding::Subscriber { .. } => {
                 return Err(MandateRefusal::NotMember);
             }
-            MemberStanding::Member { role, from_epoch } => (role, from_epoch),
+            MemberStanding::Member { role, from_epoch, .. } => (role, from_epoch),
         };
         require(role >= d.what.required_role(kind), MandateRefusal::RoleMissing)?;
+        require(
+            role >= Role::Admin || d.round(PROFILE_EPOCH).is_none(),
+            MandateRefusal::RoleMissing,
+        )?;
         // In a group, hiding a message from oneself never destroys a key.
         let hides_only = d.what == DeletionScope::Me && !kind.has_fixed_members();
         require(!hides_only || d.epochs.is_empty(), MandateRefusal::RoleMissing)?;
@@ -328,8 +384,12 @@ impl Mandate {
         member: MemberStanding,
         wrote_from: Option<EpochNo>,
     ) -> Result<EpochNo, MandateRefusal> {
+        use DeletionScope::{Former, Own, Rekey};
+        if self.deletion.only_hides() && wrote_from.is_some() {
+            return Ok(NO_EPOCH);
+        }
         let from_epoch = self.decide_member(kind, member)?;
-        if !matches!(self.deletion.what, DeletionScope::Own | DeletionScope::Former) {
+        if !matches!(self.deletion.what, Own | Former | Rekey) {
             return Ok(from_epoch);
         }
         let writes = matches!(member, MemberStanding::Member { role, .. }
@@ -351,21 +411,19 @@ impl Mandate {
         require(epoch.ignoring_purpose() >= from_epoch, MandateRefusal::EpochBeforeMembership)
     }
 
-    /// Checks that a key of `epoch` may be released or replaced. Call [`Mandate::decide`] first.
+    /// Checks that a key may be released or replaced. Call [`Mandate::decide`] first.
     ///
     /// `member` is the status of the statement's account in the chat.
     pub fn decide_key(
         &self,
         kind: ChatKind,
         member: MemberStanding,
-        chat: &ChatId,
-        epoch: KeyEpoch,
-    ) -> Result<(), MandateRefusal> {
-        self.decide_destruction(self.decide_member(kind, member)?, chat, epoch)?;
-        // Its date is later than that of the key which replaced the deleted one.
-        require(!self.deletion.retry, MandateRefusal::EpochNotNamed)?;
-        // Nothing survives in these epochs, so the home has no reason to open them.
-        require(!self.deletion.what.ends_epochs(), MandateRefusal::EpochNotNamed)
+        key: &KeyFacts,
+    ) -> Result<KeyAge, MandateRefusal> {
+        self.decide_destruction(self.decide_member(kind, member)?, &key.chat, key.epoch)?;
+        let epoch = key.epoch.content().ok_or(MandateRefusal::EpochNotNamed)?;
+        require(member.includes(epoch, &key.terms), MandateRefusal::EpochBeforeMembership)?;
+        self.deletion.reach(epoch, &key.terms)
     }
 }
 

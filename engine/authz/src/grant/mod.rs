@@ -1,4 +1,4 @@
-//! Grants: a user's device lets one home fetch named keys for a few minutes.
+//! Grants: a user's device lets one home fetch keys of named chats for a few minutes.
 //!
 //! A grant is a compact JWS (RFC 7515) with JWT claims (RFC 7519) and an Ed25519 signature (RFC
 //! 8037). The parser accepts only the subset in `docs/grants.md`, which also has test vectors.
@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Custodians see grants, so a grant works only with its [secret](GrantSecret).
-//! The use of ceilings and budgets is tracked in the custodian's state.
+//! The use of budgets is tracked in the custodian's state.
 
 mod cache;
 mod secret;
@@ -19,14 +19,14 @@ pub use cache::{KnownGrants, NoGrantCache};
 pub use quorate_core::refusal::GrantRefusal;
 pub use secret::{ACCESS_TOKEN_BYTES_MAX, AccessToken, GrantSecret, split_token};
 
-use super::jws::{self, Object, Token};
+use super::jws::{self, Token};
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, SigningKey};
 use quorate_core::refusal::require;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, GrantSecretHash, HomeId, KeyEpoch,
-    PublicKey, WallMs,
+    AccountId, ChatId, Dates, DeploymentId, DeviceId, GrantSecretHash, HomeId, KeyAge, KeyEpoch,
+    KeyTerms, PublicKey, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -48,18 +48,6 @@ pub enum GrantAction {
     Write,
 }
 
-/// A chat and an inclusive range of its epochs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ChatRange {
-    #[serde(deserialize_with = "jws::canonical")]
-    pub chat: ChatId,
-    pub from: EpochNo,
-    /// `None` includes all later epochs, even future ones.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "jws::not_null")]
-    pub to: Option<EpochNo>,
-}
-
 /// The payload of a grant. Times are Unix seconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -74,17 +62,16 @@ pub struct Claims {
     #[serde(rename = "act")]
     pub actions: Vec<GrantAction>,
     /// At most [`GRANT_CHATS_MAX`] distinct chats. May be empty.
-    #[serde(deserialize_with = "ranges")]
-    pub chats: Vec<ChatRange>,
-    /// Maximum number of keys that each custodian releases under the grant; at least 1.
-    pub ceiling: u32,
+    #[serde(deserialize_with = "chat_ids")]
+    pub chats: Vec<ChatId>,
+    /// The dates that the user asked for. Without them, no key older than 30 days opens.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "jws::object")]
+    pub old: Option<Dates>,
     #[serde(rename = "nbf")]
     pub not_before_s: u64,
     /// Exclusive; at most [`GRANT_LIFE_S_MAX`] after `not_before_s`.
     #[serde(rename = "exp")]
     pub expires_s: u64,
-    #[serde(rename = "jti", deserialize_with = "jws::canonical")]
-    pub id: GrantId,
     /// The hash of the [`GrantSecret`] that a caller must show to the home.
     #[serde(rename = "secret_sha256", deserialize_with = "jws::canonical")]
     pub secret_hash: GrantSecretHash,
@@ -93,9 +80,10 @@ pub struct Claims {
     pub secret_public: PublicKey,
 }
 
-fn ranges<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Vec<ChatRange>, D::Error> {
-    let all = Vec::<Object<ChatRange>>::deserialize(d)?;
-    Ok(all.into_iter().map(|Object(range)| range).collect())
+fn chat_ids<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Vec<ChatId>, D::Error> {
+    #[derive(Deserialize)]
+    struct Canonical(#[serde(deserialize_with = "jws::canonical")] ChatId);
+    Ok(Vec::<Canonical>::deserialize(d)?.into_iter().map(|Canonical(chat)| chat).collect())
 }
 
 impl Claims {
@@ -104,13 +92,9 @@ impl Claims {
         if self.actions.is_empty() || distinct.len() != self.actions.len() {
             return Err(GrantRefusal::Actions);
         }
-        let chats: BTreeSet<_> = self.chats.iter().map(|c| &c.chat).collect();
-        let counted = self.chats.len() <= GRANT_CHATS_MAX;
-        let in_order = |c: &ChatRange| c.to.is_none_or(|to| c.from <= to);
-        if !counted || chats.len() != self.chats.len() || !self.chats.iter().all(in_order) {
-            return Err(GrantRefusal::Chats);
-        }
-        require(self.ceiling > 0, GrantRefusal::Ceiling)?;
+        let is_distinct = BTreeSet::from_iter(&self.chats).len() == self.chats.len();
+        require(is_distinct && self.chats.len() <= GRANT_CHATS_MAX, GrantRefusal::Chats)?;
+        require(self.old.is_none_or(|old| old.is_valid()), GrantRefusal::Old)?;
         jws::check_lifetime(self.not_before_s, self.expires_s, GRANT_LIFE_S_MAX)
     }
 }
@@ -216,46 +200,39 @@ pub fn decide_grant(grant: &Grant, shown: &GrantContext<'_>) -> Result<(), Grant
     require(grant.allows(shown.action), GrantRefusal::ActionNotGranted)
 }
 
+/// The facts about a key that decide its release. All are fixed at the key split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyFacts {
+    pub chat: ChatId,
+    pub epoch: KeyEpoch,
+    pub terms: KeyTerms,
+}
+
 /// Checks one requested key. Call [`decide_grant`] first.
+///
+/// The date comes last, so [`GrantRefusal::DateNotGranted`] means that naming it would help.
 pub fn decide_key(
     grant: &Grant,
     member: MemberStanding,
-    chat: &ChatId,
-    epoch: KeyEpoch,
-) -> Result<(), GrantRefusal> {
-    let (for_admins, epoch) = match epoch {
+    key: &KeyFacts,
+    now_ms: WallMs,
+) -> Result<KeyAge, GrantRefusal> {
+    let (for_admins, epoch) = match key.epoch {
         KeyEpoch::Content(epoch) => (false, epoch),
         KeyEpoch::Admin(epoch) => (true, epoch),
     };
-    let named = grant.claims().chats.iter().find(|c| c.chat == *chat);
-    let range = named.ok_or(GrantRefusal::ChatNotGranted)?;
-    require(epoch >= range.from, GrantRefusal::EpochBeforeRange)?;
-    require(range.to.is_none_or(|to| epoch <= to), GrantRefusal::EpochAfterRange)?;
+    require(grant.claims().chats.contains(&key.chat), GrantRefusal::ChatNotGranted)?;
     match member {
         MemberStanding::UnknownChat => Err(GrantRefusal::ChatUnknown),
         MemberStanding::Forked => Err(GrantRefusal::ChatForked),
         MemberStanding::NotMember => Err(GrantRefusal::NotMember),
-        MemberStanding::Member { from_epoch, role } => {
-            require(!for_admins || role >= Role::Admin, GrantRefusal::ActionNotGranted)?;
-            require(epoch >= from_epoch, GrantRefusal::EpochBeforeMembership)
+        MemberStanding::Member { role, .. } => {
+            require(!for_admins || role >= Role::Admin, GrantRefusal::ActionNotGranted)
         }
-        MemberStanding::Subscriber { from_epoch } => {
-            require(!for_admins, GrantRefusal::NotMember)?;
-            require(epoch >= from_epoch, GrantRefusal::EpochBeforeMembership)
-        }
-    }
-}
-
-/// Runs [`decide_grant`], then [`decide_key`].
-pub fn decide(
-    grant: &Grant,
-    shown: &GrantContext<'_>,
-    member: MemberStanding,
-    chat: &ChatId,
-    epoch: KeyEpoch,
-) -> Result<(), GrantRefusal> {
-    decide_grant(grant, shown)?;
-    decide_key(grant, member, chat, epoch)
+        MemberStanding::Subscriber { .. } => require(!for_admins, GrantRefusal::NotMember),
+    }?;
+    require(member.includes(epoch, &key.terms), GrantRefusal::EpochBeforeMembership)?;
+    key.terms.reach(now_ms, grant.claims().old).ok_or(GrantRefusal::DateNotGranted)
 }
 
 #[cfg(test)]

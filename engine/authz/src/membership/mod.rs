@@ -41,14 +41,14 @@ pub use timer::{ADMIN_KEY_MS_MAX, CHAT_TTL_S_MAX, SignedTimer, key_slack_ms};
 use self::MembershipRefusal as Refusal;
 use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
 use super::envelope::{Envelope, EnvelopeError};
-use super::standing::{DeviceStanding, Role};
+use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::refusal::require;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, EPOCHS_MAX, EpochNo, PublicKey, StatementHash,
-    WallMs,
+    AccountId, ChatId, DeploymentId, DeviceId, EPOCHS_MAX, EpochNo, PROFILE_EPOCH, PublicKey,
+    StatementHash, WallMs,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -59,6 +59,8 @@ pub const INVITES_MAX: u32 = 256;
 const TIMER_EPOCHS_MAX: EpochNo = 1 << 20;
 /// The first epoch of a bot. No key has this number or a higher one.
 pub const NO_EPOCH: EpochNo = EPOCHS_MAX;
+/// How far back a member without history reads. An epoch that takes writes is never older.
+pub const WITHOUT_HISTORY_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 pub const INVITE_LIFE_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +68,8 @@ pub struct Member {
     pub role: Role,
     /// The first epoch that the member may read.
     pub from_epoch: EpochNo,
+    /// The earliest date of a key that it may read. Unlike `from_epoch`, no home proposes it.
+    pub since_ms: WallMs,
     /// The invite that the member joined with.
     pub invite: Option<PublicKey>,
     /// The number of the statement that added the member.
@@ -75,9 +79,14 @@ pub struct Member {
 }
 
 impl Member {
-    /// Creates a member who did not use an invite.
+    /// Creates a member who did not use an invite, and whom no date limits.
     pub fn new(role: Role, from_epoch: EpochNo) -> Self {
-        Self { role, from_epoch, invite: None, since: 0, is_audience: false }
+        Self { role, from_epoch, since_ms: 0, invite: None, since: 0, is_audience: false }
+    }
+
+    pub fn standing(&self) -> MemberStanding {
+        let Self { role, from_epoch, since_ms, .. } = *self;
+        MemberStanding::Member { role, from_epoch, since_ms }
     }
 
     /// Whether the member may read no epoch. Only `add_bot` makes such a member.
@@ -98,6 +107,8 @@ pub struct IssuedInvite {
     /// The device that signed it. Its revocation ends the invite.
     pub device: DeviceId,
     pub limits: Invite,
+    /// The issuer's [`Member::since_ms`].
+    pub since_ms: WallMs,
 }
 
 /// The fixed-size summary of a chat's chain.
@@ -109,6 +120,8 @@ pub struct ChatSummary {
     pub kind: ChatKind,
     /// If set, anyone may join and read from this epoch on.
     pub public_from: Option<EpochNo>,
+    /// The [`Member::since_ms`] of the admin who made the chat public. It also limits subscribers.
+    pub public_since_ms: WallMs,
     /// If set, every account may read from this epoch on without joining.
     pub subscribers_from: Option<EpochNo>,
     /// Whether a member has the creator's role.
@@ -127,6 +140,16 @@ impl ChatSummary {
     /// Returns how long new messages and objects are kept.
     pub fn ttl_s(&self) -> Option<u32> {
         self.timer.and_then(|timer| timer.ttl_s)
+    }
+
+    /// Returns the status of an account that is not a member.
+    pub fn outsider_standing(&self) -> MemberStanding {
+        match self.subscribers_from {
+            Some(from_epoch) => {
+                MemberStanding::Subscriber { from_epoch, since_ms: self.public_since_ms }
+            }
+            None => MemberStanding::NotMember,
+        }
     }
 
     /// Whether the subscribers lose their access when the chat becomes `next`.
@@ -346,6 +369,7 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
         tip: Tip { number: 0, hash: StatementHash(envelope.hash()), at_ms: g.created_ms },
         kind: g.kind,
         public_from: g.public.then_some(0),
+        public_since_ms: 0,
         subscribers_from: None,
         creator: role == Role::Creator,
         members: count,
@@ -424,17 +448,11 @@ impl ChatStep<'_> {
             _ => !kind.has_fixed_members(),
         };
         require(fits_kind, Refusal::FixedMembers(kind.name()))?;
-        if let ChatChange::Add { .. } | ChatChange::AddMany { .. } | ChatChange::Invite { .. } =
-            self.statement.change
-            && let Some(timer) = &mut self.delta.summary.timer
-        {
-            timer.admitted_ms = Some(self.delta.summary.tip.at_ms);
-        }
         match self.statement.change {
-            ChatChange::Add { account, role, from_epoch } => {
-                require_held(self.require_admin()?.from_epoch, from_epoch)?;
+            ChatChange::Add { account, role, from_epoch, history } => {
+                let member = self.new_member(role, from_epoch, history)?;
                 require(role != Role::Creator, Refusal::OneCreator)?;
-                self.add(account, Member::new(role, from_epoch))?;
+                self.add(account, member)?;
             }
             ChatChange::AddBot { account, from_epoch } => {
                 require_held(self.require_admin()?.from_epoch, from_epoch)?;
@@ -465,28 +483,31 @@ impl ChatStep<'_> {
             }
             ChatChange::Join { invite, from_epoch } => {
                 require(self.delta.summary.members > 0, Refusal::Empty)?;
-                match invite {
+                let since_ms = match invite {
                     Some(key) => self.use_invite(key, from_epoch)?,
                     None => {
                         let first = self.delta.summary.public_from.ok_or(Refusal::NotPublic)?;
                         require_held(first, from_epoch)?;
+                        self.delta.summary.public_since_ms
                     }
-                }
+                };
                 let is_audience = kind == ChatKind::Channel && invite.is_none();
                 let member = Member::new(Role::Member, from_epoch);
-                self.add(signer, Member { invite, is_audience, ..member })?;
+                self.add(signer, Member { since_ms, invite, is_audience, ..member })?;
             }
             ChatChange::SetPublic { public } => {
                 let admin = self.require_admin()?;
                 require(self.delta.summary.public_from.is_some() != public, Refusal::SamePublic)?;
                 self.delta.summary.public_from = public.then_some(admin.from_epoch);
+                self.delta.summary.public_since_ms = admin.since_ms;
                 if !planted(Fault::SubscriberReadsPrivate) {
                     self.delta.summary.subscribers_from = None;
                 }
             }
             ChatChange::SetTimer { ttl_s, from_epoch } => self.set_timer(ttl_s, from_epoch)?,
-            ChatChange::AddMany { ref accounts, from_epoch } => {
-                self.add_many(accounts, from_epoch)?
+            ChatChange::AddMany { ref accounts, from_epoch, history } => {
+                let member = self.new_member(Role::Member, from_epoch, history)?;
+                self.add_many(accounts, member)?
             }
             ChatChange::AllowSubscribers => {
                 self.require_admin()?;
@@ -497,13 +518,26 @@ impl ChatStep<'_> {
         Ok(self.delta)
     }
 
-    fn add_many(&mut self, accounts: &[AccountId], from_epoch: EpochNo) -> Checked {
-        require_held(self.require_admin()?.from_epoch, from_epoch)?;
+    /// Returns a member that the actor may add.
+    fn new_member(&self, role: Role, from_epoch: EpochNo, history: bool) -> Checked<Member> {
+        let admin = self.require_admin()?;
+        require_held(admin.from_epoch, from_epoch)?;
+        let since_ms = self.given_since_ms(admin.since_ms, history);
+        Ok(Member { since_ms, ..Member::new(role, from_epoch) })
+    }
+
+    /// Returns where a new member's history begins, if that of its admin begins at `held_ms`.
+    fn given_since_ms(&self, held_ms: WallMs, history: bool) -> WallMs {
+        let recent_ms = self.delta.summary.tip.at_ms.saturating_sub(WITHOUT_HISTORY_MS);
+        if history { held_ms } else { held_ms.max(recent_ms) }
+    }
+
+    fn add_many(&mut self, accounts: &[AccountId], member: Member) -> Checked {
         let is_distinct = BTreeSet::from_iter(accounts).len() == accounts.len();
         require(is_distinct && (1..=ADD_MANY_MAX).contains(&accounts.len()), Refusal::AccountList)?;
         for account in accounts {
             if self.reads.member(account)?.is_none() {
-                self.add(*account, Member::new(Role::Member, from_epoch))?;
+                self.add(*account, member)?;
             }
         }
         Ok(())
@@ -514,11 +548,10 @@ impl ChatStep<'_> {
         let is_in_range = ttl_s.is_none_or(|s| (1..=CHAT_TTL_S_MAX).contains(&s));
         require(is_in_range, Refusal::Timer)?;
         let first = self.delta.summary.timer.map_or(0, |timer| timer.from_epoch);
-        let is_next = (first..EPOCHS_MAX.min(first + TIMER_EPOCHS_MAX)).contains(&from_epoch);
+        let is_next = (first..PROFILE_EPOCH.min(first + TIMER_EPOCHS_MAX)).contains(&from_epoch);
         require(is_next, Refusal::TimerEpoch)?;
         let (number, at_ms) = (self.statement.number, self.statement.at_ms);
-        self.delta.summary.timer =
-            Some(SignedTimer { number, at_ms, ttl_s, from_epoch, admitted_ms: None });
+        self.delta.summary.timer = Some(SignedTimer { number, at_ms, ttl_s, from_epoch });
         Ok(())
     }
 
@@ -623,7 +656,8 @@ impl ChatStep<'_> {
     }
 
     fn invite(&mut self, key: PublicKey, invite: Invite) -> Checked {
-        require_held(self.require_admin()?.from_epoch, invite.from_epoch)?;
+        let admin = self.require_admin()?;
+        require_held(admin.from_epoch, invite.from_epoch)?;
         require(self.reads.invite(&key)?.is_none(), Refusal::Invite("already exists"))?;
         let life_ms = invite.expires_ms.saturating_sub(self.statement.at_ms);
         let expires_in_time = (1..=INVITE_LIFE_MS_MAX).contains(&life_ms);
@@ -636,12 +670,14 @@ impl ChatStep<'_> {
             issuer: self.statement.account,
             device: self.statement.device,
             limits: invite,
+            since_ms: admin.since_ms,
         };
         self.delta.invites.push((key, Some(issued)));
         Ok(())
     }
 
-    fn use_invite(&mut self, key: PublicKey, from_epoch: EpochNo) -> Checked {
+    /// Counts a use of the invite, and returns where the joining member's history begins.
+    fn use_invite(&mut self, key: PublicKey, from_epoch: EpochNo) -> Checked<WallMs> {
         let mut issued = self.reads.invite(&key)?.ok_or(Refusal::INVITE_UNKNOWN)?;
         let invite = &mut issued.limits;
         require(self.signers.contains(&key.0), Refusal::Unsigned("the invite"))?;
@@ -652,7 +688,7 @@ impl ChatStep<'_> {
             0 => self.remove_invite(key),
             _ => self.delta.invites.push((key, Some(issued))),
         }
-        Ok(())
+        Ok(self.given_since_ms(issued.since_ms, issued.limits.history))
     }
 
     fn remove_invite(&mut self, key: PublicKey) {

@@ -78,6 +78,8 @@ impl ChatStatement {
 pub struct Invite {
     /// The earliest epoch that a joining member may ask for.
     pub from_epoch: EpochNo,
+    /// Whether members get the issuer's history. If not, theirs begins a week before they join.
+    pub history: bool,
     pub expires_ms: WallMs,
     /// The number of remaining uses.
     pub uses: u32,
@@ -90,7 +92,9 @@ pub struct Invite {
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ChatChange {
     /// Adds a member or admin, who may read `from_epoch` and later epochs.
-    Add { account: AccountId, role: Role, from_epoch: EpochNo },
+    ///
+    /// Without `history`, that excludes epochs which began over a week before the statement.
+    Add { account: AccountId, role: Role, from_epoch: EpochNo, history: bool },
     /// Removes an account other than the signer's.
     Remove { account: AccountId },
     /// Switches an account between member and admin.
@@ -108,7 +112,7 @@ pub enum ChatChange {
     /// Sets how long new content is kept. The keys of `from_epoch` and later must expire with it.
     SetTimer { ttl_s: Option<u32>, from_epoch: EpochNo },
     /// Adds 1 to [`ADD_MANY_MAX`] distinct accounts as members. It skips those in the chat.
-    AddMany { accounts: Vec<AccountId>, from_epoch: EpochNo },
+    AddMany { accounts: Vec<AccountId>, from_epoch: EpochNo, history: bool },
     /// Lets every account read a public chat without joining, until the chat becomes private.
     AllowSubscribers,
     /// Adds a member who may read no epoch, so custodians refuse it every key.

@@ -21,8 +21,6 @@ pub struct SignedTimer {
     pub ttl_s: Option<u32>,
     /// The first epoch that it applies to.
     pub from_epoch: EpochNo,
-    /// When an admin last added or invited somebody since. The profile then needs a new epoch.
-    pub admitted_ms: Option<WallMs>,
 }
 
 impl SignedTimer {

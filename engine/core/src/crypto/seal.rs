@@ -12,7 +12,10 @@
 
 use super::{aead, fields::Fields, labels};
 use crate::types::bound::ByteString;
-use crate::types::{ChatId, CustodianId, DeploymentId, KeyId, KeyPurpose, PolicyId, Secret, Share};
+use crate::types::{
+    ChatId, CustodianId, DeploymentId, KeyEpoch, KeyId, KeyPurpose, KeyTerms, PolicyId, Secret,
+    Share, WallMs,
+};
 use hpke::aead::{AeadCtxR, AeadCtxS, ExportOnlyAead};
 use hpke::kdf::HkdfSha256;
 use hpke::kem::XWing;
@@ -53,6 +56,23 @@ impl ShareBinding {
             .add(&self.policy.0)
             .add(&[self.purpose as u8])
     }
+}
+
+/// The direction in which a sealed share travels: [`StoreBinding`] or [`ReleaseBinding`].
+pub trait Transit {
+    /// Returns everything that the seal binds.
+    fn associated_data(&self, share: &ShareBinding) -> Vec<u8>;
+}
+
+/// Additional associated data of a new share.
+///
+/// The home keeps a sealed share until it is delivered. Without this binding, an attacker who finds
+/// one there could deliver it as the share of a recent key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreBinding {
+    pub epoch: KeyEpoch,
+    pub terms: KeyTerms,
+    pub expires_ms: Option<WallMs>,
 }
 
 /// Additional associated data of a released share.
@@ -180,12 +200,12 @@ impl Sender {
     pub fn seal(
         &self,
         b: &ShareBinding,
-        release: Option<&ReleaseBinding>,
+        transit: &dyn Transit,
         nonce: [u8; 24],
         share: &Share,
     ) -> Vec<u8> {
         let key = self.export(&export_context(b));
-        aead::seal(key.expose(), nonce, &associated_data(b, release), share.expose())
+        aead::seal(key.expose(), nonce, &transit.associated_data(b), share.expose())
     }
 }
 
@@ -209,11 +229,11 @@ impl Receiver {
     pub fn open(
         &self,
         b: &ShareBinding,
-        release: Option<&ReleaseBinding>,
+        transit: &dyn Transit,
         sealed: &[u8],
     ) -> Result<Share, SealError> {
         let key = self.export(&export_context(b));
-        let share = aead::open_secret(key.expose(), &associated_data(b, release), sealed);
+        let share = aead::open_secret(key.expose(), &transit.associated_data(b), sealed);
         share.map(Share).map_err(|_| SealError::DoesNotOpen)
     }
 }
@@ -228,15 +248,29 @@ fn export_key(export: impl FnOnce(&mut [u8]) -> Result<(), hpke::HpkeError>) -> 
     key
 }
 
-fn associated_data(b: &ShareBinding, release: Option<&ReleaseBinding>) -> Vec<u8> {
-    match release {
-        None => b.append_to(Fields::new(labels::SHARE_DEALT)).finish(),
-        Some(r) => b
+impl Transit for StoreBinding {
+    fn associated_data(&self, share: &ShareBinding) -> Vec<u8> {
+        let KeyTerms { date_ms, round, pending_round } = self.terms;
+        let mut fields = share.append_to(Fields::new(labels::SHARE_DEALT));
+        let epoch = u64::from(self.epoch.ignoring_purpose());
+        for number in [Some(epoch), date_ms, Some(round), Some(pending_round), self.expires_ms] {
+            fields = match number {
+                Some(number) => fields.add(&number.to_le_bytes()),
+                None => fields.add(&[]),
+            };
+        }
+        fields.finish()
+    }
+}
+
+impl Transit for ReleaseBinding {
+    fn associated_data(&self, share: &ShareBinding) -> Vec<u8> {
+        share
             .append_to(Fields::new(labels::SHARE_RELEASED))
-            .add(&r.authority)
-            .add(&r.node.to_le_bytes())
-            .add(&r.lease_key)
-            .finish(),
+            .add(&self.authority)
+            .add(&self.node.to_le_bytes())
+            .add(&self.lease_key)
+            .finish()
     }
 }
 

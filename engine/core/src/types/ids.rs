@@ -140,8 +140,6 @@ byte_ids! {
     AccountId, 32;
     /// The hash of a device's public key.
     DeviceId, 32;
-    /// Chosen at random by the device that signs the grant.
-    GrantId, 16;
     /// The SHA-256 hash of a grant's secret.
     GrantSecretHash, 32;
     /// The hash of a disclosure order, the same at every custodian.

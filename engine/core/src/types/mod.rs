@@ -13,19 +13,23 @@ pub mod purpose;
 pub mod secret;
 pub mod structure;
 pub mod table;
+pub mod terms;
 pub mod transaction;
 
 pub use checkpoint::CheckpointRef;
 pub use ids::{
     AccountId, AuditorId, AuthorityId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId,
-    EPOCHS_MAX, EpochNo, GrantId, GrantSecretHash, HomeId, HomeTag, IdError, KeyId, LogRoot,
-    MessageId, NodeId, Nonce, OfficerId, OrderId, PolicyId, PublicKey, RequestId, Revision,
-    ServiceId, SessionId, StatementHash, write_hex,
+    EPOCHS_MAX, EpochNo, GrantSecretHash, HomeId, HomeTag, IdError, KeyId, LogRoot, MessageId,
+    NodeId, Nonce, OfficerId, OrderId, PolicyId, PublicKey, RequestId, Revision, ServiceId,
+    SessionId, StatementHash, write_hex,
 };
 pub use kv::{Kv, KvError, KvRead};
 pub use purpose::{KeyEpoch, KeyPurpose};
 pub use secret::{DataKey, RootKey, Secret, Share, WrappingKey};
 pub use structure::Structure;
+pub use terms::{
+    DATE_AHEAD_MS_MAX, Dates, KeyAge, KeyTerms, PROFILE_EPOCH, RECENT_MS, ROUND_MAX, Round,
+};
 
 /// Unix milliseconds, as stated by the proposing leader. Leases use [`Mono`] instead.
 pub type WallMs = u64;

@@ -6,7 +6,8 @@
 use quorate_authz::envelope::Envelope;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::{
-    ChatId, CustodianId, HomeId, KeyEpoch, KeyId, NodeId, OrderId, PolicyId, RequestId, WallMs,
+    ChatId, CustodianId, HomeId, KeyEpoch, KeyId, KeyTerms, NodeId, OrderId, PolicyId, RequestId,
+    WallMs,
 };
 use quorate_protocol::erasure::{EraseCause, EraseKey};
 use quorate_protocol::peer::{KeyRef, Reason};
@@ -50,6 +51,7 @@ pub struct StoreItem {
     pub expires_ms: Option<WallMs>,
     /// The deletion statement for which the expiry may differ from the chat's timer.
     pub exemption: Option<Envelope>,
+    pub terms: KeyTerms,
 }
 
 /// Decides and records which shares a device's grant releases.

@@ -412,7 +412,7 @@ pub fn finish_release<R: CryptoRng + ?Sized>(
             let binding = place.binding(g.chat, g.key_id, g.purpose, policy);
             let mut share = unwrap_checked(keys, version, &binding, wrapped, commitment)?;
             planted::alter_released(&mut share);
-            Some(lease.sender.seal(&binding, Some(&context), nonce(rng), &share))
+            Some(lease.sender.seal(&binding, &context, nonce(rng), &share))
         };
         let oldest = seal_one(g.policy, g.version, &g.wrapped, &g.commitment);
         if g.generation == 0 && g.newer.is_empty() {

@@ -17,7 +17,7 @@ use quorate_core::types::bound::{AtMost, ByteString};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{
     AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, DeviceId, EpochNo,
-    GrantId, HomeId, KeyEpoch, KeyId, NodeId, PolicyId, RequestId, StatementHash, WallMs,
+    GrantId, HomeId, KeyEpoch, KeyId, KeyTerms, NodeId, PolicyId, RequestId, StatementHash, WallMs,
 };
 use quorate_log::publish::SeenCheckpoint;
 use quorate_log::{Hash, Operator};
@@ -70,6 +70,7 @@ pub struct ShareRow {
     pub newer: Vec<NewerShare>,
     /// The targets of unfinished moves that got parts of this share, with the newest generation.
     pub dealt_into: BTreeMap<PolicyId, Generation>,
+    pub terms: KeyTerms,
 }
 
 impl ShareRow {

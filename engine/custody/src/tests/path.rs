@@ -179,7 +179,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
     };
     let context =
         ReleaseBinding { authority: grant.hash().0, node: 4, lease_key: ask.lease_key.hash() };
-    let got = opener.open(&binding, Some(&context), sealed).unwrap();
+    let got = opener.open(&binding, &context, sealed).unwrap();
     assert_eq!(got.expose(), shares[0].expose());
     // No share is unwrapped for a lease key other than the committed one.
     let other = RecipientKey::generate(&mut rng).public();

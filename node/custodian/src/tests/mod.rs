@@ -492,7 +492,7 @@ impl Home {
             ShareResult::Share { sealed } => {
                 let opener = Receiver::new(&self.lease, &reply.encapsulated, &info).unwrap();
                 let share = opener
-                    .open(&binding(self.chat, key(*k), self.policy), Some(&context), sealed)
+                    .open(&binding(self.chat, key(*k), self.policy), &context, sealed)
                     .unwrap();
                 Ok(share.expose() == share_of(&key(*k)).expose())
             }

@@ -359,7 +359,7 @@ impl Collection {
                     purpose,
                     policy,
                 };
-                let share = receiver.and_then(|r| r.open(&place, Some(&binding), sealed).ok());
+                let share = receiver.and_then(|r| r.open(&place, &binding, sealed).ok());
                 share.map_or(Answer::Garbled, Answer::Share)
             })
         });

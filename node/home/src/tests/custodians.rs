@@ -258,8 +258,7 @@ impl TestCustodian {
                     purpose: KeyPurpose::Content,
                     policy,
                 };
-                *sealed =
-                    sender.seal(&share, Some(&release), rand::random(), &Share::generate(rng));
+                *sealed = sender.seal(&share, &release, rand::random(), &Share::generate(rng));
             }
         }
     }

@@ -76,8 +76,7 @@ impl FalseShares {
                 purpose: KeyPurpose::Content,
                 policy: self.policy,
             };
-            let sealed =
-                sender.seal(&share, Some(&binding), rand::random(), &Share::generate(&mut rng));
+            let sealed = sender.seal(&share, &binding, rand::random(), &Share::generate(&mut rng));
             ShareResult::Share { sealed }
         });
         let shares: Vec<_> = shares.collect();

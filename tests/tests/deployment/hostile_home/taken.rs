@@ -523,11 +523,7 @@ impl Dealt {
                 let context =
                     ReleaseBinding { authority, node: 1, lease_key: lease.public().hash() };
                 let open = |purpose| {
-                    opener.open(
-                        &self.binding(h, key.chat, key.key_id, purpose),
-                        Some(&context),
-                        sealed,
-                    )
+                    opener.open(&self.binding(h, key.chat, key.key_id, purpose), &context, sealed)
                 };
                 let share = open(KeyPurpose::Content).or_else(|_| open(KeyPurpose::Admin)).unwrap();
                 (Ok(share), "released".to_owned())

@@ -83,7 +83,7 @@ proptest! {
     ) {
         let (sender, receiver, encapsulated, key) = pair(b"info", seed.into());
         let release = ReleaseBinding { authority, node, lease_key: key.public().hash() };
-        for r in [None, Some(&release)] {
+        for r in [None, &release] {
             let sealed = sender.seal(&b, r, [7; 24], &share(1));
             prop_assert_eq!(sealed.len(), SEALED_LEN);
             prop_assert_eq!(*receiver.open(&b, r, &sealed).unwrap().expose(), [1; 32]);
@@ -96,7 +96,7 @@ proptest! {
             prop_assert!(receiver.open(&b, r, &sealed[..bit as usize % SEALED_LEN]).is_err());
         }
         // Seals for storing, for releasing, and for different receivers are not interchangeable.
-        let sealed = sender.seal(&b, Some(&release), [7; 24], &share(1));
+        let sealed = sender.seal(&b, &release, [7; 24], &share(1));
         let mut others = vec![release.clone(); 3];
         others[0].authority[bit as usize % 32] ^= 1;
         others[1].node ^= 1 << (bit % 64);
@@ -104,14 +104,14 @@ proptest! {
         for other in others.iter().map(Some).chain([None]) {
             prop_assert!(receiver.open(&b, other, &sealed).is_err());
         }
-        prop_assert!(receiver.open(&b, Some(&release), &sender.seal(&b, None, [7; 24], &share(1))).is_err());
+        prop_assert!(receiver.open(&b, &release, &sender.seal(&b, None, [7; 24], &share(1))).is_err());
         // Opening fails with a different key or encapsulation.
         let stranger = RecipientKey::generate(&mut rng(u64::from(seed) + 99));
-        prop_assert!(Receiver::new(&stranger, &encapsulated, b"info").unwrap().open(&b, Some(&release), &sealed).is_err());
+        prop_assert!(Receiver::new(&stranger, &encapsulated, b"info").unwrap().open(&b, &release, &sealed).is_err());
         let mut garbled = encapsulated.clone();
         garbled[bit as usize % ENCAPSULATED_LEN] ^= 1 << (bit >> 29);
         if let Ok(r) = Receiver::new(&key, &garbled, b"info") {
-            prop_assert!(r.open(&b, Some(&release), &sealed).is_err());
+            prop_assert!(r.open(&b, &release, &sealed).is_err());
         }
     }
 
@@ -208,7 +208,7 @@ fn frozen_vector() {
     );
     let r = ReleaseBinding { authority: [0xbb; 32], node: 2, lease_key: [0xcc; 32] };
     assert_eq!(
-        hex::encode(sender.seal(&b, Some(&r), [0x55; 24], &share(0x77))),
+        hex::encode(sender.seal(&b, &r, [0x55; 24], &share(0x77))),
         "5555555555555555555555555555555555555555555555550062f884ebbc94981d872098a7863ad07a8b3a8b432cc493672e36d352640d887adc778e4712fe96f158dc2a69c0e838"
     );
 }

@@ -32,7 +32,7 @@ impl Member {
             (ReleaseBinding { authority, node, lease_key }, reply.shares.remove(0));
         let opens = |purpose| {
             let binding = place.binding(chat(1), key(1), purpose, policy.id());
-            receiver.open(&binding, Some(&context), share.sealed(generation).unwrap()).is_ok()
+            receiver.open(&binding, &context, share.sealed(generation).unwrap()).is_ok()
         };
         assert_eq!((opens(KeyPurpose::Admin), opens(KeyPurpose::Content)), (true, false));
     }
