@@ -15,7 +15,8 @@ use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::table::StartsWith;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyEpoch, KeyId,
-    MessageId, PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
+    KeyTerms, MessageId, PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash,
+    WallMs,
 };
 use quorate_log::publish::PathHashes;
 use quorate_protocol::api::moves::MovePace;
@@ -445,6 +446,7 @@ pub struct EpochIntent {
     pub check: [u8; 32],
     /// One per leaf of the policy, in canonical order.
     pub leaves: Vec<SplitLeaf>,
+    pub terms: KeyTerms,
     /// When custodians destroy the shares.
     pub expires_ms: Option<WallMs>,
     /// The edit or deletion for which the expiry may differ from the chat's timer.
@@ -495,8 +497,9 @@ impl EpochAck {
     pub fn add(&mut self, custodian: CustodianId, outcome: StoreOutcome) {
         match outcome {
             StoreOutcome::Stored | StoreOutcome::AlreadyStored => self.acked.push(custodian),
-            // The share stays in the outbox until the custodian has the chat's newest statements.
-            StoreOutcome::TimerMismatch => {}
+            // The share stays in the outbox until the custodian has the chat's newest statements,
+            // or the right time.
+            StoreOutcome::TimerMismatch | StoreOutcome::TermsMismatch => {}
             refused => self.lost.push((custodian, refused)),
         }
     }

@@ -6,6 +6,8 @@ use quorate_core::crypto::message::record_keys::PART_KEYS_MAX;
 pub const EPOCH_RECORDS_MAX: u32 = 4096;
 /// How long an epoch accepts writes.
 pub const EPOCH_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
+/// A home takes a key for old this much earlier than custodians do, so that they do not refuse it.
+pub const RECENT_SLACK_MS: u64 = 3600 * 1000;
 /// How long an idempotency key is remembered, in entry time.
 pub const IDEMPOTENCY_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// How long rows about past events stay. A day is left to the 12 months, for a late sweep.

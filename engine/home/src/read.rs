@@ -482,8 +482,20 @@ pub fn policies(kv: &dyn KvRead) -> KvResult<Vec<(PolicyId, PolicyRow)>> {
 }
 
 fn item(row: OutboxRow, key_id: KeyId) -> SealedItem {
-    let OutboxRow { chat, epoch, policy, commitment, origin, sealed, expires_ms, exemption } = row;
-    SealedItem { chat, epoch, key_id, policy, commitment, origin, sealed, expires_ms, exemption }
+    let OutboxRow { chat, epoch, policy, commitment, origin, sealed, terms, expires_ms, exemption } =
+        row;
+    SealedItem {
+        chat,
+        epoch,
+        key_id,
+        policy,
+        commitment,
+        origin,
+        sealed,
+        terms,
+        expires_ms,
+        exemption,
+    }
 }
 
 /// Returns an upload, which may have expired.

@@ -9,7 +9,8 @@ use crate::code::ErrorCode;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::officers::ProposalId;
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, CustodianId, KeyId, OrderId, Revision, ServiceId, StatementHash,
+    AccountId, BlobId, ChatId, CustodianId, Dates, KeyId, OrderId, Revision, ServiceId,
+    StatementHash,
 };
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -102,17 +103,19 @@ pub struct Access {
     pub action: GrantAction,
     /// The chats that the grant must name; none for lists and statements.
     pub chats: Vec<ChatId>,
+    /// The older dates that the user has asked for. No operation sets them.
+    pub old: Option<Dates>,
 }
 
 impl Access {
     pub fn search(chats: Vec<ChatId>) -> Self {
-        Self { action: GrantAction::Search, chats }
+        Self { action: GrantAction::Search, chats, old: None }
     }
     pub fn read(chats: Vec<ChatId>) -> Self {
-        Self { action: GrantAction::Read, chats }
+        Self { action: GrantAction::Read, chats, old: None }
     }
     pub fn write(chats: Vec<ChatId>) -> Self {
-        Self { action: GrantAction::Write, chats }
+        Self { action: GrantAction::Write, chats, old: None }
     }
 }
 
@@ -418,7 +421,7 @@ macro_rules! operation {
                 value_or!($({
                     let chats: fn(&Self) -> Vec<quorate_core::types::ChatId> = $chats;
                     let action = quorate_authz::grant::GrantAction::$action;
-                    Some($crate::operation::Access { action, chats: chats(self) })
+                    Some($crate::operation::Access { action, chats: chats(self), old: None })
                 })?; None)
             }
             fn revision(reply: &Self::Sent) -> Option<quorate_core::types::Revision> {

@@ -91,6 +91,7 @@ pub(super) fn new_split(
                 commitment: leaf.commitment,
                 origin,
                 sealed: sealed.bytes,
+                terms: intent.terms,
                 expires_ms: intent.expires_ms,
                 exemption: intent.exemption.clone(),
             };
@@ -98,8 +99,8 @@ pub(super) fn new_split(
             table::OUTBOX.put(cx.kv, key, &row)?;
             cx.meta.outbox += 1;
         } else {
-            let EpochIntent { chat, epoch, key_id, expires_ms, .. } = intent;
-            let key = MovedKey { chat, epoch, key_id, expires_ms, origin, generation: 0 };
+            let EpochIntent { chat, epoch, key_id, terms, expires_ms, .. } = intent;
+            let key = MovedKey { chat, epoch, key_id, terms, expires_ms, origin, generation: 0 };
             add_missing(cx, &leaf.custodian, &key)?;
         }
         let state = if session.is_some() { LeafState::Pending } else { LeafState::Expired };
@@ -112,6 +113,7 @@ pub(super) fn new_split(
         check: intent.check,
         intent: hash,
         leaves,
+        terms: intent.terms,
         expires_ms: intent.expires_ms,
         intent_ms: cx.now,
         opened_ms: None,
@@ -307,9 +309,16 @@ fn record_outcome(
             if to != LeafState::Acked
                 && let Some(sent) = table::OUTBOX.get(cx.kv, outbox_key)?
             {
-                let OutboxRow { chat, epoch, origin, expires_ms, .. } = sent;
-                let key =
-                    MovedKey { chat, epoch, key_id: *key_id, expires_ms, origin, generation: 0 };
+                let OutboxRow { chat, epoch, origin, terms, expires_ms, .. } = sent;
+                let key = MovedKey {
+                    chat,
+                    epoch,
+                    key_id: *key_id,
+                    terms,
+                    expires_ms,
+                    origin,
+                    generation: 0,
+                };
                 add_missing(cx, custodian, &key)?;
             }
             if !planted(Fault::OutboxKept) {

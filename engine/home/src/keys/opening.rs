@@ -29,8 +29,8 @@ use quorate_core::crypto::subkeys;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing::{self, SharingError};
 use quorate_core::types::{
-    ChatId, CustodianId, DataKey, DeploymentId, EpochNo, HomeTag, KeyEpoch, KeyId, Mono, SessionId,
-    WallMs,
+    ChatId, CustodianId, DataKey, DeploymentId, EpochNo, HomeTag, KeyEpoch, KeyId, KeyTerms, Mono,
+    SessionId, WallMs,
 };
 use quorate_protocol::peer::{KeyRef, SealSession, SealedItem, SealingKeyStatement, StoreOutcome};
 use rand_core::CryptoRng;
@@ -113,6 +113,7 @@ pub struct EpochTarget {
     pub previous: Option<KeyId>,
     /// The time that the new key id begins with.
     pub now_ms: WallMs,
+    pub terms: KeyTerms,
     /// When custodians destroy the shares, if ever.
     pub expires_ms: Option<WallMs>,
 }
@@ -173,6 +174,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
         policy: policy.id(),
         check: subkeys::key_check(&key),
         leaves,
+        terms: cx.terms,
         expires_ms: cx.expires_ms,
         exemption: None,
     };
@@ -228,7 +230,7 @@ impl PreparedIntent {
         let number =
             self.intent.epoch.content().ok_or_else(|| IntentError::Refused(reply.clone()))?;
         let (key, origin) = (self.key(), self.intent.origin());
-        let EpochIntent { chat, epoch, key_id, expires_ms, exemption, .. } = self.intent;
+        let EpochIntent { chat, epoch, key_id, terms, expires_ms, exemption, .. } = self.intent;
         let pending = self.intent.leaves.into_iter().map(|leaf| {
             let share = leaf.sealed.map(|s| {
                 let (policy, commitment, sealed) = (policy.id(), leaf.commitment, s.bytes);
@@ -242,6 +244,7 @@ impl PreparedIntent {
                         commitment,
                         origin,
                         sealed,
+                        terms,
                         expires_ms,
                         exemption: exemption.clone(),
                     },

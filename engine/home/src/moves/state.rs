@@ -24,7 +24,8 @@ pub(crate) fn put_split(kv: &mut dyn Kv, key: &MovedKey, row: &EpochRow) -> KvRe
 
 pub fn describe(chat: ChatId, epoch: KeyEpoch, row: &EpochRow) -> MovedKey {
     let (origin, generation) = (row.history.origin, row.history.generation);
-    MovedKey { chat, epoch, key_id: row.key_id, expires_ms: row.expires_ms, origin, generation }
+    let EpochRow { key_id, terms, expires_ms, .. } = *row;
+    MovedKey { chat, epoch, key_id, terms, expires_ms, origin, generation }
 }
 
 /// Returns the row of a key that is not retired.

@@ -16,7 +16,7 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::table::{AsKey, Key, KeyPart};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyEpoch, KeyId,
-    MessageId, PolicyId, Revision, SessionId, StatementHash, WallMs,
+    KeyTerms, MessageId, PolicyId, Revision, SessionId, StatementHash, WallMs,
 };
 use quorate_log::publish::PathHashes;
 use quorate_protocol::peer::{Receipt, StoreOutcome};
@@ -181,6 +181,7 @@ pub struct OpenEpoch {
     pub epoch: EpochNo,
     pub key_id: KeyId,
     pub opened_ms: WallMs,
+    pub date_ms: Option<WallMs>,
     pub expires_ms: Option<WallMs>,
     /// Records encrypted under its key, edits included.
     pub records: u32,
@@ -251,6 +252,7 @@ pub struct EpochRow {
     pub intent: [u8; 32],
     /// One per leaf, in canonical order.
     pub leaves: Vec<LeafRow>,
+    pub terms: KeyTerms,
     /// When custodians destroy the shares.
     pub expires_ms: Option<WallMs>,
     pub intent_ms: WallMs,
@@ -373,6 +375,7 @@ pub struct OutboxRow {
     pub origin: Origin,
     #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
+    pub terms: KeyTerms,
     pub expires_ms: Option<WallMs>,
     pub exemption: Option<quorate_authz::envelope::Envelope>,
 }

@@ -33,7 +33,7 @@ macro_rules! planes {
 planes! {
     /// Adds the operations of clients, whose handlers are in `node/home`.
     client_operations {
-        AddChat, ListChats, GetChat, GetChatTip, ResealProfile, ListEpochs,
+        AddChat, ListChats, GetChat, GetChatTip, ListEpochs,
         ListMembers, ListInvites,
         SubmitChatStatement, SubmitAccountStatement, GetAccountChain,
         AppendMessages, ListMessages, GetMessage, EditMessage,

@@ -32,9 +32,9 @@ pub struct Problem {
     pub request: String,
     /// Present if too few custodians released their shares.
     pub quorum: Option<QuorumProblem>,
-    /// With `grant_epoch`: repeat the request under a grant that names these epochs.
+    /// With `grant_date`: the key's date, Unix milliseconds. Sign for it only if the user asks.
     #[serde(default)]
-    pub epochs: Option<super::EpochRange>,
+    pub date_ms: Option<u64>,
 }
 
 /// Why too few custodians released their shares.

@@ -2,7 +2,7 @@
 
 use super::content::{Content, ONE_CONTENT_BODY_BYTES_MAX, check_content};
 use crate::api::{StatementAck, registry, schema};
-use crate::operation::{InvalidRequest, Nothing, PageLimit, RequestBody, check_idempotency_key};
+use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership;
 use quorate_core::types::{ChatId, PublicKey, StatementHash};
@@ -48,11 +48,8 @@ pub struct Chat {
     pub pending_until_ms: Option<u64>,
     /// The timer: seconds after which new messages and objects are deleted.
     pub ttl_s: Option<u32>,
-    /// Key epochs opened so far.
+    /// Key epochs opened so far, without that of the profile.
     pub epochs: u32,
-    /// The epoch that a grant must name to read the profile. Absent if there is none.
-    #[serde(default)]
-    pub profile_epoch: Option<u32>,
     /// Whether the current epoch has less fault tolerance than the policy's write margin.
     pub under_replicated: bool,
     /// The payload of the chat's genesis. Check that it has this id, and names this home.
@@ -185,17 +182,6 @@ operation! {
     query: TipQuery,
     grant: Read, |_| Vec::new(),
     reply: 200 ChatTip, "The tip that the next statement must follow",
-}
-
-operation! {
-    /// Encrypt the profile under the present epoch, so that new members can read it. Needs an admin.
-    ResealProfile "reseal_profile" POST "/v1/chats/{chat}/profile/reseal" {
-        /// Chat id, 64 hex characters
-        chat: ChatId,
-    }
-    tag: "chats",
-    grant: Write, |o| vec![o.chat],
-    reply: 204 Nothing, "Content, revision and author of the profile are unchanged",
 }
 
 quorate_core::open_enum! {

@@ -23,14 +23,14 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeletionTarget {
-    /// `own`, `anyone`, `me`, `former`, `clear` or `chat`.
+    /// `own`, `anyone`, `me`, `former`, `rekey`, `clear` or `chat`.
     #[schema(value_type = schema::DeletionKind)]
     pub what: DeletionScope,
     /// At most 512 message ids, ascending.
     #[serde(default)]
     #[schema(max_items = 512)]
     pub messages: Vec<u64>,
-    /// Only for `me`, instead of `messages`: the first and the last message.
+    /// Only for `me` and with `hide_only`, instead of `messages`: the first and the last message.
     #[serde(default)]
     #[schema(value_type = Option<Vec<u64>>, min_items = 2, max_items = 2)]
     pub range: Option<(u64, u64)>,
@@ -41,6 +41,9 @@ pub struct DeletionTarget {
     /// Only for `anyone`, `clear` and `chat`: destroy nothing for 24 hours. It must agree with the plan.
     #[serde(default)]
     pub pending: bool,
+    /// Only for `own`: hide the content for everybody, but name no epoch, and so open no key.
+    #[serde(default)]
+    pub hide_only: bool,
 }
 
 impl DeletionTarget {
@@ -52,6 +55,7 @@ impl DeletionTarget {
             range: None,
             objects: Vec::new(),
             pending: false,
+            hide_only: false,
         }
     }
 
@@ -92,8 +96,16 @@ impl RequestBody for DeletionTarget {
 /// What a device must know to sign a deletion statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeletionPlan {
-    /// The epochs that the statement must name, ascending.
-    pub epochs: Vec<u32>,
+    /// The epochs that the statement must name, ascending, each with its round.
+    #[schema(value_type = Vec<Vec<u64>>)]
+    pub epochs: Vec<(u32, u64)>,
+    /// The dates of those keys that the grant does not open, Unix milliseconds.
+    pub needs_ms: Vec<u64>,
+    /// With `hide_only`: the caller's messages that the statement can name.
+    pub messages: Vec<u64>,
+    /// With `hide_only`: the caller's objects that the statement can name.
+    #[schema(value_type = Vec<schema::Hex16>)]
+    pub objects: Vec<BlobId>,
     /// Whether the caller may sign `anyone` for this target.
     pub is_admin: bool,
     /// Whether the statement must have `"pending": true`.
@@ -172,6 +184,7 @@ impl Deletion {
                 range: d.range,
                 objects,
                 pending: d.pending,
+                hide_only: d.what == DeletionScope::Own && d.epochs.is_empty(),
             },
             recorded_ms,
             repeated: false,

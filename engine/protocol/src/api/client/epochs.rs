@@ -2,48 +2,9 @@
 
 use crate::api::schema;
 use crate::operation::PageLimit;
-use quorate_core::types::{ChatId, EpochNo, PolicyId};
+use quorate_core::types::{ChatId, PolicyId};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
-
-/// Consecutive key epochs of a chat. Both ends are included.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct EpochRange {
-    pub from: u32,
-    pub to: u32,
-}
-
-impl EpochRange {
-    /// A range that no chat reaches, for calls that need no key.
-    pub const NONE: Self = Self::only(EpochNo::MAX);
-    /// Every epoch of a chat, also future ones.
-    pub const ALL: Self = Self { from: 0, to: EpochNo::MAX };
-
-    /// Returns the range of one epoch.
-    pub const fn only(epoch: EpochNo) -> Self {
-        Self { from: epoch, to: epoch }
-    }
-
-    /// Returns the smallest range with all `epochs`, or `None` if there are none.
-    pub fn spanning(epochs: impl IntoIterator<Item = EpochNo>) -> Option<Self> {
-        epochs.into_iter().map(Self::only).reduce(Self::join)
-    }
-
-    /// Returns the smallest range that contains both.
-    #[must_use]
-    pub fn join(self, other: Self) -> Self {
-        Self { from: self.from.min(other.from), to: self.to.max(other.to) }
-    }
-
-    pub fn contains(self, other: Self) -> bool {
-        self.from <= other.from && other.to <= self.to
-    }
-
-    /// Whether no epoch lies between the two ranges.
-    pub fn touches(self, other: Self) -> bool {
-        self.from <= other.to.saturating_add(1) && other.from <= self.to.saturating_add(1)
-    }
-}
 
 /// A key epoch, as the home reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

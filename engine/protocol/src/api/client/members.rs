@@ -78,6 +78,8 @@ pub struct ListedInvite {
     pub device_revoked: bool,
     /// First key epoch that it lets a new member read.
     pub from_epoch: u32,
+    /// Whether a new member may read keys that are dated over 7 days before the join.
+    pub history: bool,
     /// Unix milliseconds.
     pub expires_ms: u64,
     /// How many more accounts can join with it.

@@ -95,6 +95,9 @@ pub struct Message {
     pub device: String,
     /// The epoch whose key encrypts this revision.
     pub epoch: u32,
+    /// The date of that key, Unix milliseconds. Profiles and settings have none.
+    #[serde(default)]
+    pub key_ms: Option<u64>,
     /// In a page of a channel, how many read marks have passed it. Absent if none has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub views: Option<u64>,
@@ -138,6 +141,21 @@ pub struct Page {
     pub skipped: u64,
     /// Pass as `from` for the next page, or as `before` if the request had that. Absent at the end.
     pub next: Option<u64>,
+    /// Messages of this page that are left out, because they were edited at a date outside the grant.
+    #[serde(default)]
+    pub closed: Vec<Closed>,
+    /// The message at which the grant's dates end this page. `next` is then absent.
+    pub beyond: Option<Closed>,
+    /// Comes with `beyond` if the grant opens messages past it. Use it like `next`.
+    pub next_open: Option<u64>,
+}
+
+/// A message whose key the grant does not open. Sign for its date only if the user asks for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Closed {
+    pub id: u64,
+    /// The date of its key, Unix milliseconds.
+    pub date_ms: u64,
 }
 
 impl RequestBody for Append {

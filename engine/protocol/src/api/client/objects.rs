@@ -87,6 +87,9 @@ pub struct Object {
     pub device: String,
     /// Key epoch it is sealed under.
     pub epoch: u32,
+    /// The date of that key, Unix milliseconds. Settings have none.
+    #[serde(default)]
+    pub key_ms: Option<u64>,
     /// Unix milliseconds of its completion.
     pub at_ms: u64,
     /// Whether name and media type were decrypted. In a list, a missing grant or quorum prevents it.

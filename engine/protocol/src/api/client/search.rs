@@ -139,7 +139,7 @@ pub struct SkippedEpoch {
 /// Why a search cannot fetch further keys now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SearchStop {
-    /// `account_budget`, `custodian_budget`, or `grant_ceiling_spent`, which needs a new grant.
+    /// `account_budget` or `custodian_budget`.
     #[schema(value_type = String)]
     pub code: ErrorCode,
     pub detail: String,
@@ -161,12 +161,14 @@ pub struct SearchPage {
     pub reached_ms: Option<u64>,
     /// Keys that this step asked custodians for.
     pub keys_fetched: usize,
-    /// Present if a budget or the grant's ceiling ended the step.
+    /// Present if a budget ended the step.
     pub stopped: Option<SearchStop>,
+    /// If the grant's dates ended the search: the date of the next older key, Unix milliseconds.
+    pub older_ms: Option<u64>,
 }
 
 operation! {
-    /// Search a chat's messages, newest first. It uses the search budget, not that for reading.
+    /// Search a chat's messages within the grant's dates, newest first.
     SearchMessages "search" POST "/v1/chats/{chat}/search" {
         /// Chat id, 64 hex characters
         chat: ChatId,

@@ -61,12 +61,8 @@ pub struct InboxRow {
     pub last: u64,
     /// When that message was sent, or else when the chat was created. Unix milliseconds.
     pub last_ms: u64,
-    /// The epoch that a grant must name to read that message; 0 if there is none.
-    #[serde(default)]
-    pub last_epoch: u32,
-    /// The epoch that a grant must name to read the profile.
-    #[serde(default)]
-    pub profile_epoch: u32,
+    /// The date of that message's key, Unix milliseconds.
+    pub last_key_ms: Option<u64>,
     /// The payload of the chat's genesis. Check that it has this id, and names this home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<String>,
@@ -279,8 +275,7 @@ mod tests {
             first: last.min(5),
             last,
             last_ms: 0,
-            last_epoch: 0,
-            profile_epoch: 0,
+            last_key_ms: None,
         }
     }
 

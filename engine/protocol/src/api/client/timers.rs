@@ -78,6 +78,8 @@ pub struct RemovedTexts {
     pub texts: Vec<RemovedText>,
     /// Pass as `after` for the next page; absent at the end.
     pub next: Option<String>,
+    /// If the page leaves out texts outside the grant's dates: the newest date of their keys.
+    pub older_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
