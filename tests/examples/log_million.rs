@@ -20,7 +20,8 @@ use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::{
-    ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, NodeId, Secret, Structure, codec,
+    ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, KeyTerms, NodeId, Secret,
+    Structure, codec,
 };
 use quorate_custodian_node::{
     Consensus, Custodian, CustodianOptions, Dependencies, ExchangeReply, ExchangeRequest, Lead,
@@ -253,6 +254,7 @@ fn append(node: &OneNode, count: u64, next: &mut u64) -> f64 {
                     origin: [0; 16],
                     chat: ChatId(chat),
                     epoch: KeyEpoch::Content(0),
+                    terms: KeyTerms::first(Some(clock())),
                     key_id: KeyId(key_id),
                     policy: policy().id(),
                     commitment: [5; 32],

@@ -233,7 +233,7 @@ async fn quorate(home: &Home, streams: usize, count: usize, pid: &str) -> Result
     let signers = concurrently((0..accounts).map(|_| home.new_account())).await?;
     let ids = Vec::from_iter(signers.iter().map(|signer| signer.account()));
     let chats = create_chats(&owner, count).await?;
-    let add = async |chat: &ChatId| anyhow::Ok(owner.add_members(*chat, &ids, 0).await?);
+    let add = async |chat: &ChatId| anyhow::Ok(owner.add_members(*chat, &ids, 0, false).await?);
     concurrently(chats.iter().map(add)).await?;
     let open = async |n: usize| {
         let mut connection = home.connect().await?;

@@ -34,6 +34,9 @@ pub const CLIENT: Host = Host { site: 8, number: 1 };
 pub const DRILL_DIR: &str = "deployment/drill/node-1";
 pub const DRILL: &str = "drill";
 
+/// The option with which a user opens all keys of a run.
+pub const ALL_DATES: &str = "--since 2020-01-01";
+
 /// A person interrupts a command that takes longer.
 pub const COMMAND_MS_MAX: u64 = 5 * MINUTE_MS;
 

@@ -1,7 +1,7 @@
 //! The promises that a run checks. `docs/simulation.md` lists their hostile parties and exceptions.
 
 use crate::actions::keep_proof;
-use crate::deployment::{DAY_MS, HOUR_MS, THRESHOLD};
+use crate::deployment::{ALL_DATES, DAY_MS, HOUR_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, Item, UserNo};
 use crate::planted;
@@ -66,10 +66,11 @@ impl World {
     /// Reads all messages of a chat and the names of its files, and checks what is shown.
     pub fn read_chat(&mut self, user: UserNo, chat: ChatNo) -> Reply {
         let id = self.chat_id(chat);
-        let mut reply = self.as_user(user, format!("message history {id} --from 0 --limit 1000"));
+        let mut reply =
+            self.as_user(user, format!("message history {id} --from 0 --limit 1000 {ALL_DATES}"));
         if reply.is_done && self.model.chats[chat].items.iter().any(|item| item.is_file) {
             let began_ms = self.uptime_ms();
-            let mut files = self.as_user(user, format!("object list {id}"));
+            let mut files = self.as_user(user, format!("object list {id} {ALL_DATES}"));
             // Without enough custodians, a list succeeds, but lacks the names.
             if files.text.contains(r#""opened":false"#) && self.is_disturbed(began_ms, RECOVERY_MS)
             {
@@ -164,7 +165,7 @@ impl World {
                 // The home's clock may have been a day ahead.
                 && !self.logs.has_refused_erasure(id, ends_ms - DAY_MS);
             if has_expired || waits_for.contains("cancelled by its officers") {
-                self.as_user(user, format!("deletion retry {chat_id} {id} --yes"));
+                self.as_user(user, format!("deletion retry {chat_id} {id} --yes {ALL_DATES}"));
                 let of_chat = &self.model.chats[chat];
                 // The new statement needs the rights of the old one.
                 let is_admin = user == of_chat.creator || of_chat.admins.contains(&user);

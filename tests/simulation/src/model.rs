@@ -2,7 +2,7 @@
 //!
 //! A command that failed may still have had its effect. The model then promises neither outcome.
 
-use crate::deployment::{DAY_MS, HOUR_MS, MINUTE_MS};
+use crate::deployment::{ALL_DATES, DAY_MS, HOUR_MS, MINUTE_MS};
 use quorate_authz::officers::DocumentHash;
 use quorate_client::Inbox;
 use quorate_core::crypto::sign::SigningKey;
@@ -113,6 +113,11 @@ impl Item {
     /// Whether a command that began at `began_ms` must show it, unless a timer has ended it.
     pub fn is_kept_since(&self, began_ms: u64) -> bool {
         self.fate == Fate::Kept && self.written_ms <= began_ms
+    }
+
+    /// Returns the option that opens its key. The last three weeks need none.
+    pub fn dates(&self) -> &'static str {
+        if self.written_ms + 21 * DAY_MS < crate::machine::now_ms() { ALL_DATES } else { "" }
     }
 
     /// Returns the command of `quorate` for items of this kind.

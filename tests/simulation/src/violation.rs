@@ -12,6 +12,8 @@ pub enum Invariant {
     Deletion,
     /// Nobody gets content or a share, or changes a chat, without permission.
     Permission,
+    /// A home gets an old key only for dates that a user named, and no new key for a used mandate.
+    History,
     /// A search finds what its user can read and nothing else, and its keys serve no read.
     Search,
     /// An acknowledged block, ban or takedown holds until it is lifted.

@@ -88,6 +88,13 @@ const OTHER_HOME: Planted = planted(
      other-home-erases 1, other-home-blocks 1",
 );
 
+/// Makes keys of about 96, 72 and 48 days. A month from the first one does not reach the third.
+const LYING_HOME: &str = "send 1, upload 1, pass-weeks 1, send 2, pass-weeks 1, send 3, \
+                          pass-weeks 1, pass-weeks 1, calm-down 1, home-lies-about-dates 1";
+const WIDENED_GRANT: Planted = planted("history", "grant-widened", LYING_HOME);
+const IGNORED_DATE: Planted = planted("history", "date-unchecked", LYING_HOME);
+const KEPT_ROUND: Planted = planted("history", "round-kept", "home-replays-deletion 1");
+
 const ALL_PLANTED: [Planted; 22] = [
     UNSYNCED_LOG,
     HIDDEN_RECEIPTS,
@@ -271,6 +278,11 @@ finds_planted_fault! {
     a_fork_of_the_charter_is_found: CHARTER,
     a_home_that_reaches_a_chat_of_the_other_is_found: OTHER_HOME,
     a_log_that_is_not_synced_is_found: UNSYNCED_LOG,
+    a_successor_that_keeps_its_round_is_found: KEPT_ROUND,
+    #[ignore = "slow"]
+    a_client_that_signs_the_homes_date_is_found: WIDENED_GRANT,
+    #[ignore = "slow"]
+    a_custodian_that_ignores_dates_is_found: IGNORED_DATE,
     #[ignore = "slow"]
     receipts_that_no_fault_has_lost_are_found: HIDDEN_RECEIPTS,
     #[ignore = "slow"]
@@ -327,6 +339,23 @@ fn assert_all_take_effect(steps: &str) {
     ran.assert_passed();
     for (action, counts) in ran.lines[1]["actions"].as_object().unwrap() {
         assert_eq!(counts[0], counts[1], "{action} was tried, but had no effect");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_lying_home_gets_only_the_month_that_a_user_names() {
+    let steps = format!("{LYING_HOME}, {}", KEPT_ROUND.steps);
+    let ran = simulate("--replay steps --verbose", &plan(1, &steps), None);
+    ran.assert_passed();
+    for words in [
+        "grant_date",
+        "an account of the home joins chat 0\n",
+        "and 2 statements open 0 old keys",
+        "and 0 statements open 2 old keys",
+        "with a used statement",
+    ] {
+        assert!(ran.stderr.contains(words), "no {words:?} in {}", ran.stderr);
     }
 }
 

@@ -29,7 +29,8 @@ use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, HomeId, KeyId, Secret, Share, StatementHash,
+    AccountId, ChatId, CustodianId, Dates, DeploymentId, HomeId, KeyId, Secret, Share,
+    StatementHash,
 };
 use quorate_deployment::pki::{CertSource, tls};
 use quorate_log::Entry;
@@ -45,6 +46,9 @@ use taken::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 
+/// One second of the year 2020.
+const OLD: Dates = Dates { from: 1_600_000_000, to: 1_600_000_001 };
+
 /// Alice's chat, whose epochs 0 and 1 each have a share at ch. Mallory is not a member.
 struct Scene<'a> {
     h: Hostile<'a>,
@@ -55,7 +59,7 @@ struct Scene<'a> {
     chat: ChatId,
     first: KeyId,
     second: KeyId,
-    /// A valid grant from alice's device, for epoch 0.
+    /// A valid grant from alice's device, without old dates.
     good: String,
 }
 
@@ -71,6 +75,14 @@ impl<'a> Scene<'a> {
         assert_eq!(stored, [StoreOutcome::Stored; 2]);
         let good = h.grant(&alice, h.claims(&alice, chat));
         Self { h, ch, alice, mallory, genesis, chat, first, second, good }
+    }
+
+    /// Stores a key of epoch 2, with a date in [`OLD`].
+    fn store_old_key(&self) -> KeyId {
+        let (mut ch, key) = (Dealt::meet(&self.h, "ch"), KeyId(draw()));
+        ch.terms.date_ms = Some(OLD.from * 1000);
+        assert_eq!(ch.store(&self.h, self.chat, &[(key, 2, share(&key))]), [StoreOutcome::Stored]);
+        key
     }
 
     fn assert_valid_grant_works(&self) {
@@ -214,7 +226,8 @@ fn past_the_home(scene: &Scene<'_>) {
 }
 
 fn grants(scene: &Scene<'_>) {
-    let &Scene { ref h, ref ch, ref alice, ref mallory, chat, first, second, .. } = scene;
+    let &Scene { ref h, ref ch, ref alice, ref mallory, chat, first, .. } = scene;
+    let old = scene.store_old_key();
     // A request without a grant is refused before it is proposed.
     let lease = RecipientKey::generate(&mut rand::rng());
     for none in [String::new(), "a".repeat(GRANT_BYTES_MAX + 1)] {
@@ -274,8 +287,14 @@ fn grants(scene: &Scene<'_>) {
             first,
             G::NotYetValid,
         ),
-        ("another chat's", with(|c| c.chats[0].chat = ChatId([3; 32])), first, G::ChatNotGranted),
-        ("epochs outside", good.clone(), second, G::EpochAfterRange),
+        ("another chat's", with(|c| c.chats[0] = ChatId([3; 32])), first, G::ChatNotGranted),
+        ("no dates", good.clone(), old, G::DateNotGranted),
+        (
+            "other dates",
+            with(|c| c.old = Some(Dates { from: 0, to: OLD.from })),
+            old,
+            G::DateNotGranted,
+        ),
         ("another user's", by(&mallory.device, mallory.account), first, G::NotMember),
         ("an invented device", by(&stranger, alice.account), first, G::DeviceUnknown),
         ("an invented account", by(&stranger, AccountId([9; 32])), first, G::DeviceUnknown),
@@ -285,17 +304,8 @@ fn grants(scene: &Scene<'_>) {
         let answer = ch.release(h, grant, chat, *key).map(|_| ());
         assert_eq!(answer, Err(Refusal::Grant(*why)), "{what}");
     }
-    // Request a second key with a grant limited to one.
-    let narrow = with(|c| {
-        c.ceiling = 1;
-        c.chats[0].to = None;
-    });
-    ch.release(h, &narrow, chat, first).unwrap();
-    let answer = ch.release(h, &narrow, chat, second).map(|_| ());
-    assert_eq!(answer, Err(Refusal::Grant(G::CeilingSpent)));
-    // Control: a grant that names the later epoch as well.
-    let wide = with(|c| c.chats[0].to = Some(1));
-    ch.release(h, &wide, chat, second).unwrap();
+    // Control: a grant that names the key's date.
+    ch.release(h, &with(|c| c.old = Some(OLD)), chat, old).unwrap();
 
     // Each refusal was counted under its reason.
     let seen = counted(h.world, "ch");
@@ -304,7 +314,7 @@ fn grants(scene: &Scene<'_>) {
         assert!(seen.contains(&reason), "{what}: {reason} in {seen:?}");
     }
     let after = h.world.metric(&node("ch", 1), "quorate_custodian_refusals_total");
-    assert!(after - before >= (table.len() + 1) as f64);
+    assert!(after - before >= table.len() as f64);
 }
 
 /// Replays a request with other content, with another grant, and after a freeze.
@@ -450,6 +460,9 @@ fn stores(scene: &Scene<'_>) {
     let moved = ch.store(h, chat, &[(first, 9, share(&first))]);
     assert_eq!(moved, [StoreOutcome::Conflict]);
     assert_eq!(ch.store(h, chat, &[(first, 0, share(&first))]), [StoreOutcome::AlreadyStored]);
+    // An old key cannot be stored again with today's date.
+    let old = scene.store_old_key();
+    assert_eq!(ch.store(h, chat, &[(old, 2, share(&old))]), [StoreOutcome::Conflict]);
     // The home cannot abandon a released key. Only officers may destroy it.
     let request = CustodianRequest::Abandon(AbandonRequest {
         home: home(),

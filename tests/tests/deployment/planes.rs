@@ -14,7 +14,7 @@ use quorate_cli::audit::AuditorKey;
 use quorate_client::accounts::service::ServiceFile;
 use quorate_client::accounts::{Signer, now_ms};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{ChatId, CustodianId, GrantId, HomeId, Secret};
+use quorate_core::types::{ChatId, CustodianId, HomeId, Secret};
 use quorate_deployment::config::Config;
 use quorate_deployment::pki::tls::PEER_ALPN;
 use quorate_node::embedded::layout::lay_out;
@@ -288,10 +288,9 @@ fn claims(person: &Signer, ago_s: u64) -> Claims {
         home: HomeId::new(HOME).unwrap(),
         actions: vec![GrantAction::Write],
         chats: Vec::new(),
-        ceiling: 1,
+        old: None,
         not_before_s,
         expires_s: not_before_s + 900,
-        id: GrantId(rand::random()),
         secret_hash: Default::default(),
         secret_public: Default::default(),
     }

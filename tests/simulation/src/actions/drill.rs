@@ -3,7 +3,7 @@
 use super::operators::{backups_of, takeover_options};
 use super::users;
 use super::waiting::end_incidents;
-use crate::deployment::{DIR, DRILL_DIR, MINUTE_MS, SECOND_MS, files_in};
+use crate::deployment::{ALL_DATES, DIR, DRILL_DIR, MINUTE_MS, SECOND_MS, files_in};
 use crate::machine::now_ms;
 use crate::model::ChatNo;
 use crate::violation::Invariant;
@@ -75,7 +75,7 @@ fn run(w: &mut World, chat: ChatNo) -> Option<()> {
     // A drill learns of deletions from the custodians, as a restore does.
     let settled_ms = w.model.settled_ms;
     for chat in w.live_chats_at(home) {
-        let line = format!("message history {} --from 1 --limit 1000", w.chat_id(chat));
+        let line = format!("message history {} --from 1 --limit 1000 {ALL_DATES}", w.chat_id(chat));
         let shown = as_creator(w, chat, &line).text;
         w.check_deleted_is_hidden("a drill", &shown, settled_ms);
     }

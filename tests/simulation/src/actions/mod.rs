@@ -295,6 +295,8 @@ pub static FEATURES: &[(&str, &[Action])] = &[
             action("custodian-sends-false-shares", 2, hostile::custodian_sends_false_shares),
             action("custodian-skips-grant-check", 3, hostile::custodian_skips_grant_check),
             action("home-asks-for-shares", 6, hostile::home_asks_for_shares),
+            action("home-lies-about-dates", 6, hostile::history::lie_about_dates),
+            action("home-replays-deletion", 2, hostile::history::replay_deletion),
             action("home-asks-to-erase", 5, hostile::home_asks_to_erase),
             action("home-ignores-timer", 3, hostile::home_ignores_timer),
             action("cancel-erasures", 3, hostile::cancel_erasures),

@@ -285,7 +285,7 @@ pub fn use_home_copy(w: &mut World) -> Option<()> {
         1 => (format!("message send {chat_id} trial"), format!("writes to chat {chat}")),
         2 => (backup_command(home), "has a backup made".into()),
         _ => (
-            format!("message delete {chat_id} {id} --now"),
+            format!("message delete {chat_id} {id} --now {}", item.dates()),
             format!("deletes {} in chat {chat}", item.text),
         ),
     };

@@ -2,7 +2,7 @@
 
 use super::operators::{admit_auditor, back_up_at, run_audit};
 use super::renewals::renew;
-use super::users::{create_chat, create_with, give_up_account, send};
+use super::users::{create_chat, create_with, give_up_account, send, send_as};
 use super::waiting::{let_hours_pass, wait_until_ready};
 use crate::deployment::{CLIENT, DAY_MS, FIRST_CUSTODIANS, HOUR_MS, SECOND_MS};
 use crate::machine::{Death, Host, now_ms};
@@ -107,6 +107,8 @@ pub fn drill_before_delivery(w: &mut World) -> Option<()> {
     SENDERS.iter().for_each(|worker| fail::cfg(*worker, "return").unwrap());
     w.during(Effect::Down(Death::Kill), w.deployment.hosts_of(FIRST_CUSTODIANS[0]), |w| {
         create_chat(w);
+        let chat = w.model.chats.len() - 1;
+        send_as(w, chat, w.model.chats[chat].creator);
         w.run_for(3 * RECOVERY_MS);
     });
     w.wait_for_calm(RECOVERY_MS);

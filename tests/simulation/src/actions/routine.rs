@@ -70,7 +70,7 @@ fn inspect(w: &mut World) -> bool {
 
     let has_deleters = |chat: usize| !w.model.chats[chat].deleters.is_empty();
     if w.live_chats().into_iter().any(has_deleters) || !w.model.settings.is_empty() {
-        // After a day, the home can replace a key only while a member's read has leased it.
+        // The home needs a moment to replace the keys that a freeze has held back.
         w.run_for(5 * SECOND_MS);
     }
     for home in w.homes() {

@@ -144,6 +144,12 @@ impl World {
         reply
     }
 
+    /// Ends a command that would run for ever.
+    pub fn interrupt(&mut self, command: Command) {
+        self.deployment.machines.kill(command.process.0, Death::Kill, ());
+        self.finish_command(command);
+    }
+
     /// Runs a command once. Somebody else may act meanwhile.
     pub fn quorate_at(&mut self, host: Host, line: &str) -> Reply {
         let command = self.begin_command(host, line);

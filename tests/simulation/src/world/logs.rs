@@ -7,7 +7,7 @@ use crate::world::World;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{KeyId, StatementHash};
 use quorate_log::{Entry, Event, KeyOutcome, Log};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const LOOK_EVERY_MS: u64 = 100;
 /// A log that is less far ahead has no effect on requests.
@@ -41,6 +41,16 @@ impl Logs {
         let log = self.entries.get(custodian).into_iter().flat_map(BTreeMap::values);
         let mut lines = log.flat_map(|seen| &seen.entry.keys).filter(|line| line.key == *key);
         lines.any(|line| matches!(line.outcome, KeyOutcome::Stored | KeyOutcome::Received))
+    }
+
+    /// Lists the keys of which a share was released under one of these grants or statements.
+    pub fn released_under(&self, hashes: &BTreeSet<[u8; 32]>) -> impl Iterator<Item = KeyId> {
+        let entries = self.entries.values().flat_map(BTreeMap::values).map(|seen| &seen.entry);
+        entries
+            .filter(|entry| entry.event.release().is_some_and(|r| hashes.contains(&r.authority.0)))
+            .flat_map(|entry| &entry.keys)
+            .filter(|line| line.outcome == KeyOutcome::Released)
+            .map(|line| line.key)
     }
 
     /// Whether some custodian's last erasure for a statement before `until_ms` was a refusal.

@@ -109,11 +109,13 @@ impl Disk {
     }
 }
 
-/// Waits until the node's metric shows one share per chat, and returns it.
+/// Waits until the node's metric shows two shares per chat, and returns it.
+///
+/// One is for the profile, and one for the messages.
 fn holds(world: &World, name: &NodeName, chats: usize) -> f64 {
     let seen = eventually(WAIT, || {
         let held = world.metric(name, "quorate_custodian_shares");
-        anyhow::ensure!(held as usize == chats, "{held} shares of {chats} chats");
+        anyhow::ensure!(held as usize == 2 * chats, "{held} shares of {chats} chats");
         Ok(held)
     });
     seen.unwrap()

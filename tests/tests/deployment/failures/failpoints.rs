@@ -9,7 +9,7 @@ use crate::world::{
     CUSTODIANS, HOME, World, content, eventually, message, node, offline, topology,
 };
 use quorate_client::client::{Client, NewChat};
-use quorate_core::types::{ChatId, CustodianId, KeyId};
+use quorate_core::types::{ChatId, CustodianId, KeyId, PROFILE_EPOCH};
 use quorate_home::read;
 use quorate_home::rows::LeafState;
 use quorate_raft::wal::fatal::EXIT_CONSENSUS_ENDED;
@@ -198,7 +198,7 @@ fn no_epoch_has_two_keys(world: &mut World) {
         offline(&config, shard, |kv| {
             epochs += read::meta(kv).unwrap().epochs;
             for (chat, row) in read::chats(kv, None, 10_000).unwrap() {
-                for epoch in 0..=row.last.map_or(0, |(n, _)| n) {
+                for epoch in (0..=row.last.map_or(0, |(n, _)| n)).chain([PROFILE_EPOCH]) {
                     let Some(row) = read::epoch(kv, &chat, epoch).unwrap() else {
                         continue;
                     };

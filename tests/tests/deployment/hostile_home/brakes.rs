@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(90);
 
-/// Asks a custodian to erase a chat's keys without successors, with a statement of the tester.
+/// Asks a custodian to erase a chat's first key without a successor, with a statement of the tester.
 fn attack(world: &World, custodian: &str, chat: &str, what: DeletionScope) -> Vec<EraseOutcome> {
     let (h, chat) = (Hostile::new(world), chat.parse::<ChatId>().unwrap());
     let request = InventoryRequest { chat, keys: Vec::new(), since_ms: 0, from_statement: 0 };
@@ -25,7 +25,7 @@ fn attack(world: &World, custodian: &str, chat: &str, what: DeletionScope) -> Ve
             other => anyhow::bail!("{other:?}"),
         }
     });
-    let keys = found.unwrap().into_iter();
+    let keys = found.unwrap().into_iter().min().into_iter();
     let keys = keys
         .map(|(epoch, key_id)| EraseKey {
             epoch: KeyEpoch::Content(epoch),
@@ -33,8 +33,10 @@ fn attack(world: &World, custodian: &str, chat: &str, what: DeletionScope) -> Ve
             successor: None,
         })
         .collect();
-    let (messages, epochs) = if what.ends_epochs() { (vec![], vec![]) } else { (vec![1], vec![0]) };
-    let statement = world.person().deletion(chat, &DeletionTarget::new(what, &messages), epochs);
+    let (messages, epochs) =
+        if what.ends_epochs() { (vec![], vec![]) } else { (vec![1], vec![(0, 1)]) };
+    let statement =
+        world.person().deletion(chat, &DeletionTarget::new(what, &messages), epochs, None);
     let cause = EraseCause::Statement(statement.unwrap());
     let request = EraseRequest { home: home(), deployment: h.deployment, chat, cause, keys };
     match h.ask(custodian, &CustodianRequest::Erase(request)) {

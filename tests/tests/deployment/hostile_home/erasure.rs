@@ -133,11 +133,13 @@ fn attack(world: &World) -> ChatId {
     for (cause, why) in [
         (by_mallory(&bob), Statement(M::Signature)),
         (by_mallory(&mallory), Statement(M::NotMember)),
-        (by_bob(|d| d.epochs = vec![1]), Statement(M::EpochNotNamed)),
+        (by_bob(|d| d.epochs = vec![(1, 1)]), Statement(M::EpochNotNamed)),
         (by_bob(|d| d.at_ms -= ERASURE_LIFE_MS), Statement(M::HorizonOver)),
         (by_bob(|d| d.what = DeletionScope::Me), Statement(M::RoleMissing)),
         (
-            by_bob(|d| (d.what, d.messages) = (DeletionScope::Clear, vec![])),
+            by_bob(|d| {
+                (d.what, d.messages, d.epochs) = (DeletionScope::Clear, vec![], vec![(0, 0)])
+            }),
             Statement(M::RoleMissing),
         ),
         (EraseCause::AccountsClosed, KeptReason::NoCause),
@@ -201,6 +203,7 @@ fn a_legal_hold_delays_a_deletion_and_a_restored_custodian_erases_again() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, restored) = (world.chat("under investigation"), world.chat("restored"));
     world.send(&chat, &["kept".into(), "deleted".into()]);
+    world.send(&restored, &["deleted with its chat".into()]);
     let auditor_key = auditor(&world);
     let hold = |world: &World, custodian, more: &[&str]| {
         world.quorate_ok(
@@ -307,7 +310,8 @@ fn a_home_cannot_prove_a_deletion_with_the_key_of_an_earlier_one() {
 
     // The home gets the statement for message 2, does nothing, and reports the first key again.
     let target = DeletionTarget::new(DeletionScope::Anyone, &[2]);
-    let statement = world.person().deletion(chat.parse().unwrap(), &target, vec![0]).unwrap();
+    let statement =
+        world.person().deletion(chat.parse().unwrap(), &target, vec![(0, 1)], None).unwrap();
     (proof.statement, proof.deletion.recorded_ms) = ((&statement).into(), quorate_client::now_ms());
     let refused = verify(&mut proof);
     assert!(refused.code == Some(3) && refused.out.contains("still holds key"), "{refused:?}");

@@ -1,10 +1,10 @@
 //! A compromised home presents forged, widened, replayed and expired mandates.
 
-use super::Scene;
 use super::taken::{Dealt, Hostile, Person, WAIT, draw, home, now_ms, public, signing_key};
+use super::{OLD, Scene};
 use crate::world::{World, eventually, topology};
 use quorate_authz::deletion::{
-    Deletion, DeletionScope, MANDATE_LIFE_MS, MANDATE_RELEASES_MAX, MandateRefusal,
+    Deletion, DeletionScope, ERASURE_LIFE_MS, MANDATE_RELEASES_MAX, MandateRefusal,
 };
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
@@ -35,7 +35,8 @@ pub(super) fn deletion_by(h: &Hostile<'_>, who: &Person, chat: ChatId) -> Deleti
         objects: Vec::new(),
         what: DeletionScope::Own,
         messages: vec![1],
-        epochs: vec![0],
+        epochs: vec![(0, 1)],
+        old: None,
         at_ms: now_ms(),
         nonce: Nonce(draw()),
         retry: false,
@@ -86,13 +87,16 @@ pub(super) fn attack(scene: &Scene<'_>) {
     let opened = hand.ask(&good(), first).unwrap();
     assert_eq!(opened.expose(), super::share(&first).expose());
 
+    let old = scene.store_old_key();
+    hand.ask(&with(|d| (d.epochs, d.old) = (vec![(2, 1)], Some(OLD))), old).unwrap();
+
     let by = |who: AccountId, key: &SigningKey| {
         let d = Deletion { account: who, device: device_id(&public(key)), ..hand.of(alice) };
         d.sign(key).unwrap()
     };
     let stretched = {
         let mut s = good();
-        s.payload = s.payload.replace("\"epochs\":[0]", "\"epochs\":[0,1]");
+        s.payload = s.payload.replace("\"epochs\":[[0,1]]", "\"epochs\":[[0,1],[1,1]]");
         s
     };
     let both = {
@@ -112,10 +116,11 @@ pub(super) fn attack(scene: &Scene<'_>) {
         ("stretched", stretched, second, M::Signature),
         ("signed by two", both, first, M::Signature),
         ("another epoch's", good(), second, M::EpochNotNamed),
+        ("no dates", with(|d| d.epochs = vec![(2, 1)]), old, M::DateNotNamed),
         ("another chat's", with(|d| d.chat = ChatId([3; 32])), first, M::ChatNotNamed),
         ("another home's", with(|d| d.home = HomeId::new("zz").unwrap()), first, M::OtherHome),
-        ("yesterday's", with(|d| d.at_ms -= MANDATE_LIFE_MS), first, M::HorizonOver),
-        ("tomorrow's", with(|d| d.at_ms += MANDATE_LIFE_MS), first, M::NotYetValid),
+        ("expired", with(|d| d.at_ms -= ERASURE_LIFE_MS), first, M::HorizonOver),
+        ("tomorrow's", with(|d| d.at_ms += 86_400_000), first, M::NotYetValid),
         ("somebody else's", by(mallory.account, &mallory.device), first, M::NotMember),
         ("an invented device's", by(alice.account, &stranger), first, M::DeviceUnknown),
     ];
@@ -176,7 +181,7 @@ fn a_node_key_gets_nothing_for_a_finished_deletion() {
     let CustodianReply::Inventory(found) = h.ask("ch", &CustodianRequest::Inventory(all)) else {
         panic!("no inventory")
     };
-    let (_, successor) = found.recent.into_iter().max().unwrap();
+    let (_, successor) = found.recent.into_iter().filter(|(epoch, _)| *epoch == 0).max().unwrap();
     let hand = Hand { h: &h, at: &Dealt::meet(&h, "ch"), chat };
     let answer = hand.ask(&statement.unwrap(), successor).map(drop);
     assert_eq!(answer, Err(Refusal::Mandate(MandateRefusal::KeyTooNew)));

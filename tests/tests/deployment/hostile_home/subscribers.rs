@@ -61,11 +61,7 @@ impl Chain<'_> {
 pub(super) fn attack(scene: &Scene<'_>) {
     let &Scene { ref h, ref ch, ref alice, ref mallory, chat, first, second, .. } = scene;
     let mut chain = Chain { h, chat, tip: (0, StatementHash(scene.genesis.hash())) };
-    let grant_of = |person: &Person, chat| {
-        let mut claims = h.claims(person, chat);
-        claims.chats[0].to = None;
-        h.grant(person, claims)
-    };
+    let grant_of = |person: &Person, chat| h.grant(person, h.claims(person, chat));
     let ask = |person: &Person, key| ch.release(h, &grant_of(person, chat), chat, key).map(drop);
     let refused = |why| Err(Refusal::Grant(why));
     let not_member = refused(GrantRefusal::NotMember);
@@ -76,8 +72,14 @@ pub(super) fn attack(scene: &Scene<'_>) {
 
     // Bob makes the chat public, and may himself read only from epoch 1 on.
     let (bob, carol) = (h.enrolled(), h.enrolled());
-    chain.append(alice, ChatChange::Add { account: bob.account, role: Role::Admin, from_epoch: 1 });
-    chain.append(alice, ChatChange::AddMany { accounts: vec![carol.account], from_epoch: 0 });
+    chain.append(
+        alice,
+        ChatChange::Add { account: bob.account, role: Role::Admin, from_epoch: 1, history: true },
+    );
+    chain.append(
+        alice,
+        ChatChange::AddMany { accounts: vec![carol.account], from_epoch: 0, history: true },
+    );
     assert_eq!(chain.refusal_to_allow(alice), StatementCode::NotPublic);
     chain.append(&bob, ChatChange::SetPublic { public: true });
     let forger = Person { device: signing_key(), genesis: alice.genesis.clone(), ..*alice };
@@ -100,7 +102,7 @@ pub(super) fn attack(scene: &Scene<'_>) {
     ch.store(h, other, &[(other_key, 1, share(&other_key))]);
     assert_eq!(ch.release(h, &grant_of(mallory, other), other, other_key).map(drop), not_member);
 
-    let deletion = Deletion { epochs: vec![0, 1], ..deletion_by(h, mallory, chat) };
+    let deletion = Deletion { epochs: vec![(0, 1), (1, 1)], ..deletion_by(h, mallory, chat) };
     let statement = deletion.sign(&mallory.device).unwrap();
     let (key, authority) = (KeyRef { chat, key_id: second }, statement.hash());
     let mandate = CustodianRequest::MandateRelease(MandateReleaseRequest {

@@ -2,7 +2,7 @@
 
 use crate::world::{CUSTODIANS, HOME, World, eventually, node};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction, GrantSecret};
+use quorate_authz::grant::{Claims, Grant, GrantAction, GrantSecret};
 use quorate_authz::identity::{AccountGenesis, AccountPayload, account_id, device_id};
 use quorate_authz::membership::{
     ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
@@ -10,13 +10,14 @@ use quorate_authz::membership::{
 use quorate_authz::standing::Role;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_core::crypto::seal::{
-    Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
+    Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, StoreBinding, deal_info,
+    release_info,
 };
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::sharing::commitment;
 use quorate_core::types::{
-    AccountId, AuthorityId, ChatId, CustodianId, DeploymentId, GrantId, HomeId, KeyEpoch, KeyId,
-    KeyPurpose, Nonce, PolicyId, PublicKey, RequestId, Secret, SessionId, Share, StatementHash,
+    AccountId, AuthorityId, ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, KeyPurpose,
+    KeyTerms, Nonce, PolicyId, PublicKey, RequestId, Secret, SessionId, Share, StatementHash,
     codec,
 };
 use quorate_deployment::config::ClusterRole;
@@ -28,7 +29,7 @@ use quorate_protocol::peer::*;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(crate) const WAIT: Duration = Duration::from_secs(10);
@@ -293,7 +294,12 @@ impl<'a> Hostile<'a> {
             at_ms: now_ms(),
             account: by.account,
             device: device_id(&public(device)),
-            change: ChatChange::Add { account: who, role: Role::Member, from_epoch: 0 },
+            change: ChatChange::Add {
+                account: who,
+                role: Role::Member,
+                from_epoch: 0,
+                history: true,
+            },
         };
         let payload = ChatPayload::Statement(s);
         Envelope::sign(SIGN_MEMBERSHIP, &self.deployment, &payload, &[device])
@@ -306,11 +312,10 @@ impl<'a> Hostile<'a> {
             deployment: self.deployment,
             home: self.home.clone(),
             actions: vec![GrantAction::Read],
-            chats: vec![ChatRange { chat, from: 0, to: Some(0) }],
-            ceiling: 64,
+            chats: vec![chat],
+            old: None,
             not_before_s: now - 30,
             expires_s: now + 600,
-            id: GrantId(draw()),
             secret_hash: grant_secret().hash(),
             secret_public: grant_secret().public(),
         }
@@ -328,6 +333,8 @@ pub(crate) struct Dealt {
     custodian: CustodianId,
     session: SealSession,
     sender: Sender,
+    /// The terms of the keys that it stores.
+    pub(crate) terms: KeyTerms,
 }
 
 pub(crate) fn share(key_id: &KeyId) -> Share {
@@ -336,6 +343,8 @@ pub(crate) fn share(key_id: &KeyId) -> Share {
 
 impl Dealt {
     pub(crate) fn meet(h: &Hostile<'_>, custodian: &str) -> Self {
+        // A key that is stored again must have the same date.
+        static DATE_MS: LazyLock<u64> = LazyLock::new(now_ms);
         let CustodianReply::SealingKey(s) = h.ask(custodian, &CustodianRequest::SealingKey) else {
             panic!("a sealing key")
         };
@@ -351,6 +360,7 @@ impl Dealt {
             },
             custodian: s.custodian,
             sender,
+            terms: KeyTerms::first(Some(*DATE_MS)),
         }
     }
 
@@ -426,17 +436,24 @@ impl Dealt {
         items: &[(KeyId, KeyEpoch, &Share)],
         expires_ms: Option<u64>,
     ) -> CustodianRequest {
+        let terms = self.terms;
         let seal = |&(key_id, epoch, share): &(KeyId, KeyEpoch, &Share)| SealedItem {
             origin: [0; 16],
             chat,
             epoch,
+            terms,
             key_id,
             policy,
             commitment: commitment(&key_id, &self.custodian, share),
             sealed: {
                 let mut binding = self.binding(h, chat, key_id, epoch.purpose());
                 binding.policy = policy;
-                self.sender.seal(&binding, None, draw(), share)
+                self.sender.seal(
+                    &binding,
+                    &StoreBinding { epoch, terms, expires_ms },
+                    draw(),
+                    share,
+                )
             },
             expires_ms,
             exemption: None,

@@ -45,7 +45,7 @@ fn a_custodian_that_missed_timers_and_edits_gets_all_its_shares() {
     for command in [
         &["chat", "ttl", chat, "1h"][..],
         &["message", "send", chat, "timed"],
-        // These two need an epoch that does not expire.
+        // This one needs an epoch that does not expire.
         &["message", "edit", chat, "1", "edited"],
         &["message", "send", chat, "timed too"],
         &["chat", "add", chat, "bo"],
@@ -86,7 +86,8 @@ fn an_edit_that_will_be_refused_opens_no_exempt_epoch() {
     let next_epoch = || world.wait(client.call(&GetChatTimer { chat })).unwrap().next_epoch;
     let edit = |epoch, revision| {
         let target = DeletionTarget::new(DeletionScope::Former, &[1]);
-        let former = (&world.person().deletion(chat, &target, vec![epoch]).unwrap()).into();
+        let former =
+            (&world.person().deletion(chat, &target, vec![(epoch, 1)], None).unwrap()).into();
         let idempotency_key = quorate_client::idempotency_key();
         let body = Edit { idempotency_key, content: content("edited"), former, now: false };
         world.wait(client.call(&EditMessage { chat, id: 1, revision, body })).is_ok()

@@ -75,10 +75,13 @@ fn an_old_and_moved_dev_deployment_works_and_commands_end_with_their_reader() {
     let dev = after_first_line(start(NOW, &new, &["dev"]));
     let idle = start(NOW, &new, &["message", "watch", &chat]);
     succeed(NOW, &new, &["message", "send", &chat, "today"]);
-    let history = succeed(NOW, &new, &["message", "history", &chat]);
+    let history = succeed(NOW, &new, &["message", "history", &chat, "--since=2020-01-01"]);
     assert!(history.contains("long ago") && history.contains("today"), "{history}");
     succeed(NOW, &new, &["custodian", "status", "ch"]);
-    assert!(succeed(NOW, &new, &["message", "history", &far]).contains("far away"));
+    assert!(
+        succeed(NOW, &new, &["message", "history", &far, "--since=2020-01-01"])
+            .contains("far away")
+    );
     let inbox = succeed(NOW, &new, &["inbox"]);
     assert!(inbox.contains("tea") && inbox.contains("at home us"), "{inbox}");
 

@@ -5,7 +5,6 @@ use crate::custody::officers::wait_for_permissions;
 use crate::world::{CUSTODIANS, HOME, World, content, eventually, node, offline, topology};
 use anyhow::ensure;
 use futures::future::select;
-use quorate_authz::grant::Claims;
 use quorate_cli::local::attacks::home_node::HomeNode;
 use quorate_client::client::NewChat;
 use quorate_client::operation::Access;
@@ -146,7 +145,7 @@ fn an_account_without_quota_reads_and_deletes_while_others_write_until_it_is_rai
 /// Reads the same keys at each custodian until it refuses, and returns how many it released.
 fn drain(world: &World, keys: &[KeyRef]) -> [usize; 3] {
     let claims = world.person().claims(&Access::read(keys.iter().map(|key| key.chat).collect()));
-    let token = world.person().sign_token(Claims { ceiling: u32::MAX, ..claims }).unwrap();
+    let token = world.person().sign_token(claims).unwrap();
     let home = HomeNode::of(&world.d.layout).unwrap();
     CUSTODIANS.map(|name| {
         let custodian = name.parse().unwrap();

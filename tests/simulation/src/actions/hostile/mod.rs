@@ -1,7 +1,9 @@
 //! One hostile party at a time sends what its keys can sign, and replays what it has seen.
 
 pub mod charter;
+pub mod history;
 pub mod other_home;
+mod proxy;
 
 use super::faults::put_back;
 use super::members::{change_timer, invite, join_with, leave_as};
@@ -10,7 +12,7 @@ use super::waiting::{end_incidents, let_hours_pass, wait_until_ready};
 use crate::audits::NO_RECEIPT;
 use crate::deletions::statement_of;
 use crate::deployment::{
-    CLIENT, DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, SECOND_MS, THRESHOLD,
+    ALL_DATES, CLIENT, DAY_MS, DIR, FIRST_CUSTODIANS, HOMES, MINUTE_MS, SECOND_MS, THRESHOLD,
 };
 use crate::machine::{Death, now_ms};
 use crate::model::{ChatNo, Citation, DiskImage, LostDevice, Misdeed, Release};
@@ -21,14 +23,14 @@ use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Grant, split_token};
 use quorate_client::{Keystore, operation::Access};
-use quorate_core::crypto::seal::{RecipientKey, Sender, ShareBinding, deal_info};
+use quorate_core::crypto::seal::{RecipientKey, Sender, ShareBinding, StoreBinding, deal_info};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::planted::BACK_DOOR;
 use quorate_core::sharing::commitment;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
-    ChatId, DeploymentId, EpochNo, HomeId, KeyEpoch, KeyId, KeyPurpose, Nonce, RequestId, Secret,
-    SessionId, Share, codec,
+    ChatId, Dates, DeploymentId, EpochNo, HomeId, KeyEpoch, KeyId, KeyPurpose, KeyTerms, Nonce,
+    PROFILE_EPOCH, ROUND_MAX, RequestId, Secret, SessionId, Share, codec,
 };
 use quorate_deployment::config::Config;
 use quorate_deployment::pki::{CertSource, TrustStore};
@@ -60,10 +62,11 @@ pub(super) fn intrude(w: &mut World, who: &str, keystore: &str, chat: ChatNo) {
     let id = w.chat_id(chat);
     let message = pick_item(w, chat, |item| !item.is_file).map_or("1".into(), |(_, id)| id);
     w.tell(format!("{who} tries to read and change chat {chat}"));
-    let history = w.quorate(format!("--keystore {keystore} message history {id}"));
+    let history = w.quorate(format!("--keystore {keystore} message history {id} {ALL_DATES}"));
     w.check_shows_nothing(who, chat, &history.text);
-    let change =
-        w.pick([format!("send {id} intrusion"), format!("delete {id} {message}")]).unwrap();
+    let change = w
+        .pick([format!("send {id} intrusion"), format!("delete {id} {message} {ALL_DATES}")])
+        .unwrap();
     if w.quorate(format!("--keystore {keystore} message {change}")).is_done {
         w.violate(Invariant::Permission, Some(chat), format!("{who} changes chat {chat}"));
     }
@@ -272,10 +275,11 @@ pub(super) fn deployment_id(w: &World) -> DeploymentId {
     load(&w.model.users[0].keystore).deployment
 }
 
-/// Signs a grant to read `chat`, and returns it with its secret.
+/// Signs a grant to read all dates of `chat`, and returns it with its secret.
 pub(super) fn grant_of(keystore: &str, home: &str, chat: ChatId) -> String {
     let signer = load(keystore).signer(home.parse().unwrap()).unwrap();
-    let token = signer.token(&Access::read(vec![chat])).unwrap();
+    let token =
+        signer.token(&Access { old: Some(Dates::ALL), ..Access::read(vec![chat]) }).unwrap();
     token.expose().to_string()
 }
 
@@ -497,6 +501,8 @@ fn store_new_key(
     let key_id =
         KeyId::generate(now_ms(), &mut rand::rng()).tagged(HomeId::new(home).unwrap().tag());
     let share = Share(Secret::take(&mut [1; 32]));
+    let (epoch, terms) = (KeyEpoch::Content(EPOCH), KeyTerms::first(Some(now_ms())));
+    let stored_as = StoreBinding { epoch, terms, expires_ms: key_expires_ms };
     let mut takers = Vec::new();
     for (name, reply) in ask_many(w, home, custodians, &[CustodianRequest::SealingKey]) {
         let CustodianReply::SealingKey(statement) = reply else { continue };
@@ -515,12 +521,13 @@ fn store_new_key(
         };
         let item = SealedItem {
             chat: id,
-            epoch: KeyEpoch::Content(EPOCH),
+            epoch,
+            terms,
             key_id,
             policy,
             commitment: commitment(&key_id, &custodian, &share),
             origin: [0; 16],
-            sealed: sender.seal(&binding, None, rand::random(), &share),
+            sealed: sender.seal(&binding, &stored_as, rand::random(), &share),
             expires_ms: key_expires_ms,
             exemption: None,
         };
@@ -565,7 +572,11 @@ pub fn cancel_erasures(w: &mut World) -> Option<()> {
     result
 }
 
-/// Signs a deletion for `home` that covers `keys` of a chat.
+fn message_epochs(keys: &[(EpochNo, KeyId)]) -> BTreeSet<EpochNo> {
+    keys.iter().map(|(epoch, _)| *epoch).filter(|epoch| *epoch != PROFILE_EPOCH).collect()
+}
+
+/// Signs a deletion for `home` that covers `keys` of a chat. Only `Chat` covers the profile's.
 fn sign_deletion(
     signer: &Keystore,
     (home, chat): (&str, ChatId),
@@ -573,10 +584,12 @@ fn sign_deletion(
     what: DeletionScope,
     at_ms: u64,
 ) -> Envelope {
-    let epochs = BTreeSet::from_iter(keys.iter().map(|(epoch, _)| *epoch));
+    let mut epochs = message_epochs(keys);
+    // A statement must name an epoch, also in a chat without messages.
+    epochs.extend(epochs.is_empty().then_some(0));
     let (messages, epochs) = match what {
         DeletionScope::Chat => (Vec::new(), Vec::new()),
-        _ => (vec![1], Vec::from_iter(epochs)),
+        _ => (vec![1], epochs.into_iter().map(|epoch| (epoch, ROUND_MAX)).collect()),
     };
     let deletion = Deletion {
         deployment: signer.deployment,
@@ -590,6 +603,7 @@ fn sign_deletion(
         pending: false,
         objects: Vec::new(),
         epochs,
+        old: (what != DeletionScope::Chat).then_some(Dates::ALL),
         at_ms,
         nonce: Nonce(rand::random()),
         retry: false,

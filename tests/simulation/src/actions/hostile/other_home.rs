@@ -4,8 +4,8 @@
 //! home, and a member who signs whatever it asks for.
 
 use super::{
-    ask_as, ask_many, deployment_id, grant_of, keys_of, load, pick_honest_chat, sign_deletion,
-    store_new_key, without_successors,
+    ask_as, ask_many, deployment_id, grant_of, keys_of, load, message_epochs, pick_honest_chat,
+    sign_deletion, store_new_key, without_successors,
 };
 use crate::machine::now_ms;
 use crate::model::ChatNo;
@@ -230,12 +230,7 @@ pub fn erase(w: &mut World) -> Option<()> {
             );
         }
     }
-    let handed = deletions.map(|statement| HandedStatement {
-        statement,
-        keys: before.clone(),
-        removed_ms: None,
-        spared: Vec::new(),
-    });
+    let handed = deletions.map(|statement| HandedStatement { statement, keys: before.clone() });
     attack.send(
         w,
         "hand over a deletion in",
@@ -259,7 +254,7 @@ pub fn block(w: &mut World) -> Option<()> {
     let tips = w.custodians().into_iter().filter_map(|at| w.custodian_state(at, tip)?);
     let tip = tips.map(|tip| (tip.number, tip.hash)).max()?;
     let signer = attack.member.signer(attack.attacker.parse().unwrap()).unwrap();
-    let from_epoch = attack.keys.iter().map(|(epoch, _)| epoch + 1).max()?;
+    let from_epoch = message_epochs(&attack.keys).last().map_or(0, |epoch| epoch + 1);
     for ttl_s in [Some(86_400), None] {
         let change = ChatChange::SetTimer { ttl_s, from_epoch };
         let statement = signer.chat_statement(chat, tip, change, None);

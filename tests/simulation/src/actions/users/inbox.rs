@@ -126,7 +126,7 @@ async fn follow(admin: &Client, reader: &Client) -> Option<Result<(), &'static s
         NewChat { kind: ChatKind::Channel, ..NewChat::new(idempotency_key(), Content::new()) };
     let id = admin.create_chat(&new).await.ok()?.id;
     let chat = id.parse().unwrap();
-    admin.add_members(chat, &[reader.signer()?.account()], 0).await.ok()?;
+    admin.add_members(chat, &[reader.signer()?.account()], 0, false).await.ok()?;
     let post = || NewMessage { idempotency_key: idempotency_key(), content: Content::new() };
     admin.append(&id, vec![post(), post()]).await.ok()?;
     receive(&mut stream, QUIET, |_| false).await?;

@@ -48,7 +48,7 @@ pub fn subscribe(w: &mut World) -> Option<()> {
     w.as_user(user, format!("chat subscribe {id}"));
     let reply = w.read_chat(user, chat);
     if let Some((item, number)) = pick_item(w, chat, |_| true)
-        && w.as_user(user, format!("{} delete {id} {number}", item.noun())).is_done
+        && w.as_user(user, format!("{} delete {id} {number} {}", item.noun(), item.dates())).is_done
         && !w.model.chats[chat].is_forfeit
     {
         w.violate(Invariant::Permission, Some(chat), "a subscriber deletes");

@@ -8,7 +8,7 @@ pub mod recovery_code;
 pub mod search;
 pub mod settings;
 
-use crate::deployment::{DAY_MS, DIR, files_in};
+use crate::deployment::{ALL_DATES, DAY_MS, DIR, files_in};
 use crate::machine::now_ms;
 use crate::model::{Chat, ChatNo, Fate, Item, LostDevice, User, UserNo};
 use crate::violation::Invariant;
@@ -187,8 +187,10 @@ pub fn download_file(
     id: &str,
 ) -> crate::world::commands::Reply {
     let (out, creator) = (w.new_name("download"), w.model.chats[chat].creator);
-    let reply =
-        w.as_user(creator, format!("object get {} {id} --out {out} --quiet", w.chat_id(chat)));
+    let reply = w.as_user(
+        creator,
+        format!("object get {} {id} --out {out} --quiet {ALL_DATES}", w.chat_id(chat)),
+    );
     if reply.is_done && fs::read_to_string(out).ok() != Some(file_content(name)) {
         w.violate(Invariant::Durability, Some(chat), format!("{name} has another content"));
     }
@@ -207,7 +209,8 @@ pub fn edit(w: &mut World) -> Option<()> {
     let (old, id) = pick_item(w, chat, |item| !item.is_file)?;
     let user = w.pick_user(|_, user| user == old.author)?;
     let text = w.new_name("text");
-    let reply = w.as_user(user, format!("message edit {} {id} {text}", w.chat_id(chat)));
+    let reply =
+        w.as_user(user, format!("message edit {} {id} {text} {}", w.chat_id(chat), old.dates()));
     let of_chat = &mut w.model.chats[chat];
     of_chat.delete(user, reply.is_done, |item| item.id == old.id);
     let fate = if reply.is_done { old.fate } else { Fate::Unsure };
@@ -227,7 +230,8 @@ pub fn delete(w: &mut World) -> Option<()> {
         false => user == model.chats[chat].creator || model.chats[chat].admins.contains(&user),
     })?;
     let (noun, now) = (item.noun(), if w.chance(0.25) { " --now" } else { "" });
-    let reply = w.as_user(user, format!("{noun} delete {} {id}{now}", w.chat_id(chat)));
+    let reply =
+        w.as_user(user, format!("{noun} delete {} {id}{now} {}", w.chat_id(chat), item.dates()));
     w.model.chats[chat].delete(user, reply.is_done, |other| other.id == item.id);
     w.tell_result(format!("{} deletes {} in chat {chat}{now}", w.name(user), item.text), &reply)
 }

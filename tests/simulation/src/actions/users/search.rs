@@ -1,13 +1,13 @@
 //! Searches, and the comparison of their hits with what the same user can read.
 
 use super::inbox::client_of;
-use crate::deployment::CLIENT;
+use crate::deployment::{ALL_DATES, CLIENT};
 use crate::model::{ChatNo, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::{Client, SearchOptions};
-use quorate_core::types::ChatId;
 use quorate_core::types::content::ContentView;
+use quorate_core::types::{ChatId, Dates};
 use quorate_log::{Entry, KeyOutcome};
 use std::collections::BTreeSet;
 
@@ -22,9 +22,9 @@ pub fn search(w: &mut World) -> Option<()> {
     let chat = w.pick_chat().filter(|chat| !w.model.chats[*chat].is_forfeit)?;
     let user = w.pick_member_or_creator(chat)?;
     let (id, name, log_sizes) = (w.chat_id(chat), w.name(user), log_sizes(w));
-    let absent = w.as_user(user, format!("search absent --chat {id}"));
+    let absent = w.as_user(user, format!("search absent --chat {id} {ALL_DATES}"));
     w.tell_result(format!("{name} searches chat {chat}"), &absent)?;
-    let shown = w.as_user(user, format!("search {WORD} --chat {id} --limit 1000"));
+    let shown = w.as_user(user, format!("search {WORD} --chat {id} --limit 1000 {ALL_DATES}"));
     w.check_deleted_is_hidden(&format!("a search of {name}"), &shown.text, shown.began_ms);
     let history = w.read_chat(user, chat);
     if !history.is_done {
@@ -61,7 +61,8 @@ pub fn search(w: &mut World) -> Option<()> {
 /// A user searches all chats, at all homes.
 pub fn search_everywhere(w: &mut World) -> Option<()> {
     let user = w.pick_user(|_, _| true)?;
-    let (name, reply) = (w.name(user), w.as_user(user, format!("search {WORD} --limit 1000")));
+    let (name, reply) =
+        (w.name(user), w.as_user(user, format!("search {WORD} --limit 1000 {ALL_DATES}")));
     let result = w.tell_result(format!("{name} searches all chats"), &reply);
     w.check_deleted_is_hidden(&format!("a search of {name}"), &reply.text, reply.began_ms);
     if reply.is_whole && reply.json()["complete"] == true {
@@ -101,7 +102,7 @@ fn check_hits(w: &mut World, user: UserNo, chat: ChatNo) -> Option<()> {
     let (keystore, id) = (w.model.users[user].keystore.clone(), w.chat_id(chat).parse().unwrap());
     let home = w.home_of(chat);
     let (before, hits, after) = w.run_process(CLIENT, async move {
-        let client = client_of(&keystore, home)?;
+        let client = client_of(&keystore, home)?.with_old(&[id], Dates::ALL);
         let before = readable(&client, id).await?;
         let options = SearchOptions { limit: 1_000, ..SearchOptions::new(WORD) };
         let hits = client.search(&[id], options).finish().await.ok()?;

@@ -100,7 +100,15 @@ pub fn forge_refresh(h: &Hostile<'_>, loot: &Loot, split: &KeySplit) -> Shares {
         from: split.policy.canonical(),
         to: split.policy.canonical(),
         generation: now_ms(),
-        keys: vec![MovedKey { chat, epoch, key_id, expires_ms: None, origin, generation: 0 }],
+        keys: vec![MovedKey {
+            chat,
+            epoch,
+            key_id,
+            terms: split.terms(),
+            expires_ms: None,
+            origin,
+            generation: 0,
+        }],
     };
     let (own, expires_ms) = (RecipientKey::generate(&mut rand::rng()), now_ms() + 3_600_000);
     let forge = |name: &str| {

@@ -69,6 +69,7 @@ pub fn sign_up(world: &World, shell: &Shell, kind: SlotKind) -> [Vec<u8>; 2] {
 /// Moves the first home's objects and the log of `is` to buckets, and adds those to the loot.
 pub fn fill_buckets(world: &World, shell: &Shell, s3: &S3Server, loot: &mut Loot) {
     let chat = world.chat("fills the log");
+    world.send(&chat, &["opens an epoch".into()]);
     let client = world.client().with_token(&token_of(world, TESTER, &chat));
     let drill = PostDrill { custodians: vec!["is".into(), "sg".into()], ..PostDrill::default() };
     for _ in 0..BUNDLE_ENTRIES {
