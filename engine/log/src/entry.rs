@@ -77,7 +77,7 @@ pub enum KeyOutcome {
     ErasureBudget,
     /// The share was refused, because its expiry does not fit the chat's timer.
     TimerMismatch,
-    /// The share was refused, because it lacks a date or is dated over a day ahead.
+    /// The share was refused, because it is dated over a day ahead.
     TermsMismatch,
     /// A deletion covers the share, and the home has yet to ask for its erasure.
     Due,

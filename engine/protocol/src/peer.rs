@@ -325,7 +325,7 @@ pub enum StoreOutcome {
     HomeNotApproved,
     /// The expiry does not fit the chat's timer. Not final: this custodian may lack a statement.
     TimerMismatch,
-    /// The key lacks a date, or is dated over a day ahead. Not final: a clock may be wrong.
+    /// The key is dated over a day ahead. Not final: a clock may be wrong.
     TermsMismatch,
 }
 

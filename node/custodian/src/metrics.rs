@@ -102,6 +102,7 @@ impl Metrics {
                 StoreOutcome::SealingKeyGone => "sealing_key_gone",
                 StoreOutcome::HomeNotApproved => "home_not_approved",
                 StoreOutcome::TimerMismatch => "timer_mismatch",
+                StoreOutcome::TermsMismatch => "terms_mismatch",
             };
             of!(counter, self, STORES, "outcome" => text).increment(run.len() as u64);
         }

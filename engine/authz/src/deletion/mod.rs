@@ -210,6 +210,8 @@ impl Deletion {
         require(round <= named, MandateRefusal::KeyTooNew)?;
         // A home can make a device date its statement this much too early.
         let signed_ms = self.at_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
+        // The home plans the epochs, so even `old` must not open those that do not exist yet.
+        require(!terms.is_ahead_of(signed_ms), MandateRefusal::DateNotNamed)?;
         terms.reach(signed_ms, self.old).ok_or(MandateRefusal::DateNotNamed)
     }
 

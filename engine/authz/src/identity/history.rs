@@ -478,7 +478,8 @@ impl<'a> Tree<'a> {
             // A backdated revocation must not invalidate chat statements from before it arrived.
             if let Some(revoked_ms) = by.map(|link| link.tip.at_ms.max(link.accepted_ms)).min() {
                 let record = state.devices.remove(&device).unwrap_or(added);
-                state.revoked.entry(device).or_insert(RevokedDevice { record, revoked_ms });
+                let revoked = RevokedDevice { record, revoked_ms, by_closing: false };
+                state.revoked.entry(device).or_insert(revoked);
             }
         }
         apply_codes(&mut state, &self.links);

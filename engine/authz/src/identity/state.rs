@@ -40,6 +40,8 @@ pub struct DeviceRecord {
 pub struct RevokedDevice {
     pub record: DeviceRecord,
     pub revoked_ms: WallMs,
+    /// Whether only the closing of its account revoked it.
+    pub by_closing: bool,
 }
 
 /// A pending recovery.
@@ -123,7 +125,7 @@ impl AccountState {
         let revoked_ms = *self.closed_ms.get_or_insert(at_ms);
         (self.recovery, self.announced_code) = (None, None);
         for (device, record) in std::mem::take(&mut self.devices) {
-            self.revoked.insert(device, RevokedDevice { record, revoked_ms });
+            self.revoked.insert(device, RevokedDevice { record, revoked_ms, by_closing: true });
         }
     }
 
@@ -133,6 +135,14 @@ impl AccountState {
             return DeviceStanding::Revoked;
         }
         self.devices.get(device).map_or(DeviceStanding::Unknown, |d| standing_at(d, now_ms))
+    }
+
+    /// Returns the key of a device that no statement has revoked, even after an expiry or a closing.
+    pub fn unrevoked_key(&self, device: &DeviceId) -> Option<PublicKey> {
+        match self.revoked.get(device) {
+            Some(revoked) => revoked.by_closing.then_some(revoked.record.public),
+            None => self.devices.get(device).map(|record| record.public),
+        }
     }
 
     /// Returns the status of `device` at `at_ms`, ignoring a later revocation.

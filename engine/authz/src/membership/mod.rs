@@ -59,8 +59,10 @@ pub const INVITES_MAX: u32 = 256;
 const TIMER_EPOCHS_MAX: EpochNo = 1 << 20;
 /// The first epoch of a bot. No key has this number or a higher one.
 pub const NO_EPOCH: EpochNo = EPOCHS_MAX;
-/// How far back a member without history reads. An epoch that takes writes is never older.
-pub const WITHOUT_HISTORY_MS: u64 = 7 * 24 * 60 * 60 * 1000;
+/// How far back a member without history reads.
+///
+/// An epoch takes writes for a week. The extra hour is for clocks that differ.
+pub const WITHOUT_HISTORY_MS: u64 = (7 * 24 + 1) * 60 * 60 * 1000;
 pub const INVITE_LIFE_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

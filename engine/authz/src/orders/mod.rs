@@ -19,7 +19,7 @@ use super::officers::{
 use crate::officers::{COOL_OFF_MS_MIN, Order, OrderScope};
 use quorate_core::crypto::labels;
 use quorate_core::refusal::require;
-use quorate_core::types::{EpochNo, KeyEpoch, KeyId, OfficerId, OrderId, WallMs};
+use quorate_core::types::{EpochNo, KeyEpoch, KeyId, OfficerId, OrderId, PROFILE_EPOCH, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -267,6 +267,11 @@ pub fn in_scope(
     scope: &OrderScope,
 ) -> Option<ScopedEpoch> {
     let number = match epoch.epoch {
+        // The profile has no date, and its key opens no message.
+        KeyEpoch::Content(PROFILE_EPOCH) => {
+            let (key, from_ms, to_ms) = (epoch.key, scope.from_ms, scope.to_ms);
+            return Some(ScopedEpoch { epoch: PROFILE_EPOCH, key, from_ms, to_ms, closed: true });
+        }
         KeyEpoch::Content(number) => number,
         // Admin keys open only deleted texts, which no order covers.
         KeyEpoch::Admin(_) => return None,

@@ -1,4 +1,4 @@
-//! Releases under a disclosure order. No grant, ceiling or release budget applies to them.
+//! Releases under a disclosure order. No grant or release budget applies to them.
 
 use super::release::{Denial, Permission, ReleaseCall};
 use super::{Draft, Run};
@@ -55,13 +55,7 @@ impl Permission for ValidOrder {
     }
 
     /// Allows an epoch that has ended and overlaps the order's dates.
-    fn charge(
-        &mut self,
-        kv: &dyn KvRead,
-        id: KeyId,
-        row: &ShareRow,
-        _: bool,
-    ) -> Result<(), Denial> {
+    fn charge(&mut self, kv: &dyn KvRead, id: KeyId, row: &ShareRow) -> Result<(), Denial> {
         let scoped =
             view::scoped_epoch(kv, (&row.home, &row.chat), (row.epoch, id), &self.order.scope)?;
         let covered = scoped.is_some_and(|e| e.closed);

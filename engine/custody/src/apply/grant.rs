@@ -5,8 +5,8 @@ use super::{Draft, Run};
 use crate::command::Release;
 use crate::command::reply::Effect;
 use crate::state::allowances::record_budgets;
-use crate::state::retention::prune;
-use crate::state::rows::{GrantKey, GrantRow, ShareRow};
+use crate::state::retention::prune_ended;
+use crate::state::rows::ShareRow;
 use crate::state::{chains, tables};
 use quorate_authz::budget::ReleaseBudget;
 use quorate_authz::evidence;
@@ -14,7 +14,7 @@ use quorate_authz::grant::{self, Grant, GrantAction, GrantContext, GrantHash, Gr
 use quorate_authz::standing::MemberStanding;
 use quorate_core::refusal::require;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, KeyId};
+use quorate_core::types::{ChatId, KeyAge, KeyId, WallMs};
 use quorate_log::{DisclosedKind, Event, RESTORE_DRILL, SEARCH};
 use quorate_protocol::peer::Reason;
 use std::collections::BTreeMap;
@@ -85,46 +85,33 @@ impl Run<'_> {
         {
             return Err(GrantRefusal::ActionNotGranted.into());
         }
-        let row = tables::GRANT.get(self.kv, GrantKey { device, id: grant.claims().id })?;
-        match row {
-            Some(row) if row.hash != grant.hash().0 => return Err(GrantRefusal::IdReused.into()),
-            Some(_) => {}
-            None => prune(self.kv, tables::GRANT, tables::GRANT_AGE, now_ms)?,
-        }
+        let is_new = !tables::GRANT.contains(self.kv, (grant.expires_ms(), grant.hash().0))?;
         self.custody.known.keep(&grant, None);
         self.series.grant = Some(grant.clone());
         let mut members = BTreeMap::new();
-        for range in &grant.claims().chats {
-            if c.keys.iter().any(|k| k.chat == range.chat) {
-                let member = cached(&mut self.series.members, (range.chat, account), || {
-                    standings.member(&*self.kv, &range.chat, &account)
+        for &chat in &grant.claims().chats {
+            if c.keys.iter().any(|k| k.chat == chat) {
+                let member = cached(&mut self.series.members, (chat, account), || {
+                    standings.member(&*self.kv, &chat, &account)
                 })?;
-                members.insert(range.chat, member);
+                members.insert(chat, member);
             }
         }
         let budget = match c.reason {
             Reason::RestoreDrill => {
                 ReleaseBudget::open_for_drill(self.kv, now_ms, &account, &c.home)?
             }
-            Reason::Search if grant.claims().actions == [GrantAction::Search] => {
-                ReleaseBudget::open_for_search(self.kv, now_ms, &account, &c.home, c.node)?
-            }
             Reason::Search | Reason::Read | Reason::Write | Reason::Drill => {
-                if c.reason == Reason::Search {
-                    // A home that calls its reads searches must gain nothing. The entry says `read`,
-                    // because audits learn from the reason which budget paid.
-                    draft.entry.reason = Some("read".to_owned());
-                }
-                let reader = Some(device).filter(|_| draft.entry.reason.as_deref() == Some("read"));
+                let reader = (c.reason == Reason::Read).then_some(device);
                 ReleaseBudget::open(self.kv, now_ms, &account, &c.home, c.node)?
                     .with_extra(self.kv, account, reader, None)?
             }
         };
-        let evidence_bytes = if row.is_none() { c.grant.len() } else { 0 };
+        let evidence_bytes = if is_new { c.grant.len() } else { 0 };
         let budget =
             budget.storing((ENTRY_BYTES + evidence_bytes + KEY_BYTES * c.keys.len()) as u64);
-        let spent = row.map_or(0, |r| r.spent);
-        Ok(ValidGrant { grant, public, members, spent, is_new: row.is_none(), budget })
+        let is_search = action == GrantAction::Search;
+        Ok(ValidGrant { grant, public, members, now_ms, is_search, is_new, budget })
     }
 }
 
@@ -148,7 +135,8 @@ struct ValidGrant {
     public: [u8; 32],
     /// The account's membership in each chat that is both granted and requested.
     members: BTreeMap<ChatId, MemberStanding>,
-    spent: u32,
+    now_ms: WallMs,
+    is_search: bool,
     is_new: bool,
     budget: ReleaseBudget,
 }
@@ -159,31 +147,21 @@ impl Permission for ValidGrant {
         if granted { Ok(()) } else { Err(GrantRefusal::ChatNotGranted.into()) }
     }
 
-    fn charge(
-        &mut self,
-        _: &dyn KvRead,
-        _: KeyId,
-        row: &ShareRow,
-        retry: bool,
-    ) -> Result<(), Denial> {
+    fn charge(&mut self, _: &dyn KvRead, _: KeyId, row: &ShareRow) -> Result<(), Denial> {
         let member = self.members.get(&row.chat).ok_or(GrantRefusal::ChatNotGranted)?;
-        grant::decide_key(&self.grant, *member, &row.chat, row.epoch)?;
-        if !retry && self.spent >= self.grant.claims().ceiling {
-            return Err(GrantRefusal::CeilingSpent.into());
-        }
-        self.budget.take()?;
-        self.spent += u32::from(!retry);
-        Ok(())
+        let age = grant::decide_key(&self.grant, *member, &row.facts(), self.now_ms)?;
+        // One search can need more recent keys than the budget has, and must not stop all reading.
+        Ok(self.budget.take(if self.is_search { KeyAge::Old } else { age })?)
     }
 
     fn save(&mut self, kv: &mut dyn Kv, draft: &mut Draft<'_>) -> Result<(), KvError> {
         self.budget.save(kv)?;
         record_budgets(&self.budget, &mut draft.entry.event);
-        let key = GrantKey { device: *self.grant.device(), id: self.grant.claims().id };
         if self.is_new {
             draft.attach(self.grant.hash().0, evidence::of_grant(&self.grant, &self.public));
-            tables::GRANT_AGE.insert(kv, (self.grant.expires_ms(), key))?;
+            prune_ended(kv, tables::GRANT, self.now_ms)?;
+            tables::GRANT.insert(kv, (self.grant.expires_ms(), self.grant.hash().0))?;
         }
-        tables::GRANT.put(kv, key, &GrantRow { hash: self.grant.hash().0, spent: self.spent })
+        Ok(())
     }
 }

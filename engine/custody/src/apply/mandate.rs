@@ -7,9 +7,11 @@ use super::{Draft, Run};
 use crate::command::MandateRelease;
 use crate::command::reply::Effect;
 use crate::state::allowances::record_budgets;
-use crate::state::erasure::kept_deletions::is_spared;
+use crate::state::erasure::charges::DAY_MS;
+use crate::state::erasure::frozen_ms;
+use crate::state::erasure::kept_deletions::kept_rights;
 use crate::state::erasure::pending_deletions::obstacle;
-use crate::state::retention::prune;
+use crate::state::retention::{EndingKey, prune_ended};
 use crate::state::rows::{MandateRow, ShareRow};
 use crate::state::{chains, memberships, tables};
 use quorate_authz::budget::ReleaseBudget;
@@ -17,7 +19,7 @@ use quorate_authz::deletion::{MANDATE_RELEASES_MAX, Mandate, MandateContext, Man
 use quorate_authz::membership::ChatKind;
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, EpochNo, KeyId};
+use quorate_core::types::{ChatId, EpochNo, KeyAge, KeyId};
 use quorate_log::{DisclosedKind, Event};
 use quorate_protocol::erasure::KeptReason;
 
@@ -48,21 +50,24 @@ impl Run<'_> {
         let deployment = self.custody.deployment.as_ref().ok_or(MandateRefusal::OtherDeployment)?;
         let now_ms = draft.time_ms();
         let standings = &self.custody.standings;
-        let device = standings.device(self.kv, &d.account, &d.device, now_ms)?;
-        mandate.decide(&MandateContext { deployment, home: &c.home, device, now_ms })?;
+        let (device, member) = match kept_rights(self.kv, &mandate)? {
+            Some(kept) => kept,
+            None => (
+                standings.device(self.kv, &d.account, &d.device, now_ms)?,
+                standings.member(self.kv, &d.chat, &d.account)?,
+            ),
+        };
+        let shown = MandateContext { deployment, home: &c.home, device, now_ms };
+        mandate.decide(&shown, frozen_ms(self.kv, &d.chat, (d.at_ms, now_ms))?)?;
         if obstacle(self.kv, &mandate, now_ms)? == Some(KeptReason::CancelledByAdmin) {
             return Err(MandateRefusal::HorizonOver.into());
         }
-        let member = standings.member(self.kv, &d.chat, &d.account)?;
         let kind = chains::chat(self.kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
         let wrote_from = memberships::wrote_from(self.kv, (&d.account, &d.chat))?;
         let budget = ReleaseBudget::open(self.kv, now_ms, &d.account, &c.home, c.node)?;
-        let row = tables::MANDATE.get(self.kv, mandate.id())?;
-        if row.is_none() {
-            prune(self.kv, tables::MANDATE, tables::MANDATE_AGE, now_ms)?;
-        }
-        let row = row.unwrap_or_default();
-        Ok(ValidMandate { mandate, kind, member, wrote_from, lease_key: c.lease_key, row, budget })
+        let (today, lease_key) = (((now_ms / DAY_MS + 1) * DAY_MS, mandate.id().0), c.lease_key);
+        let row = tables::MANDATE.get(self.kv, today)?.unwrap_or_default();
+        Ok(ValidMandate { mandate, kind, member, wrote_from, lease_key, today, row, budget })
     }
 }
 
@@ -72,6 +77,8 @@ struct ValidMandate {
     member: MemberStanding,
     wrote_from: Option<EpochNo>,
     lease_key: [u8; 32],
+    /// The key of `row`.
+    today: EndingKey,
     row: MandateRow,
     budget: ReleaseBudget,
 }
@@ -82,15 +89,9 @@ impl Permission for ValidMandate {
         if named { Ok(()) } else { Err(MandateRefusal::ChatNotNamed.into()) }
     }
 
-    fn charge(
-        &mut self,
-        kv: &dyn KvRead,
-        id: KeyId,
-        row: &ShareRow,
-        _: bool,
-    ) -> Result<(), Denial> {
+    fn charge(&mut self, _: &dyn KvRead, _: KeyId, row: &ShareRow) -> Result<(), Denial> {
         self.mandate.decide_author(self.kind, self.member, self.wrote_from)?;
-        self.mandate.decide_key(self.kind, self.member, &row.chat, row.epoch)?;
+        self.mandate.decide_key(self.kind, self.member, &row.facts())?;
         let epoch = row.epoch.content().ok_or(MandateRefusal::EpochNotNamed)?;
         // Counted by epoch, so a home gains nothing by storing several keys for one epoch.
         if let Some(served) = self.row.served.get(&epoch) {
@@ -101,10 +102,8 @@ impl Permission for ValidMandate {
                 return Err(MandateRefusal::ReleasesSpent.into());
             }
         }
-        if is_spared(kv, &self.mandate, id, row)? {
-            return Err(MandateRefusal::KeyTooNew.into());
-        }
-        self.budget.take()?;
+        // A deletion of old messages must not wait for an export.
+        self.budget.take(KeyAge::Recent)?;
         self.row.served.entry(epoch).or_default().insert(self.lease_key);
         Ok(())
     }
@@ -113,8 +112,7 @@ impl Permission for ValidMandate {
         draft.attach_deletion(kv, &self.mandate)?;
         self.budget.save(kv)?;
         record_budgets(&self.budget, &mut draft.entry.event);
-        let id = self.mandate.id();
-        tables::MANDATE_AGE.insert(kv, (self.mandate.deletion().ends_ms(), id))?;
-        tables::MANDATE.put(kv, id, &self.row)
+        prune_ended(kv, tables::MANDATE, draft.time_ms())?;
+        tables::MANDATE.put(kv, self.today, &self.row)
     }
 }

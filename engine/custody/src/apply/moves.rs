@@ -220,7 +220,7 @@ impl Run<'_> {
         MoveRefusal::if_any(conflicts)?;
         let mut indexed = Vec::new();
         for (key, share, held) in new {
-            let MovedKey { chat, epoch, key_id, expires_ms, origin, .. } = *key;
+            let MovedKey { chat, epoch, terms, key_id, expires_ms, origin, .. } = *key;
             let MovedShare { transcript, commitment, wrapped, stored_ms } = share.clone();
             let (stored_ms, home) = (stored_ms.min(draft.time_ms()), batch.home.clone());
             draft.key(&chat, key_id, KeyOutcome::Received, None);
@@ -238,6 +238,7 @@ impl Run<'_> {
                 let line = draft.last_key();
                 (line.epoch, line.due_ms, line.stored_ms) =
                     (Some(epoch), expires_ms, Some(stored_ms));
+                line.terms = Some(terms);
                 self.admit_key(&home, key, &held)?;
                 self.count_key(&home, policy, 1);
                 indexed.push((chat, StoredEpoch { epoch, stored_ms, key: key_id }));
@@ -263,6 +264,7 @@ impl Run<'_> {
                     generation,
                     newer,
                     dealt_into,
+                    terms,
                 }
             };
             tables::SHARE.put(self.kv, key_id, &row)?;

@@ -10,9 +10,7 @@ use crate::state::retention::prune_some;
 use crate::state::rows::{self, RequestKey, RequestRow, ShareRow, TombstoneCause};
 use crate::state::tables;
 use crate::state::view::{self, Held};
-use quorate_authz::budget::{
-    ACCOUNT_BUDGET, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET, SEARCH_BUDGET,
-};
+use quorate_authz::budget::{ACCOUNT_BUDGET, DRILL_BUDGET, Exhausted, HOME_NODE_BUDGET};
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::grant::GrantRefusal;
 use quorate_core::crypto::labels;
@@ -20,7 +18,6 @@ use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{ChatId, HomeId, KeyId, NodeId, RequestId, WallMs, codec};
 use quorate_log::{EntryRef, Event, HexBytes, KeyOutcome, Release};
 use quorate_protocol::peer::{KeyRef, Refusal};
-use std::collections::BTreeSet;
 
 /// How long a request id stays bound to its request.
 pub const REQUEST_KEEP_MS: u64 = 7 * 24 * 60 * 60 * 1000;
@@ -48,14 +45,8 @@ pub(super) trait Permission {
     /// Runs before the share is looked up, so that a home learns nothing about other chats.
     fn check_chat(&self, kv: &dyn KvRead, chat: &ChatId) -> Result<(), Denial>;
 
-    /// Checks one share and counts its release. `retry`: this request has released it before.
-    fn charge(
-        &mut self,
-        kv: &dyn KvRead,
-        id: KeyId,
-        row: &ShareRow,
-        retry: bool,
-    ) -> Result<(), Denial>;
+    /// Checks one share and counts its release.
+    fn charge(&mut self, kv: &dyn KvRead, id: KeyId, row: &ShareRow) -> Result<(), Denial>;
 
     /// Stores the counts, and attaches new evidence. Called only if a share was released.
     fn save(&mut self, kv: &mut dyn Kv, draft: &mut Draft<'_>) -> Result<(), KvError>;
@@ -90,7 +81,7 @@ impl Denial {
             Self::RequestMismatch => Refusal::RequestMismatch,
             Self::Key(refusal) => refusal,
             Self::Budget(Exhausted { of, retry_ms }) => match of {
-                ACCOUNT_BUDGET | SEARCH_BUDGET => Refusal::AccountBudget { retry_ms },
+                ACCOUNT_BUDGET => Refusal::AccountBudget { retry_ms },
                 _ if of.is(HOME_NODE_BUDGET) || of.is(DRILL_BUDGET) => {
                     Refusal::HomeNodeBudget { retry_ms }
                 }
@@ -157,8 +148,7 @@ impl Run<'_> {
     ) -> Result<Vec<Result<Granted, Refusal>>, KvError> {
         let frozen = view::frozen_among(self.kv, call.keys.iter().map(|key| key.chat))?;
         let any_pending = tables::PENDING.all().any(self.kv)?;
-        let charged_before = request.charged.len();
-        let mut release = |n: u16, key: &KeyRef| -> Result<Granted, Denial> {
+        let mut release = |key: &KeyRef| -> Result<Granted, Denial> {
             permission.check_chat(self.kv, &key.chat)?;
             let held = view::share(self.kv, &key.key_id)?;
             let mut row = releasable(held, call.home, key, draft.time_ms()).map_err(Denial::Key)?;
@@ -169,8 +159,7 @@ impl Run<'_> {
             if frozen.contains(&key.chat) {
                 return Err(Denial::Key(Refusal::Frozen));
             }
-            permission.charge(self.kv, key.key_id, &row, request.charged.contains(&n))?;
-            request.charged.insert(n);
+            permission.charge(self.kv, key.key_id, &row)?;
             if !row.released {
                 row.released = true;
                 tables::SHARE.put(self.kv, key.key_id, &row)?;
@@ -190,16 +179,15 @@ impl Run<'_> {
             })
         };
         let mut results = Vec::with_capacity(call.keys.len());
-        for (n, key) in (0u16..).zip(call.keys) {
-            results.push(match release(n, key) {
+        for key in call.keys {
+            results.push(match release(key) {
                 Ok(granted) => Ok(granted),
                 Err(denial) => Err(denial.into_refusal()?),
             });
         }
         if results.iter().any(Result::is_ok) {
             permission.save(self.kv, draft)?;
-        }
-        if request.charged.len() > charged_before {
+            request.is_served = true;
             tables::REQUEST.put(self.kv, call.request_key(), &request)?;
         }
         Ok(results)
@@ -212,7 +200,7 @@ impl Run<'_> {
         now_ms: WallMs,
     ) -> Result<(), KvError> {
         let row = tables::REQUEST.get(self.kv, id)?;
-        if row.is_some_and(|row| row.time_ms == now_ms && row.charged.is_empty()) {
+        if row.is_some_and(|row| row.time_ms == now_ms && !row.is_served) {
             tables::REQUEST.delete(self.kv, id)?;
             tables::REQUEST_AGE.delete(self.kv, (now_ms, id))?;
         }
@@ -231,7 +219,7 @@ impl Run<'_> {
         if let Some(row) = tables::REQUEST.get(self.kv, &id)? {
             return Ok((row.binding == binding).then_some(row));
         }
-        let row = RequestRow { binding, time_ms, charged: BTreeSet::new() };
+        let row = RequestRow { binding, time_ms, is_served: false };
         tables::REQUEST.put(self.kv, &id, &row)?;
         tables::REQUEST_AGE.insert(self.kv, (time_ms, &id))?;
         if !self.series.is_pruned {

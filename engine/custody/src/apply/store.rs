@@ -86,6 +86,7 @@ impl Run<'_> {
                 StoreOutcome::Conflict => (KeyOutcome::Conflict, None),
                 StoreOutcome::Tombstoned => (KeyOutcome::Tombstoned, None),
                 StoreOutcome::TimerMismatch => (KeyOutcome::TimerMismatch, None),
+                StoreOutcome::TermsMismatch => (KeyOutcome::TermsMismatch, None),
                 // Only the first of these can occur here; the others are decided earlier.
                 StoreOutcome::PolicyNotApproved
                 | StoreOutcome::BadShare
@@ -96,6 +97,7 @@ impl Run<'_> {
             if outcome == StoreOutcome::Stored {
                 let line = draft.last_key();
                 (line.epoch, line.due_ms) = (Some(item.epoch), item.expires_ms);
+                line.terms = Some(item.terms);
                 policies.entry(item.policy).or_default().push(position);
             }
             outcomes.push(outcome);
@@ -136,6 +138,10 @@ impl Run<'_> {
             }
             self.series.policies.insert(item.policy, c.home.clone());
         }
+        // A home's wrong clock must not keep a key recent for longer.
+        if item.terms.is_ahead_of(draft.time_ms()) {
+            return Ok(StoreOutcome::TermsMismatch);
+        }
         if !self.admit_expiry(&c.home, item, draft.time_ms())? {
             return Ok(StoreOutcome::TimerMismatch);
         }
@@ -156,6 +162,7 @@ impl Run<'_> {
             transcript: None,
             newer: Vec::new(),
             dealt_into: [].into(),
+            terms: item.terms,
         };
         tables::SHARE.put(self.kv, item.key_id, &row)?;
         if let Some(at) = item.expires_ms {
@@ -175,6 +182,7 @@ fn is_same_share(row: &ShareRow, home: &HomeId, item: &StoreItem) -> bool {
         && row.home == *home
         && row.chat == item.chat
         && row.epoch == item.epoch
+        && row.terms == item.terms
         && row.policy == item.policy
         && row.expires_ms == item.expires_ms
 }

@@ -8,7 +8,7 @@ use crate::state::erasure::verify_deletion;
 use crate::state::{chains, epochs, tables};
 use quorate_authz::membership::{ADMIN_KEY_MS_MAX, SignedTimer};
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, WallMs};
+use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, PROFILE_EPOCH, WallMs};
 
 /// Earlier timers that are searched for the one of an old epoch.
 const EARLIER_TIMERS_MAX: usize = 64;
@@ -30,6 +30,7 @@ impl Run<'_> {
         // A blocking set has confirmed each genesis, so the other custodians enforce the timer.
         let Some(chat) = chains::chat(self.kv, &item.chat)? else { return Ok(true) };
         let epoch = match item.epoch {
+            KeyEpoch::Content(PROFILE_EPOCH) => return Ok(item.expires_ms.is_none()),
             KeyEpoch::Content(epoch) => epoch,
             KeyEpoch::Admin(_) => {
                 let latest_ms = now_ms.saturating_add(ADMIN_KEY_MS_MAX);
@@ -46,13 +47,10 @@ impl Run<'_> {
         if timer.allows(item.expires_ms, now_ms) || replaces_equal_key(self.kv, home, item)? {
             return Ok(true);
         }
-        let deletion_ms = self.exempting_deletion_ms(home, item, &timer, now_ms)?;
-        for signed_ms in deletion_ms.into_iter().chain(timer.admitted_ms) {
-            if self.exempt(home, (&item.chat, epoch), signed_ms)? {
-                return Ok(true);
-            }
+        match self.exempting_deletion_ms(home, item, &timer, now_ms)? {
+            Some(signed_ms) => self.exempt(home, (&item.chat, epoch), signed_ms),
+            None => Ok(false),
         }
-        Ok(false)
     }
 
     /// Returns the date of the share's statement, if that is a valid edit or deletion in its chat.
@@ -70,7 +68,8 @@ impl Run<'_> {
             return Ok(None);
         };
         let d = valid.mandate.deletion();
-        let fits = d.chat == item.chat && !d.epochs.is_empty() && timer.at_ms < d.ends_ms();
+        let fits =
+            d.chat == item.chat && !d.epochs.is_empty() && timer.at_ms < d.recordable_until_ms();
         Ok(fits.then_some(d.at_ms))
     }
 

@@ -363,7 +363,7 @@ impl Command {
             Command::KeepDeletions(c) => {
                 at_most("statements", c.statements.len(), DELETIONS_PER_PAGE)?;
                 c.statements.iter().try_for_each(|handed| {
-                    fewer("keys", handed.keys.len().max(handed.spared.len()), DUE_KEYS_MAX + 1)?;
+                    fewer("keys", handed.keys.len(), DUE_KEYS_MAX + 1)?;
                     enveloped(&handed.statement)
                 })
             }

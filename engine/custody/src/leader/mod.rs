@@ -189,7 +189,7 @@ pub fn prepare_store<R: CryptoRng + ?Sized>(
     for item in &request.items {
         let SealedItem { chat, epoch, key_id, policy, commitment, origin, expires_ms, .. } = *item;
         let binding = place.binding(chat, key_id, epoch.purpose(), policy);
-        let share = receiver.open(&binding, None, &item.sealed).ok();
+        let share = receiver.open(&binding, &item.store_binding(), &item.sealed).ok();
         let share = share.filter(|s| commitment_holds(&key_id, &place.custodian, s, &commitment));
         early.push(share.is_none().then_some(StoreOutcome::BadShare));
         if let Some(share) = share {
@@ -204,6 +204,7 @@ pub fn prepare_store<R: CryptoRng + ?Sized>(
                 wrapped,
                 expires_ms,
                 exemption: item.exemption.clone(),
+                terms: item.terms,
             });
         }
     }

@@ -84,12 +84,9 @@ pub fn member(
         row = row.map(|member| succession.promote(account, member));
     }
     if let Some(member) = row {
-        return Ok(MemberStanding::Member { role: member.role, from_epoch: member.from_epoch });
+        return Ok(member.standing());
     }
-    Ok(match chat(kv, id)?.and_then(|summary| summary.subscribers_from) {
-        Some(from_epoch) => MemberStanding::Subscriber { from_epoch },
-        None => MemberStanding::NotMember,
-    })
+    Ok(chat(kv, id)?.map_or(MemberStanding::NotMember, |summary| summary.outsider_standing()))
 }
 
 pub fn home_row(kv: &dyn KvRead, id: &HomeId) -> Result<Option<HomeRow>, KvError> {

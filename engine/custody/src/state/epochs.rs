@@ -10,7 +10,7 @@ use super::rows::{EpochKey, HomeChat};
 use crate::state::tables;
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, KeyId};
+use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, KeyId, PROFILE_EPOCH};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
@@ -37,6 +37,11 @@ pub(crate) fn remove(
 /// Returns the range for a [`scan`] of the content keys of `first` and all later epochs.
 pub(crate) fn content_from(first: EpochNo) -> RangeInclusive<KeyEpoch> {
     KeyEpoch::Content(first)..=KeyEpoch::Content(EpochNo::MAX)
+}
+
+/// Like [`content_from`], for the epochs that follow in time. The profile's follows no other.
+pub(crate) fn in_time_from(first: EpochNo) -> RangeInclusive<KeyEpoch> {
+    KeyEpoch::Content(first)..=KeyEpoch::Content(first.max(PROFILE_EPOCH - 1))
 }
 
 /// Returns up to `limit` of a home's keys of a chat, ordered by epoch and key id.

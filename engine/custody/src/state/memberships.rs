@@ -19,12 +19,13 @@ use std::collections::BTreeSet;
 /// Limit for the memberships scanned for one order.
 pub const MEMBERSHIPS_READ_MAX: usize = 16_384;
 
-/// Records that `account` joined or left `chat`.
+/// Records that `account` joined or left `chat`, or was removed or demoted by an entry.
 pub(crate) fn moved(
     kv: &mut dyn Kv,
     (account, chat): (&AccountId, &ChatId),
     is_in: bool,
     (made_ms, taken_ms): (WallMs, WallMs),
+    restricted_by: Option<u64>,
 ) -> Result<(), KvError> {
     if !is_in {
         record_departure(kv, chat, taken_ms)?;
@@ -34,6 +35,7 @@ pub(crate) fn moved(
     let period = MembershipPeriod {
         from_ms: before.map_or(earliest, |b| b.from_ms.min(earliest)),
         until_ms: (!is_in).then_some(made_ms.max(taken_ms)),
+        restricted_by: restricted_by.or(before.and_then(|b| b.restricted_by)),
     };
     if before == Some(period) {
         Ok(())
@@ -43,22 +45,24 @@ pub(crate) fn moved(
 }
 
 /// Remembers a role that the account loses by becoming `next`. Call it before storing `next`.
+///
+/// Returns whether it loses one.
 pub(crate) fn keep_former_role(
     kv: &mut dyn Kv,
     (account, chat): (&AccountId, &ChatId),
     next: Option<&Member>,
     now_ms: WallMs,
-) -> Result<(), KvError> {
+) -> Result<bool, KvError> {
     let old = stored_member(&*kv, (account, chat))?;
     let Some(old) = old.filter(|old| next.is_none_or(|next| next.role < old.role)) else {
-        return Ok(());
+        return Ok(false);
     };
     let mut roles = tables::FORMER_ROLE.get(kv, (account, chat))?.unwrap_or_default();
     // Joining again with a later epoch must not void the statements of the earlier membership.
     let from_epoch =
         roles.get(&old.role).map_or(old.from_epoch, |(from, _)| old.from_epoch.min(*from));
     roles.insert(old.role, (from_epoch, now_ms));
-    tables::FORMER_ROLE.put(kv, (account, chat), &roles)
+    tables::FORMER_ROLE.put(kv, (account, chat), &roles).map(|()| true)
 }
 
 fn stored_member(
@@ -130,7 +134,9 @@ pub(crate) fn former_role(
     let roles = tables::FORMER_ROLE.get(kv, (account, chat))?.unwrap_or_default();
     let then =
         roles.into_iter().rfind(|(_, (_, lost_ms))| at_ms <= lost_ms + STATEMENT_AHEAD_MS_MAX);
-    Ok(then.map(|(role, (from_epoch, _))| MemberStanding::Member { role, from_epoch }))
+    // A device chooses `at_ms`, so this role must release no history.
+    let since_ms = WallMs::MAX;
+    Ok(then.map(|(role, (from_epoch, _))| MemberStanding::Member { role, from_epoch, since_ms }))
 }
 
 /// Returns when the account last stopped being the creator, or an admin who is not a bot.

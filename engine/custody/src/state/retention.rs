@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
 
-/// A row's time can be this much later than the entry that wrote it, as a mandate's end is.
+/// A row's time can be this much later than the entry that wrote it.
 const ROW_LEAD_MS: u64 = 2 * 24 * 60 * 60 * 1000;
 /// Expired rows removed for each new row. More than one, so that the table shrinks again.
 const PRUNED_PER_INSERT: usize = 2;
@@ -265,6 +265,27 @@ fn prune_oldest<K: Dated>(kv: &mut dyn Kv, (id, _): TableIds, age: Age) -> Resul
     let old = table.all().before::<u64>(K::first_kept(age)).keys(kv, OLDEST_ROWS_MAX)?;
     old.iter().try_for_each(|key| table.delete(kv, key))?;
     Ok(old.len())
+}
+
+/// The time until which a row is needed, and the hash of its grant or statement.
+pub(crate) type EndingKey = (WallMs, [u8; 32]);
+
+impl Dated for EndingKey {
+    fn first_kept(age: Age) -> u64 {
+        age.now_ms
+    }
+}
+
+/// Removes a few rows that have ended.
+pub(crate) fn prune_ended<R: RowFormat>(
+    kv: &mut dyn Kv,
+    rows: Table<EndingKey, R>,
+    now_ms: WallMs,
+) -> Result<(), KvError> {
+    for key in rows.all().before::<WallMs>(now_ms).keys(kv, PRUNED_PER_INSERT)? {
+        rows.delete(kv, key)?;
+    }
+    Ok(())
 }
 
 /// Lists the keys of another table by a time, so that [`prune`] finds the old ones.

@@ -6,18 +6,19 @@ use super::retention::{Age, Expires, Named, Subject};
 use crate::command::{NewerShare, Wrapped};
 use quorate_authz::budget::{BucketRow, ExtraBudgets, Spender};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::grant::KeyFacts;
 use quorate_authz::identity::AccountState;
 use quorate_authz::membership::ChatSummary;
 use quorate_authz::officers::{Action, ApprovedCustodian, DocumentHash, OrderScope, ProposalId};
 use quorate_authz::periods::KeyPeriod;
-use quorate_authz::standing::Role;
+use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::policy::POLICY_BYTES_MAX;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::bound::{AtMost, ByteString};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{
-    AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, DeviceId, EpochNo,
-    GrantId, HomeId, KeyEpoch, KeyId, KeyTerms, NodeId, PolicyId, RequestId, StatementHash, WallMs,
+    AccountId, AuditorId, AuthorityId, ChatId, CheckpointRef, CustodianId, EpochNo, HomeId,
+    KeyEpoch, KeyId, KeyTerms, NodeId, PolicyId, RequestId, StatementHash, WallMs,
 };
 use quorate_log::publish::SeenCheckpoint;
 use quorate_log::{Hash, Operator};
@@ -74,6 +75,10 @@ pub struct ShareRow {
 }
 
 impl ShareRow {
+    pub(crate) fn facts(&self) -> KeyFacts {
+        KeyFacts { chat: self.chat, epoch: self.epoch, terms: self.terms }
+    }
+
     /// Returns each generation as a row of its own, oldest first.
     pub fn generations(&self) -> impl Iterator<Item = Self> {
         let only = |wrapped: &Wrapped| Self {
@@ -197,8 +202,8 @@ quorate_core::key_part! { struct RequestKey { home, id } }
 pub(crate) struct RequestRow {
     pub(crate) binding: [u8; 32],
     pub(crate) time_ms: WallMs,
-    /// Indices of the keys already released. A retry does not charge them to the ceiling again.
-    pub(crate) charged: BTreeSet<u16>,
+    /// Whether it has released a share.
+    pub(crate) is_served: bool,
 }
 
 /// An approved policy.
@@ -303,22 +308,6 @@ impl KeyPeriodRow {
     pub fn used_revision(&self) -> u64 {
         self.descriptor_revision.max(self.ended_through)
     }
-}
-
-/// Identifies a grant. Each device chooses the ids of its own grants.
-#[derive(Clone, Copy)]
-pub(crate) struct GrantKey {
-    pub(crate) device: DeviceId,
-    pub(crate) id: GrantId,
-}
-
-quorate_core::key_part! { struct GrantKey { device, id } }
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GrantRow {
-    pub(crate) hash: [u8; 32],
-    /// Keys charged to the grant's ceiling.
-    pub(crate) spent: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -439,11 +428,21 @@ impl Expires for HoldRow {
     }
 }
 
+/// A deletion statement or a cancellation. It never changes.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct KeptDeletion {
+    pub(crate) statement: Envelope,
+    /// The signer's status when the deletion arrived, if it could have signed it at that moment.
+    pub(crate) rights: Option<MemberStanding>,
+    /// The number of log entries at that moment.
+    pub(crate) log_size: u64,
+}
+
 /// Sorts the kept statements by home and chat, and then like a [`DeletionCursor`].
 pub(crate) struct KeptDeletionKey {
     pub(crate) home: HomeId,
-    pub(super) chat: ChatId,
-    pub(super) at_ms: WallMs,
+    pub(crate) chat: ChatId,
+    pub(crate) at_ms: WallMs,
     hash: StatementHash,
 }
 
@@ -512,6 +511,8 @@ pub struct FreezeReport {
 pub(crate) struct MembershipPeriod {
     pub(crate) from_ms: WallMs,
     pub(crate) until_ms: Option<WallMs>,
+    /// The last entry that removed or demoted the account. Leaving does not count.
+    pub(crate) restricted_by: Option<u64>,
 }
 
 impl MembershipPeriod {

@@ -6,12 +6,13 @@
 
 use super::erasure::charges::{AccountErasures, HomeErasures};
 use super::retention::{
-    About, Rules, TableRules, TimeIndex, a_year_by, a_year_in_order, a_year_with, for_ever, until,
+    About, EndingKey, Rules, TableRules, TimeIndex, a_year_by, a_year_in_order, a_year_with,
+    for_ever, until,
 };
 use super::rows::{
     AcceptedErasure, AccountRow, ArchiveRow, AuditedRow, Cancellation, CharterRow, ChatRow,
     ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles, FreezeKind,
-    FreezeReport, FreezeRow, GrantKey, GrantRow, HoldRow, HomeRow, KeptDeletionKey, KeyPeriodRow,
+    FreezeReport, FreezeRow, HoldRow, HomeRow, KeptDeletion, KeptDeletionKey, KeyPeriodRow,
     LastRelease, LinkRow, LossDeclaration, LossReport, LostRow, MandateRow, MembershipPeriod,
     MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestKey,
     RequestRow, SetBackRow, ShareRow, StorageRow, SweepRow, Tombstone, UnloggedRow, VersionRow,
@@ -169,19 +170,13 @@ quorate_core::tables! {
     /// Requests by their time.
     pub(crate) REQUEST_AGE: TimeIndex<RequestKey> = Table::new(0x15, "request-age"),
         { about: About::Home, kept: a_year_with(REQUEST) };
-    /// The keys that were charged to each grant.
-    pub(crate) GRANT: Table<GrantKey, GrantRow> = Table::new(0x31, "grant"),
-        { about: About::Account, kept: until("its row in `GRANT_AGE` is removed") };
-    /// Grants by their expiry.
-    pub(crate) GRANT_AGE: TimeIndex<GrantKey> = Table::new(0x32, "grant-age"),
-        { about: About::Account, kept: a_year_with(GRANT) };
-    /// The releases under each deletion statement.
-    pub(crate) MANDATE: Table<StatementHash, MandateRow> =
+    /// The grants whose evidence is in the log, by their expiry.
+    pub(crate) GRANT: Table<EndingKey, Nothing> = Table::new(0x31, "grant"),
+        { about: About::Account, kept: a_year_in_order() };
+    /// One day's releases under each deletion statement, by the end of that day.
+    pub(crate) MANDATE: Table<EndingKey, MandateRow> =
         Table::new(0x38, "mandate").up_to(256 << 10),
-        { about: About::Chat, kept: until("its row in `MANDATE_AGE` is removed") };
-    /// Deletion statements by the end of their releases.
-    pub(crate) MANDATE_AGE: TimeIndex<StatementHash> = Table::new(0x39, "mandate-age"),
-        { about: About::Chat, kept: a_year_with(MANDATE) };
+        { about: About::Chat, kept: a_year_in_order() };
     /// Until when entries can refer to the evidence for each deletion statement.
     pub(crate) EVIDENCE: Table<StatementHash, WallMs> = Table::new(0xb6, "evidence"),
         { about: About::Chat, kept: until("its row in `EVIDENCE_AGE` is removed") };
@@ -243,11 +238,9 @@ quorate_core::tables! {
         Table::new(0xa5, "charged-epoch"),
         { about: About::Chat, kept: a_year_in_order() };
     /// Deletion statements and cancellations that a restore repeats.
-    ///
-    /// Each has the earliest reported time of its removal, and the keys that it spares.
-    pub(crate) KEPT_DELETION: Table<KeptDeletionKey, (Envelope, Option<WallMs>, BTreeSet<KeyId>)> =
-        Table::new(0x65, "kept-deletion").up_to(ENVELOPE_BYTES_MAX + (9 << 10)),
-        { about: About::Account, kept: until("the statement expires, after 60 days") };
+    pub(crate) KEPT_DELETION: Table<KeptDeletionKey, KeptDeletion> =
+        Table::new(0x65, "kept-deletion").up_to(ENVELOPE_BYTES_MAX),
+        { about: About::Account, kept: until("the statement expires, after 60 days without freezes") };
     /// Kept statements by their expiry.
     pub(crate) KEPT_DELETION_AGE: TimeIndex<KeptDeletionKey> =
         Table::new(0x66, "kept-deletion-age"),

@@ -22,7 +22,7 @@ use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
     AuditorId, AuthorityId, ChatId, DeviceId, EpochNo, HomeId, KeyEpoch, KeyId, NodeId, OrderId,
-    PolicyId, WallMs,
+    PROFILE_EPOCH, PolicyId, WallMs,
 };
 use quorate_log::Log;
 use quorate_protocol::order_chats::{ChatHomes, ORDER_CHATS_MAX};
@@ -290,7 +290,7 @@ fn first_store_ms(
     chat: HomeChat<'_>,
     epoch: EpochNo,
 ) -> Result<Option<WallMs>, KvError> {
-    let Some(first) = epochs::scan(kv, chat, epochs::content_from(epoch), 1, false)?.pop() else {
+    let Some(first) = epochs::scan(kv, chat, epochs::in_time_from(epoch), 1, false)?.pop() else {
         return Ok(None);
     };
     let keys = epochs::scan(kv, chat, first.epoch..=first.epoch, EPOCHS_READ_MAX, false)?;
@@ -418,14 +418,17 @@ fn epochs_in_scope(
     let mut found = epochs::scan(kv, chat, epochs::content_from(0), EPOCHS_READ_MAX, true)?;
     found.reverse();
     let (mut epochs, mut more) = (Vec::new(), found.len() == EPOCHS_READ_MAX);
+    let profile = KeyEpoch::Content(PROFILE_EPOCH);
     // Looking up each epoch again would cost two more seeks.
     let first_ms = |at: usize| {
-        let later = &found[at..];
-        later.chunk_by(|a, b| a.epoch == b.epoch).next()?.iter().map(|e| e.stored_ms).min()
+        let keys = found[at..].chunk_by(|a, b| a.epoch == b.epoch).next()?;
+        keys.iter().filter(|e| e.epoch != profile).map(|e| e.stored_ms).min()
     };
     for stored in found.iter().rev() {
         // Only old epochs can be ruled out here: a share may arrive long after its epoch.
-        if stored.stored_ms.saturating_add(EPOCH_RUN_MS_MAX) <= scope.from_ms {
+        if stored.epoch != profile
+            && stored.stored_ms.saturating_add(EPOCH_RUN_MS_MAX) <= scope.from_ms
+        {
             continue;
         }
         if epochs.len() == EPOCHS_LISTED_MAX {

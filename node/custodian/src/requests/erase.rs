@@ -50,7 +50,7 @@ impl Erasures {
         if let EraseCause::Statement(statement) = cause
             && outcomes.contains(&EraseOutcome::Kept(KeptReason::Pending { until_ms: None }))
         {
-            let handed = HandedStatement { statement, keys, removed_ms: None, spared: Vec::new() };
+            let handed = HandedStatement { statement, keys };
             self.keep_deletions(proposer, who, vec![handed]).await?;
         }
         let entries = outcomes.iter().filter_map(|outcome| match outcome {

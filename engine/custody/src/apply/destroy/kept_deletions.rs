@@ -7,23 +7,25 @@
 use crate::apply::{Draft, Run};
 use crate::command::KeepDeletions;
 use crate::command::reply::Effect;
+use crate::state::erasure::charges::DAY_MS;
 use crate::state::erasure::pending::accepted;
 use crate::state::erasure::pending_deletions::{PERIOD_KEPT_MS, cancel, obstacle};
-use crate::state::erasure::{ValidDeletion, verify_deletion};
+use crate::state::erasure::{ValidDeletion, frozen_ms, verify_deletion};
 use crate::state::homes::is_foreign_chat;
 use crate::state::retention::remove_listed;
-use crate::state::rows::{KeptDeletionKey, PendingPeriod, PeriodKey};
-use crate::state::tables;
+use crate::state::rows::{KeptDeletion, KeptDeletionKey, PendingPeriod, PeriodKey};
 use crate::state::view::{self, Held};
+use crate::state::{chains, tables};
 use quorate_authz::budget::{KEPT_DELETION_BUDGET, LOGGED_DELETION_BUDGET, Spender};
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{ERASURE_LIFE_MS, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::evidence;
+use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{StatementHash, WallMs};
 use quorate_log::{DisclosedKind, EntryRandomness, Event, HexBytes, KeyOutcome};
-use quorate_protocol::backup::{DUE_KEYS_MAX, DeletionCursor, HandedStatement};
+use quorate_protocol::backup::{DeletionCursor, HandedStatement};
 use quorate_protocol::erasure::KeptReason;
 use std::collections::BTreeSet;
 
@@ -34,8 +36,8 @@ const LINE_BYTES: usize = 80;
 const FORGOTTEN_MAX: usize = 2048;
 
 /// Returns the bytes that a statement's entry costs.
-fn cost(HandedStatement { statement, keys, spared, .. }: &HandedStatement) -> u64 {
-    (ENTRY_BYTES + statement.payload.len() + LINE_BYTES * (keys.len() + spared.len())) as u64
+fn cost(HandedStatement { statement, keys }: &HandedStatement) -> u64 {
+    (ENTRY_BYTES + statement.payload.len() + LINE_BYTES * keys.len()) as u64
 }
 
 /// Begins the 24 hours of a valid statement that is pending, unless they have begun.
@@ -82,14 +84,13 @@ impl Run<'_> {
         &mut self,
         draft: &mut Draft<'_>,
         valid: &ValidDeletion,
-        HandedStatement { keys, removed_ms, .. }: &HandedStatement,
+        HandedStatement { keys, .. }: &HandedStatement,
     ) -> Result<(), KvError> {
         let d = valid.mandate.deletion();
         draft.record(Event::Deletion {
             what: d.what.name().into(),
             authority: HexBytes(valid.mandate.id().0),
             pending_until_ms: d.pending.then(|| d.begins_ms()),
-            removed_ms: *removed_ms,
         });
         draft.open(DisclosedKind::Account, d.account.0);
         draft.open(DisclosedKind::Device, d.device.0);
@@ -107,6 +108,20 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Returns the signer's status in the chat, if its device could sign the statement now.
+    fn present_rights(
+        &self,
+        mandate: &Mandate,
+        now_ms: WallMs,
+    ) -> Result<Option<MemberStanding>, KvError> {
+        let (d, standings) = (mandate.deletion(), &self.custody.standings);
+        let device = standings.device(&*self.kv, &d.account, &d.device, now_ms)?;
+        let member = standings.member(&*self.kv, &d.chat, &d.account)?;
+        let kind = chains::chat(&*self.kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
+        let may_sign = device.live().is_some() && mandate.decide_member(kind, member).is_ok();
+        Ok(may_sign.then_some(member))
+    }
+
     /// Skips invalid statements, so that a home cannot make a restore delete what nobody deleted.
     pub(in crate::apply) fn keep_deletions(
         &mut self,
@@ -121,7 +136,7 @@ impl Run<'_> {
         }
         let (standings, deployment) = (&*self.custody.standings, self.custody.deployment.as_ref());
         let mut kept = Vec::new();
-        for handed @ HandedStatement { statement, removed_ms, spared, .. } in &c.statements {
+        for handed @ HandedStatement { statement, .. } in &c.statements {
             let place = DeletionCursor::of(statement);
             if matches!(&place, Some((chat, _)) if is_foreign_chat(self.kv, &c.home, chat)?) {
                 kept.push(false);
@@ -143,24 +158,17 @@ impl Run<'_> {
             let key = KeptDeletionKey::new(&c.home, &chat, at);
             // A deletion pays for one cancellation, and a restore needs no more.
             let is_cancelled_again = deletion.is_none() && cancelled.is_none();
-            if is_cancelled_again {
+            if is_cancelled_again || tables::KEPT_DELETION.contains(self.kv, &key)? {
                 continue;
             }
-            if let Some((known, known_ms, mut all)) = tables::KEPT_DELETION.get(self.kv, &key)? {
-                // The thief of a node's key can report, too, so a report only narrows the mandate.
-                let before = (known_ms, all.len());
-                let earliest_ms = known_ms.into_iter().chain(*removed_ms).min();
-                if all.len() <= DUE_KEYS_MAX {
-                    all.extend(spared.iter().copied());
-                }
-                if before != (earliest_ms, all.len()) {
-                    tables::KEPT_DELETION.put(self.kv, key, &(known, earliest_ms, all))?;
-                }
-                continue;
-            }
+            let rights = match &deletion {
+                Some(valid) => self.present_rights(&valid.mandate, now_ms)?,
+                None => None,
+            };
+            let row =
+                KeptDeletion { statement: statement.clone(), rights, log_size: self.log.size() };
             tables::KEPT_DELETION_AGE.insert(self.kv, (at.at_ms + ERASURE_LIFE_MS, &key))?;
-            let spared = BTreeSet::from_iter(spared.iter().copied());
-            tables::KEPT_DELETION.put(self.kv, key, &(statement.clone(), *removed_ms, spared))?;
+            tables::KEPT_DELETION.put(self.kv, key, &row)?;
             let is_logged = match &deletion {
                 Some(valid) => {
                     let signer = Spender::Account(valid.mandate.deletion().account);
@@ -190,8 +198,15 @@ impl Run<'_> {
         let expired = tables::KEPT_DELETION_AGE.all().before::<WallMs>(now_ms);
         for listed in expired.keys(self.kv, FORGOTTEN_MAX)? {
             let key = &listed.1;
-            self.remove_paid(&key.home, &tables::KEPT_DELETION.key(key))?;
             self.remove_paid(&key.home, &tables::KEPT_DELETION_AGE.key(&listed))?;
+            let end_ms =
+                key.at_ms + ERASURE_LIFE_MS + frozen_ms(self.kv, &key.chat, (key.at_ms, now_ms))?;
+            if now_ms < end_ms {
+                // The end of a freeze that is in force is not known yet.
+                tables::KEPT_DELETION_AGE.insert(self.kv, (end_ms.min(now_ms + DAY_MS), key))?;
+            } else {
+                self.remove_paid(&key.home, &tables::KEPT_DELETION.key(key))?;
+            }
         }
         let periods = (tables::PENDING_PERIOD, tables::PENDING_PERIOD_AGE);
         remove_listed(self.kv, periods, now_ms, FORGOTTEN_MAX)?;

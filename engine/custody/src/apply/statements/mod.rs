@@ -191,7 +191,9 @@ impl Run<'_> {
             ChatPayload::Statement(s) => memberships::record_change(self.kv, s, now_ms)?,
         }
         memberships::keep_former_writers(self.kv, &delta)?;
-        self.write_membership(draft, &delta)?;
+        let is_leave =
+            matches!(&payload, ChatPayload::Statement(s) if s.change == ChatChange::Leave);
+        self.write_membership(draft, &delta, is_leave)?;
         if kept.is_some() {
             self.reopen_if_complete(&chat, number)?;
         }
@@ -207,6 +209,7 @@ impl Run<'_> {
         &mut self,
         draft: &Draft<'_>,
         delta: &MembershipDelta,
+        is_leave: bool,
     ) -> Result<(), KvError> {
         let chat = delta.summary.chat;
         let now_ms = draft.time_ms().max(self.judged_ms(draft, Some(delta.summary.tip.at_ms)));
@@ -221,10 +224,12 @@ impl Run<'_> {
             tables::LAST_REMOVAL.put(self.kv, chat, &at_ms)?;
         }
         for (who, member) in &delta.members {
-            memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), now_ms)?;
+            let loses_role =
+                memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), now_ms)?;
             tables::CLOSURES.set_member(self.kv, (&chat, who), member.as_ref())?;
             let times = (delta.summary.tip.at_ms, now_ms);
-            memberships::moved(self.kv, (who, &chat), member.is_some(), times)?;
+            let restricted_by = (loses_role && !is_leave).then_some(draft.entry.index);
+            memberships::moved(self.kv, (who, &chat), member.is_some(), times, restricted_by)?;
         }
         for (key, invite) in &delta.invites {
             match invite {

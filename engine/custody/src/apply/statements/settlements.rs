@@ -95,7 +95,7 @@ impl Run<'_> {
         let (link, previous) = (self.chat_link(chat, number)?, self.chat_link(chat, number - 1)?);
         let undo =
             tables::CHAT_UNDO.get(self.kv, (chat, number))?.ok_or_else(|| missing(number))?;
-        self.write_membership(draft, &undo)?;
+        self.write_membership(draft, &undo, false)?;
         // A role from a discarded statement was never valid, so it authorises no deletion.
         for (account, member) in &undo.members {
             tables::FORMER_WRITER.delete(self.kv, (chat, account, number))?;

@@ -50,7 +50,8 @@ impl Payer {
     ) -> Self {
         // A home stores 60 days of finished deletions, which also cover the keys that they brought
         // about. An honest one needs that only after a race, and waits at most a day for a backup.
-        let looks_finished = d.begins_ms() < made_ms && d.ends_ms().saturating_add(DAY_MS) < now_ms;
+        let looks_finished =
+            d.begins_ms() < made_ms && d.recordable_until_ms().saturating_add(DAY_MS) < now_ms;
         let may_use_own_budget = !is_revoked && !looks_finished;
         Self { account: d.account, part: ChargeKind::Signed, may_use_own_budget }
     }
@@ -67,7 +68,7 @@ impl Payer {
 /// and at the next epoch, because a new custodian has never seen that key.
 fn is_recent(kv: &dyn KvRead, share: &ShareRow, at_ms: WallMs) -> Result<bool, KvError> {
     let (epoch, mut began_ms) = (share.epoch.ignoring_purpose(), share.epoch_ms);
-    for from in [epoch, epoch.saturating_add(1)].map(epochs::content_from) {
+    for from in [epoch, epoch.saturating_add(1)].map(epochs::in_time_from) {
         for first in epochs::scan(kv, (&share.home, &share.chat), from, 1, false)? {
             began_ms = began_ms.min(made_ms(first.key, first.stored_ms));
         }

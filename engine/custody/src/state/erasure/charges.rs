@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 pub(super) const HOUR_MS: u64 = 60 * 60 * 1000;
 
-pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
+pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Charges by the hour in which their keys are due. A scheduled key's hour is in the future.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

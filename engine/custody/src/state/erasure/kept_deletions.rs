@@ -4,10 +4,11 @@ use crate::state::erasure::ValidDeletion;
 use crate::state::erasure::pending::accepted;
 use crate::state::rows::{KeptDeletionKey, ShareRow};
 use crate::state::view::{self, Held};
-use crate::state::{epochs, tables};
+use crate::state::{chains, epochs, tables};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
-use quorate_authz::deletion::{DeletionScope, Mandate, is_made_after};
+use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{ChatId, HomeId, KeyEpoch, KeyId, WallMs};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DeletionCursor};
@@ -34,7 +35,7 @@ impl ValidDeletion {
     pub(crate) fn exceeds_history(&self, kv: &dyn KvRead, now_ms: WallMs) -> Result<bool, KvError> {
         let d = self.mandate.deletion();
         if d.what != DeletionScope::Clear {
-            let names_earlier = d.epochs.iter().any(|epoch| *epoch < self.from_epoch);
+            let names_earlier = d.epoch_numbers().any(|epoch| epoch < self.from_epoch);
             return Ok(d.what == DeletionScope::Anyone && names_earlier);
         }
         let Some(last) = self.from_epoch.checked_sub(1) else { return Ok(false) };
@@ -52,19 +53,26 @@ impl ValidDeletion {
     }
 }
 
-/// Whether a deletion leaves this key alone. Without a report of the home, its date decides.
-pub(crate) fn is_spared(
+/// Returns the rights that the signer had when this custodian kept the statement.
+///
+/// They outlast an expiry, leaving and closing, but no revocation, removal or demotion. The rights
+/// at the statement's date would not do, because a former member can choose that date.
+pub(crate) fn kept_rights(
     kv: &dyn KvRead,
     mandate: &Mandate,
-    id: KeyId,
-    row: &ShareRow,
-) -> Result<bool, KvError> {
+) -> Result<Option<(DeviceStanding, MemberStanding)>, KvError> {
     let d = mandate.deletion();
     let at = DeletionCursor { at_ms: d.at_ms, hash: mandate.id() };
-    let kept = tables::KEPT_DELETION.get(kv, KeptDeletionKey::new(&d.home, &d.chat, at))?;
-    let (removed_ms, is_listed) =
-        kept.map_or((None, false), |(_, ms, all)| (ms, all.contains(&id)));
-    Ok(is_listed || is_made_after(id, row.stored_ms, removed_ms.unwrap_or(d.begins_ms())))
+    let key = KeptDeletionKey::new(&d.home, &d.chat, at);
+    let Some(kept) = tables::KEPT_DELETION.get(kv, key)? else { return Ok(None) };
+    let period = tables::MEMBERSHIP.get(kv, (d.account, d.chat))?;
+    if period.is_none_or(|period| period.restricted_by >= Some(kept.log_size))
+        || tables::FORK.contains(kv, d.chat)?
+    {
+        return Ok(None);
+    }
+    let public = chains::account(kv, &d.account)?.and_then(|state| state.unrevoked_key(&d.device));
+    Ok(public.map(|key| DeviceStanding::Live { public: key.0 }).zip(kept.rights))
 }
 
 /// Like [`kept_deletions`], but only up to the home's last takeover. `None` if it had none.
@@ -93,7 +101,7 @@ pub fn kept_deletions(
     let end = DeletionCursor { at_ms: WallMs::MAX, ..after };
     let [after, end] = [after, end].map(|at| KeptDeletionKey::new(home, chat, at));
     let page = tables::KEPT_DELETION.all().after(after).through(end);
-    Ok(page.values(kv, DELETIONS_PER_PAGE)?.into_iter().map(|(statement, ..)| statement).collect())
+    Ok(page.values(kv, DELETIONS_PER_PAGE)?.into_iter().map(|kept| kept.statement).collect())
 }
 
 /// Returns whether a kept statement, or the record of a pending one, has expired.

@@ -323,7 +323,10 @@ pub(crate) fn verify_deletion(
         && let Some(account) = chains::account(kv, &d.account)?
     {
         device = account.device_then(&d.device, d.at_ms);
-        revoked_ms = account.revoked.get(&d.device).map(|revoked| revoked.revoked_ms);
+        // A statement that arrived before its account closed is not backdated.
+        if kept_deletions::kept_rights(kv, &mandate)?.is_none() {
+            revoked_ms = account.revoked.get(&d.device).map(|revoked| revoked.revoked_ms);
+        }
     }
     let kind = chains::chat(kv, &d.chat)?.map(|chat| chat.kind).unwrap_or_default();
     let wrote_from = memberships::wrote_from(kv, (&d.account, &d.chat))?;
@@ -347,9 +350,11 @@ fn made_ms(id: KeyId, stored_ms: WallMs) -> WallMs {
 ///
 /// A device signs the epochs that its home plans, and cannot tell whether they exist yet.
 fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Result<bool, KvError> {
-    let last_ms = d.ends_ms().saturating_add(STATEMENT_AHEAD_MS_MAX);
+    let last_ms = d.recordable_until_ms().saturating_add(STATEMENT_AHEAD_MS_MAX);
     let is_new = |id, stored_ms| made_ms(id, stored_ms) > last_ms;
-    if d.what == DeletionScope::Chat || !is_new(id, row.stored_ms) {
+    // A key of the named round can be split much later, for example after a freeze.
+    let is_named = row.epoch.content().is_some_and(|epoch| d.reach(epoch, &row.terms).is_ok());
+    if is_named || d.what == DeletionScope::Chat || !is_new(id, row.stored_ms) {
         return Ok(false);
     }
     // A slow replacement of an older key may leave new keys that were never used, or that only a
@@ -362,6 +367,19 @@ fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Resul
 
 pub(crate) fn is_frozen(kv: &dyn KvRead, chat: &ChatId) -> Result<bool, KvError> {
     Ok(view::is_all_frozen(kv)? || view::has_freeze(kv, &FreezeScope::Chat(*chat))?)
+}
+
+/// Returns for how long a statement of this date has not aged. During a freeze, none expires.
+pub(crate) fn frozen_ms(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    (at_ms, now_ms): (WallMs, WallMs),
+) -> Result<u64, KvError> {
+    let age_ms = match is_frozen(kv, chat)? {
+        true => 0,
+        false => frozen_periods::unfrozen_ms(kv, chat, (at_ms, now_ms))?,
+    };
+    Ok(now_ms.saturating_sub(at_ms).saturating_sub(age_ms))
 }
 
 /// Returns why no share of `chat` may be destroyed now.

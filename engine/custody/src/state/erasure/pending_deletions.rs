@@ -66,7 +66,7 @@ pub(crate) fn cancel(
         device = account.device_then(&c.device, c.at_ms);
     }
     let role = match standings.member(&*kv, &c.chat, &c.account)? {
-        MemberStanding::Member { role, from_epoch } if from_epoch < NO_EPOCH => Some(role),
+        MemberStanding::Member { role, from_epoch, .. } if from_epoch < NO_EPOCH => Some(role),
         _ => None,
     };
     let demoted_ms = memberships::demoted_ms(&*kv, (&c.account, &c.chat))?;

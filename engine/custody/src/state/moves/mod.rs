@@ -115,6 +115,7 @@ pub(crate) fn chains_end(kv: &dyn KvRead) -> Result<u64, KvError> {
 
 pub(crate) fn is_same_key(row: &ShareRow, home: &HomeId, key: &MovedKey) -> bool {
     (&row.home, row.chat, row.epoch, row.origin) == (home, key.chat, key.epoch, key.origin)
+        && row.terms == key.terms
 }
 
 /// Returns the refusal for a step whose permission is decided, and waits for cosignatures.
