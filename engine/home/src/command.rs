@@ -77,7 +77,6 @@ pub enum Command {
     CloseEpoch(KeyRef),
     /// Appends records atomically.
     WriteMessages(WriteMessages),
-    ResealProfile(ResealProfile),
     Deletion(DeletionStep),
     /// Adds custodians' receipts to the journal.
     Journal(Vec<Receipt>),
@@ -135,7 +134,6 @@ impl Command {
             Self::WriteMessages(c) => new_content(c.key),
             Self::Deletion(DeletionStep::Edit(c, _)) => new_content(c.key),
             Self::Upload(UploadStep::Begin(c)) => new_content(c.key),
-            Self::ResealProfile(c) => Footprint { adds_data: false, sealed_under: Some(c.key) },
             Self::ChatStatement(c) => {
                 let payload = c.statement.read("chat statement");
                 let is_free =
@@ -508,7 +506,7 @@ impl EpochAck {
 /// New records of one chat with consecutive ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteMessages {
-    /// Must be the key of the chat's open epoch.
+    /// Must be the key of the chat's open epoch, or for record 0 the profile's key.
     pub key: KeyRef,
     /// Must be the chat's next message id.
     pub first: MessageId,
@@ -547,19 +545,6 @@ pub struct EditMessage {
     /// The expected current revision. The edit increments it.
     pub revision: Revision,
     pub record: NewRecord,
-}
-
-/// The unchanged profile, encrypted under the chat's open epoch.
-///
-/// Unlike an edit, it does not make `admin` the author of what somebody else wrote.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ResealProfile {
-    pub key: KeyRef,
-    pub admin: AccountId,
-    /// The expected current revision, which stays.
-    pub revision: Revision,
-    #[serde(with = "serde_bytes")]
-    pub sealed: Vec<u8>,
 }
 
 /// The result of a command. `repeated` means that an identical command was applied before.

@@ -7,7 +7,7 @@ use crate::deletion::read::{WALKED_RANGES_MAX, last_shown};
 use crate::deletion::withheld::{hidden_range, withheld_range};
 use crate::events::{Cursor, position};
 use crate::marks::mark;
-use crate::rows::{ChatRow, KvResult, records, table};
+use crate::rows::{ChatRow, KvResult, RecordHeader, records, table};
 use crate::{moderation, read};
 use quorate_authz::membership::ChatPayload;
 use quorate_authz::standing::Role;
@@ -101,13 +101,32 @@ impl Selection {
     }
 }
 
-/// The first and the last message that a reader gets, and the time and epoch of the last.
+/// The first and the last message that a reader gets, and the time and key date of the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Span {
     first: MessageId,
     last: MessageId,
     last_ms: WallMs,
-    last_epoch: EpochNo,
+    last_key_ms: Option<WallMs>,
+}
+
+impl Span {
+    fn empty(row: &ChatRow) -> Self {
+        Self { first: 0, last: 0, last_ms: row.created_ms, last_key_ms: None }
+    }
+
+    fn read(
+        kv: &dyn KvRead,
+        row: &ChatRow,
+        first: MessageId,
+        (last, header): (MessageId, RecordHeader),
+    ) -> KvResult<Self> {
+        let last_key_ms = match &row.open {
+            Some(open) if open.epoch == header.epoch => open.date_ms,
+            _ => read::epoch(kv, &row.summary.chat, header.epoch)?.and_then(|it| it.terms.date_ms),
+        };
+        Ok(Self { first, last, last_ms: header.sent_ms, last_key_ms })
+    }
 }
 
 /// What the inbox rows of all accounts in a chat have in common.
@@ -121,7 +140,8 @@ pub struct ChatPart {
     genesis: Option<String>,
     position: Cursor,
     profile_revision: Revision,
-    profile_epoch: EpochNo,
+    /// The first epoch that subscribers may read.
+    public_epoch: EpochNo,
     span: Span,
     /// When a member last left or was removed.
     departed_ms: WallMs,
@@ -150,7 +170,8 @@ impl ChatPart {
         let Some(row) = read::chat(kv, chat)?.filter(|row| row.next > 0) else { return Ok(None) };
         let position = position(kv, &row)?;
         let profile = records::record_header(kv, chat, 0)?;
-        let (profile_revision, profile_epoch) = profile.map_or((0, 0), |h| (h.revision, h.epoch));
+        let profile_revision = profile.map_or(0, |header| header.revision);
+        let public_epoch = read::first_public_epoch(kv, &row)?.unwrap_or(0);
         let span = match position.edits == 0 && row.deleted == 0 {
             true => whole_span(kv, &row)?,
             false => span(kv, &row, None, 1)?,
@@ -173,7 +194,7 @@ impl ChatPart {
             genesis,
             position,
             profile_revision,
-            profile_epoch,
+            public_epoch,
             span,
             departed_ms,
         }))
@@ -202,17 +223,16 @@ impl ChatPart {
             is_banned: moderation::is_ban_in_force(kv, chat, account)?,
             // Hiding a message counts as an edit.
             has_hidden: self.position.edits > 0 && hidden_range(kv, chat, account, 0)?.is_some(),
-            from_epoch: member.map_or(0, |member| member.from_epoch),
+            from_epoch: member
+                .map_or(Ok(0), |m| read::first_epoch(kv, chat, m.from_epoch, m.since_ms))?,
             departed_ms: self.departed_ms,
         };
         if !self.needs_store(&own) {
             return Ok((own, self.row(account, &own)));
         }
-        let epochs = table::EPOCH.under(chat).from((chat, self.first_epoch(&own)));
-        let opened = epochs.first(kv)?.filter(|(_, epoch)| epoch.opened_ms.is_some());
-        let from = match opened {
+        let from = match read::opened_from(kv, chat, self.first_epoch(&own))? {
             _ if self.first_epoch(&own) == 0 => 1,
-            Some((_, epoch)) => epoch.first.max(1),
+            Some(epoch) => epoch.first.max(1),
             None => self.row.next,
         };
         let span = span(kv, &self.row, Some(account), from)?;
@@ -232,7 +252,7 @@ impl ChatPart {
     }
 
     fn first_epoch(&self, own: &AccountPart) -> EpochNo {
-        own.role.map_or(self.row.summary.subscribers_from.unwrap_or(0), |_| own.from_epoch)
+        own.role.map_or(self.public_epoch, |_| own.from_epoch)
     }
 
     fn partner(&self, account: &AccountId) -> Option<AccountId> {
@@ -265,8 +285,7 @@ impl ChatPart {
             first: span.first,
             last: span.last,
             last_ms: span.last_ms,
-            last_epoch: span.last_epoch,
-            profile_epoch: self.profile_epoch,
+            last_key_ms: span.last_key_ms,
         })
     }
 }
@@ -275,8 +294,7 @@ impl ChatPart {
 fn whole_span(kv: &dyn KvRead, row: &ChatRow) -> KvResult<Span> {
     let last = row.next - 1;
     let header = if last > 0 { records::record_header(kv, &row.summary.chat, last)? } else { None };
-    let (last_ms, last_epoch) = header.map_or((row.created_ms, 0), |h| (h.sent_ms, h.epoch));
-    Ok(Span { first: last.min(1), last, last_ms, last_epoch })
+    header.map_or(Ok(Span::empty(row)), |header| Span::read(kv, row, 1, (last, header)))
 }
 
 /// Finds the ends of the messages from `from` on that `account`, or any account, gets.
@@ -289,7 +307,7 @@ fn span(
     from: MessageId,
 ) -> KvResult<Span> {
     let (chat, mut first) = (&row.summary.chat, from);
-    let none = Span { first: 0, last: 0, last_ms: row.created_ms, last_epoch: 0 };
+    let none = Span::empty(row);
     for _ in 0..WALKED_RANGES_MAX {
         let Some((id, _)) = read::headers(kv, chat, first..row.next, 1)?.pop() else {
             return Ok(none);
@@ -304,9 +322,7 @@ fn span(
     }
     let (found, end) = last_shown(kv, chat, account, first..row.next, 1)?;
     Ok(match found.first() {
-        Some((last, header)) => {
-            Span { first, last: *last, last_ms: header.sent_ms, last_epoch: header.epoch }
-        }
+        Some(last) => Span::read(kv, row, first, *last)?,
         None if end > first => Span { first, last: end - 1, ..none },
         None => none,
     })

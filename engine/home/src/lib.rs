@@ -13,6 +13,7 @@
 pub mod apply;
 pub mod backup;
 pub mod command;
+pub mod dates;
 pub mod deletion;
 pub mod events;
 pub mod inbox;

@@ -20,8 +20,8 @@ use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::table::{Key, KeyPart, RowFormat, StartsWith, Table};
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PolicyId,
-    PublicKey, ServiceId, SessionId, WallMs,
+    AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PROFILE_EPOCH,
+    PolicyId, PublicKey, ServiceId, SessionId, WallMs,
 };
 use quorate_protocol::peer::{KeyRef, Receipt, SealSession, SealedItem};
 use std::collections::BTreeMap;
@@ -117,10 +117,49 @@ pub fn first_readable_epoch(
     account: &AccountId,
 ) -> KvResult<Option<EpochNo>> {
     if let Some(member) = member(kv, id, account)? {
-        return Ok(Some(member.from_epoch));
+        return first_epoch(kv, id, member.from_epoch, member.since_ms).map(Some);
     }
-    let first = chat(kv, id)?.and_then(|row| row.summary.subscribers_from);
+    let first = chat(kv, id)?.map_or(Ok(None), |row| first_public_epoch(kv, &row))?;
     Ok(if first.is_some() && table::CLOSURES.is_closed(kv, account)? { None } else { first })
+}
+
+/// Returns the first epoch that subscribers may read.
+pub(crate) fn first_public_epoch(kv: &dyn KvRead, row: &ChatRow) -> KvResult<Option<EpochNo>> {
+    let first = |from| first_epoch(kv, &row.summary.chat, from, row.summary.public_since_ms);
+    row.summary.subscribers_from.map(first).transpose()
+}
+
+/// Returns the lowest number from `from_epoch` on that follows all epochs dated before `since_ms`.
+///
+/// Dates rise within a chat, so this is an exponential search. It usually reads one row.
+pub fn first_epoch(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    from_epoch: EpochNo,
+    since_ms: WallMs,
+) -> KvResult<EpochNo> {
+    let (mut low, mut high) = (from_epoch, PROFILE_EPOCH);
+    while since_ms > 0 && low < high {
+        let probe = low + (high - low).min(low - from_epoch) / 2;
+        match table::EPOCH.between((chat, probe), (chat, high)).first(kv)? {
+            Some(((_, epoch), row)) if row.terms.is_before(since_ms) => {
+                low = epoch + 1;
+            }
+            _ => high = probe,
+        }
+    }
+    Ok(low)
+}
+
+/// Returns the first epoch from `from` on that was opened for messages.
+pub(crate) fn opened_from(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    from: EpochNo,
+) -> KvResult<Option<EpochRow>> {
+    let first = table::EPOCH.under(chat).from((chat, from)).first(kv)?;
+    let first = first.filter(|((_, epoch), row)| *epoch < PROFILE_EPOCH && row.opened_ms.is_some());
+    Ok(first.map(|(_, row)| row))
 }
 
 /// Whether an account is closed and all its chats are updated.
@@ -329,13 +368,14 @@ pub fn epoch(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<Option<
     table::EPOCH.get(kv, (chat, epoch))
 }
 
-/// Returns the last `limit` of these epochs of a chat, newest first.
+/// Returns the last `limit` of these epochs of a chat, newest first, without the profile's.
 pub fn last_epochs(
     kv: &dyn KvRead,
     chat: &ChatId,
     numbers: Range<EpochNo>,
     limit: usize,
 ) -> KvResult<Vec<(EpochNo, EpochRow)>> {
+    let numbers = numbers.start..numbers.end.min(PROFILE_EPOCH);
     if numbers.is_empty() {
         return Ok(Vec::new());
     }

@@ -79,7 +79,7 @@ impl Home {
         if self.admitted(caller).await?.account() != account {
             let why = GrantRefusal::DeviceUnknown;
             let detail = format!("the grant does not belong to account {account}");
-            return Err(HomeError::Denied { why, detail, epochs: None });
+            return Err(HomeError::Denied { why, detail, date_ms: None });
         }
         Ok(())
     }

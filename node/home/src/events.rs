@@ -528,7 +528,7 @@ pub async fn open(
 ) -> Result<BoxStream<'static, Notification>, HomeError> {
     let cx = &events.cx;
     let who = access::admit(&events.access, &caller, GrantAction::Read, None).await?;
-    let mut chats: Vec<ChatId> = who.grant.claims().chats.iter().map(|c| c.chat).collect();
+    let mut chats = who.grant.claims().chats.clone();
     chats.sort_unstable();
     if chats.is_empty() {
         return Err(invalid("the grant names no chat to watch").into());

@@ -14,6 +14,7 @@ use crate::shard::ShardGroup;
 use crate::sync::Inboxes;
 use quorate_net::workers::Workers;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
 
 impl Home {
@@ -46,6 +47,13 @@ impl Home {
         let home = Arc::new(Self { parts, events, browsers, fetcher });
         maintenance::journal::start(&home);
         Ok(home)
+    }
+
+    /// Dates new keys this much earlier, so that a demo or a test has old history. 0 ends it.
+    ///
+    /// Readers expect dates to rise within a chat, so write its oldest messages first.
+    pub fn backdate_keys(&self, by_ms: u64) {
+        self.parts.data_keys.openings.backdate_ms.store(by_ms, Ordering::Relaxed);
     }
 
     /// Stores the last receipts, ends the workers and wipes all leases. Call it before the groups stop.

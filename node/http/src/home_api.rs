@@ -12,7 +12,6 @@ use quorate_authz::service::ServiceRefusal;
 use quorate_core::types::{
     BlobId, ChatId, GrantSecretHash, MessageId, Outcome, RequestId, Revision,
 };
-use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::events::Event;
 use quorate_protocol::api::objects::GetObject;
 use quorate_protocol::api::sync::{SyncCursor, SyncEvent};
@@ -122,9 +121,9 @@ impl<T> At<T> {
 pub enum HomeError {
     #[error("{what} not found")]
     NotFound { what: String },
-    /// The grant does not allow the operation. `epochs` are those that it must name.
+    /// The grant does not allow the operation. `date_ms` is the date of a key that it lacks.
     #[error("{detail}")]
-    Denied { why: GrantRefusal, detail: String, epochs: Option<EpochRange> },
+    Denied { why: GrantRefusal, detail: String, date_ms: Option<u64> },
     /// The caller has a grant, but not the secret that the grant names.
     #[error("the grant's secret is missing or wrong")]
     GrantSecret,

@@ -24,7 +24,7 @@ use quorate_authz::service::service_id;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::kv::Kv;
 use quorate_core::types::table::{Declared, level};
-use quorate_core::types::{ChatId, EpochNo, KeyId, WallMs, codec};
+use quorate_core::types::{ChatId, EpochNo, KeyId, PROFILE_EPOCH, WallMs, codec};
 use quorate_protocol::api::register::{BACKUP_GAP_MS, HomeEvent};
 use quorate_protocol::backup::{BACKUP_VERSION, ChatLoss, ChunkName, PartRows, REMOVED_ROW};
 use quorate_protocol::binary::Binary;
@@ -437,7 +437,7 @@ fn prepare_chat(cx: &mut Context<'_>, chat: ChatId, orphans: &[(EpochNo, KeyId)]
             }
         };
         // Memberships and orders refer to epoch numbers, so none is used twice.
-        if row.last.is_none_or(|(last, _)| last < epoch) {
+        if epoch != PROFILE_EPOCH && row.last.is_none_or(|(last, _)| last < epoch) {
             row.last = Some((epoch, key_id));
         }
     }

@@ -17,7 +17,7 @@ use crate::rows::{
 use quorate_core::crypto::labels;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{
-    CustodianId, EPOCHS_MAX, EpochNo, KeyEpoch, KeyId, KeyPurpose, MessageId, codec,
+    CustodianId, EpochNo, KeyEpoch, KeyId, KeyPurpose, MessageId, PROFILE_EPOCH, codec,
 };
 use quorate_protocol::peer::KeyRef;
 use quorate_protocol::reshare::MovedKey;
@@ -38,10 +38,12 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
         let same = read::epoch_of(cx.kv, &key)?.is_some_and(|(_, row)| row.intent == hash);
         return Ok(if same { Reply::Intent(key) } else { conflict(&chat, ConflictReason::Intent) });
     }
-    let next = chat.next_epoch();
-    if next >= EPOCHS_MAX {
+    if chat.next_epoch() >= PROFILE_EPOCH {
         return Ok(Reply::invalid("the chat has used up its epoch numbers"));
     }
+    let is_for_profile = intent.epoch == KeyEpoch::Content(PROFILE_EPOCH)
+        && !table::EPOCH.contains(cx.kv, (key.chat, PROFILE_EPOCH))?;
+    let next = if is_for_profile { PROFILE_EPOCH } else { chat.next_epoch() };
     if chat.intent.is_some()
         || chat.last.map(|(_, key)| key) != intent.previous
         || intent.epoch != KeyEpoch::Content(next)
@@ -266,24 +268,28 @@ fn open(cx: &mut Context<'_>, key: &KeyRef, epoch: EpochNo, row: &EpochRow) -> K
         Timer::Epoch(key.chat, epoch).start(cx.kv, at_ms)?;
     }
     let mut chat = cx.chat(&key.chat)?.ok_or_else(|| missing("row", &key.chat))?;
-    if let Some(open) = chat.open.take() {
-        close_row(cx, key, &open)?;
-    }
     cx.meta.epochs += 1;
     if under_replicated {
         mark_under_replicated(cx, key, epoch)?;
     }
     let key_id = key.key_id;
     chat.intent = None;
-    chat.last = Some((epoch, key_id));
-    chat.open = Some(OpenEpoch {
-        epoch,
-        key_id,
-        opened_ms: cx.now,
-        expires_ms,
-        records: 0,
-        under_replicated,
-    });
+    if epoch != PROFILE_EPOCH {
+        let (opened_ms, date_ms) = (cx.now, row.terms.date_ms);
+        let new = OpenEpoch {
+            epoch,
+            key_id,
+            opened_ms,
+            date_ms,
+            expires_ms,
+            records: 0,
+            under_replicated,
+        };
+        if let Some(open) = chat.open.replace(new) {
+            close_row(cx, key, &open)?;
+        }
+        chat.last = Some((epoch, key_id));
+    }
     cx.put_chat(&key.chat, &chat)?;
     table::INTENT.delete(cx.kv, key.chat)?;
     Ok(chat.next)

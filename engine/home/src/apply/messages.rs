@@ -6,8 +6,7 @@
 use crate::apply::context::{Context, conflict};
 use crate::apply::{marks, rights};
 use crate::command::{
-    ConflictReason, EditMessage, NewMark, NewRecord, Repeat, Reply, ResealProfile, WriteMessages,
-    WriteResult,
+    ConflictReason, EditMessage, NewMark, NewRecord, Repeat, Reply, WriteMessages, WriteResult,
 };
 use crate::deletion::rows::{Deadline, Timer};
 use crate::deletion::timers::{Writing, expiry_fits};
@@ -19,12 +18,11 @@ use crate::limits::{
 use crate::quota::DEPOSIT_BYTES;
 use crate::read::{self, shown_record};
 use crate::rows::{
-    self, ChatRow, EditRow, IdempotencyRow, KeyList, KvResult, OpenEpoch, RecordRow, records, table,
+    self, ChatRow, EditRow, IdempotencyRow, KeyList, KvResult, RecordRow, records, table,
 };
-use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::planted::forgotten;
-use quorate_core::types::KeyId;
+use quorate_core::types::{EpochNo, KeyId, PROFILE_EPOCH};
 use quorate_protocol::peer::KeyRef;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,16 +50,16 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
         return Ok(conflict(&chat, ConflictReason::Repeats));
     }
     let count = u32::try_from(c.records.len()).unwrap_or(u32::MAX);
-    let deadline = Writing::New(count).deadline(cx.kv, &chat, cx.now)?;
-    let epoch = match writable_epoch(cx, &chat, &c.key.key_id, count, deadline) {
-        Ok(open) => open.epoch,
+    let what = if c.first == 0 { Writing::PROFILE } else { Writing::New(count) };
+    let deadline = what.deadline(cx.kv, &chat, cx.now)?;
+    let epoch = match writable_epoch(cx, &chat, &c.key, what, deadline)? {
+        Ok(epoch) => epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
     if c.first != chat.next {
         return Ok(conflict(&chat, ConflictReason::NextId));
     }
     let mut checked = BTreeSet::new();
-    // An account's first record needs the most rights, because only it can be the profile.
     for (id, record) in (c.first..).zip(&c.records).filter(|(_, r)| checked.insert(r.account)) {
         let action = rights::record_action(id, None, &record.account);
         if let Some(why) = rights::refusal_in(cx.kv, &chat, &record.account, action)? {
@@ -101,7 +99,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
     remember_time(cx, keys)?;
     chat.next = c.first + u64::from(count);
     cx.meta.records += u64::from(count);
-    count_records(&mut chat, count);
+    count_records(&mut chat, epoch, count);
     cx.put_chat(&c.key.chat, &chat)?;
     Ok(Reply::Written(results))
 }
@@ -147,9 +145,10 @@ pub(super) fn edit_after(
     let Some(revision) = c.revision.checked_add(1) else {
         return Ok(Reply::invalid("the record has used up its revisions"));
     };
-    let deadline = Writing::Again(c.message).deadline(cx.kv, &chat, cx.now)?;
-    let epoch = match writable_epoch(cx, &chat, &c.key.key_id, 1, deadline) {
-        Ok(open) => open.epoch,
+    let what = Writing::Again(c.message);
+    let deadline = what.deadline(cx.kv, &chat, cx.now)?;
+    let epoch = match writable_epoch(cx, &chat, &c.key, what, deadline)? {
+        Ok(epoch) => epoch,
         Err(why) => return cx.note_refused(&c.key, Some(c.message)).map(|()| conflict(&chat, why)),
     };
     cx.note_copy(&c.key.chat, c.message, old.epoch)?;
@@ -174,37 +173,9 @@ pub(super) fn edit_after(
     };
     records::put_record(cx.kv, (&c.key.chat, c.message), &row, false)?;
     events::record_edit(cx.kv, &c.key.chat, EditRow { message: c.message, revision })?;
-    count_records(&mut chat, 1);
+    count_records(&mut chat, epoch, 1);
     cx.put_chat(&c.key.chat, &chat)?;
     Ok(Reply::Written(vec![result]))
-}
-
-pub(super) fn reseal_profile(cx: &mut Context<'_>, c: ResealProfile) -> KvResult<Reply> {
-    let (id, key_id) = (c.key.chat, c.key.key_id);
-    if c.sealed.len() > SEALED_BYTES_MAX {
-        return Ok(Reply::invalid("the profile is too long"));
-    }
-
-    let Some((mut chat, old)) = cx.chat(&id)?.zip(table::RECORD.get(cx.kv, (id, 0))?) else {
-        return Ok(Reply::NotFound);
-    };
-    if let Some(why) = rights::role_refusal(cx.kv, &chat, &c.admin, ChatAction::Administer)? {
-        return Ok(Reply::Forbidden(why));
-    }
-    if old.revision != c.revision {
-        return Ok(Reply::RevisionMismatch { current: old.revision });
-    }
-    let epoch = match writable_epoch(cx, &chat, &key_id, 1, None) {
-        Ok(open) => open.epoch,
-        Err(why) => return Ok(conflict(&chat, why)),
-    };
-    cx.pay(&c.admin, DEPOSIT_BYTES + c.sealed.len() as u64)?;
-    cx.note_copy(&id, 0, old.epoch)?;
-    let row = RecordRow { epoch, key_id, sealed: c.sealed, ..old };
-    records::put_record(cx.kv, (&id, 0), &row, false)?;
-    count_records(&mut chat, 1);
-    cx.put_chat(&id, &chat)?;
-    Ok(Reply::Done)
 }
 
 /// Returns the bytes that a record takes from its author's quota.
@@ -217,6 +188,9 @@ fn validate(records: &[NewRecord], first: u64) -> Option<String> {
     if records.is_empty() || records.len() > WRITE_RECORDS_MAX {
         let count = records.len();
         return Some(format!("{count} records in one write, 1 to {WRITE_RECORDS_MAX} are allowed"));
+    }
+    if first == 0 && records.len() > 1 {
+        return Some("the profile's key encrypts no message".into());
     }
     if first.checked_add(records.len() as u64).is_none() {
         return Some("message ids are used up".into());
@@ -242,30 +216,40 @@ pub(super) fn check_idempotency(idempotency: &str) -> Option<&'static str> {
     (!fits).then_some("the idempotency key is empty or too long")
 }
 
-/// Returns the open epoch if it has this key and accepts `count` more records.
-pub(super) fn writable_epoch<'c>(
+/// Returns the epoch of `key` if it accepts `what`.
+pub(super) fn writable_epoch(
     cx: &Context<'_>,
-    chat: &'c ChatRow,
-    key_id: &KeyId,
-    count: u32,
+    chat: &ChatRow,
+    key: &KeyRef,
+    what: Writing,
     deadline: Option<Deadline>,
-) -> Result<&'c OpenEpoch, ConflictReason> {
-    let open = chat.open.as_ref().filter(|o| &o.key_id == key_id);
-    let open = open.ok_or(ConflictReason::NotOpen)?;
-    if open.records.saturating_add(count) > EPOCH_RECORDS_MAX {
-        return Err(ConflictReason::EpochFull);
+) -> KvResult<Result<EpochNo, ConflictReason>> {
+    if what == Writing::PROFILE {
+        // Each edit replaces this key, so it needs no limits. It is closed only meanwhile.
+        return Ok(match read::epoch_of(cx.kv, key)? {
+            Some((PROFILE_EPOCH, row)) if row.opened_ms.is_some() && row.closed_ms.is_none() => {
+                Ok(PROFILE_EPOCH)
+            }
+            _ => Err(ConflictReason::NotOpen),
+        });
+    }
+    let Some(open) = chat.open.as_ref().filter(|open| open.key_id == key.key_id) else {
+        return Ok(Err(ConflictReason::NotOpen));
+    };
+    if open.records.saturating_add(what.count()) > EPOCH_RECORDS_MAX {
+        return Ok(Err(ConflictReason::EpochFull));
     }
     if cx.now.saturating_sub(open.opened_ms) >= EPOCH_AGE_MS_MAX
         || !expiry_fits(open.expires_ms, deadline)
     {
-        return Err(ConflictReason::EpochOld);
+        return Ok(Err(ConflictReason::EpochOld));
     }
-    Ok(open)
+    Ok(Ok(open.epoch))
 }
 
-/// Counts records against the open epoch's limit.
-pub(super) fn count_records(chat: &mut ChatRow, count: u32) {
-    if let Some(open) = chat.open.as_mut() {
+/// Counts records against the limit of `epoch`, if that is the open one.
+pub(super) fn count_records(chat: &mut ChatRow, epoch: EpochNo, count: u32) {
+    if let Some(open) = chat.open.as_mut().filter(|open| open.epoch == epoch) {
         open.records = open.records.saturating_add(count);
     }
 }

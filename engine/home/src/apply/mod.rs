@@ -114,7 +114,6 @@ fn decide(cx: &mut Context<'_>, proposal: Proposal) -> KvResult<Reply> {
         Command::AbandonAcks(c) => epochs::abandon_acks(cx, &c)?,
         Command::CloseEpoch(c) => epochs::close(cx, c)?,
         Command::WriteMessages(c) => messages::write(cx, c)?,
-        Command::ResealProfile(c) => messages::reseal_profile(cx, c)?,
         Command::Deletion(c) => deletions::step(cx, c)?,
         Command::Backup(c) => backup::step(cx, c)?,
         Command::Timer(c) => timers::step(cx, c)?,

@@ -60,8 +60,8 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
         return Ok(Reply::Forbidden(why));
     }
     let deadline = Writing::New(1).deadline(cx.kv, &chat, cx.now)?;
-    let epoch = match messages::writable_epoch(cx, &chat, &c.key.key_id, 1, deadline) {
-        Ok(open) => open.epoch,
+    let epoch = match messages::writable_epoch(cx, &chat, &c.key, Writing::New(1), deadline)? {
+        Ok(epoch) => epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
     let texts = (c.about.len() + 3 * c.idempotency.len()) as u64;
@@ -89,7 +89,7 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
     table::EPOCH_ITEM.insert(cx.kv, (chat_id, epoch, ListItem::Object(blob)))?;
     table::UPLOAD.put(cx.kv, of, &row)?;
     table::UPLOAD_TIME.insert(cx.kv, (row.expires_ms, of))?;
-    messages::count_records(&mut chat, 1);
+    messages::count_records(&mut chat, epoch, 1);
     cx.put_chat(&chat_id, &chat)?;
     Ok(Reply::Upload(UploadReply::Begun { blob, repeated: false }))
 }

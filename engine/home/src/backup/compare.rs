@@ -385,8 +385,9 @@ pub fn sample(
         && takedown(kv, &chat)?.is_none()
         && let Some(member) = read::member(kv, &chat, &reader)?
     {
-        is_readable =
-            member.from_epoch <= row.epoch && record_for(kv, &chat, &reader, id)?.is_some();
+        is_readable = read::first_epoch(kv, &chat, member.from_epoch, member.since_ms)?
+            <= row.epoch
+            && record_for(kv, &chat, &reader, id)?.is_some();
     }
     Ok(Some(SampledRecord { chat, id, is_equal: row == saved, is_readable }))
 }

@@ -8,7 +8,7 @@ use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{EpochNo, KeyEpoch};
+use quorate_core::types::{EpochNo, KeyEpoch, PROFILE_EPOCH};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DUE_KEYS_MAX, HandedStatement};
 
 /// Retired keys of one epoch that are named. Earlier deletions have named the older ones.
@@ -73,7 +73,8 @@ fn affected_epochs(
                 DeletionScope::Chat => read::chat(kv, &d.chat)?.and_then(|c| Some(c.last?.0)),
                 _ => d.epochs.last().copied(),
             };
-            (Vec::new(), last.map_or(0, |last| last + 1))
+            let profile = d.covers(PROFILE_EPOCH).then_some((PROFILE_EPOCH, ALL_REMOVED));
+            (Vec::from_iter(profile), last.map_or(0, |last| last + 1))
         }
     };
     for ended in (0..ends_before).rev().take(DUE_KEYS_MAX) {

@@ -13,7 +13,7 @@ use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, MessageId,
+    BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, MessageId, PROFILE_EPOCH,
 };
 use quorate_protocol::peer::KeyRef;
 use rand_core::CryptoRng;
@@ -213,16 +213,18 @@ pub(crate) fn candidates(
     epoch: EpochNo,
     first: MessageId,
 ) -> KvResult<(Range<MessageId>, Vec<ListItem>)> {
-    let mut others = vec![ListItem::Record(0, 0)];
+    if epoch == PROFILE_EPOCH {
+        return Ok((Range::default(), vec![ListItem::Record(0, 0)]));
+    }
     if read::is_cleared(kv, chat, epoch)? {
-        return Ok((Range::default(), others));
+        return Ok((Range::default(), Vec::new()));
     }
     let end = match read::epoch(kv, chat, epoch.saturating_add(1))? {
-        Some(next) if next.opened_ms.is_some() => next.first,
+        Some(next) if next.opened_ms.is_some() && epoch + 1 < PROFILE_EPOCH => next.first,
         _ => read::chat(kv, chat)?.map_or(first, |chat| chat.next),
     };
     let items = table::EPOCH_ITEM.under((chat, epoch)).keys(kv, EPOCH_RECORDS_MAX as usize)?;
-    others.extend(items.into_iter().map(|(.., item)| item));
+    let others = Vec::from_iter(items.into_iter().map(|(.., item)| item));
     // The next epoch's row is gone a year after it expired.
     Ok((first.max(1)..end.min(first + u64::from(EPOCH_RECORDS_MAX)), others))
 }

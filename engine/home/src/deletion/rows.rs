@@ -70,8 +70,6 @@ pub struct EndingEpochs {
     pub chat: ChatId,
     /// Counts down to 0.
     pub before: EpochNo,
-    /// The epoch of the profile, which stays.
-    pub except: Option<EpochNo>,
     pub cause: Option<DeletionId>,
 }
 

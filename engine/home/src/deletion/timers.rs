@@ -20,6 +20,9 @@ pub enum Writing {
 }
 
 impl Writing {
+    /// Any revision of the profile. It has a key of its own, and no deadline.
+    pub const PROFILE: Self = Self::Again(0);
+
     pub fn count(self) -> u32 {
         if let Self::New(count) = self { count } else { 1 }
     }

@@ -24,7 +24,7 @@ use crate::limits::{MARGIN_WAIT_MS, OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MA
 use crate::read::PendingIntent;
 use crate::rows::{LeafRow, LeafState};
 use quorate_authz::envelope::Envelope;
-use quorate_core::crypto::seal::{self, SealError, Sender, ShareBinding};
+use quorate_core::crypto::seal::{self, SealError, Sender, ShareBinding, StoreBinding};
 use quorate_core::crypto::subkeys;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing::{self, SharingError};
@@ -148,6 +148,7 @@ pub fn prepare<R: CryptoRng + ?Sized>(
         return Err(KeySplitError::SelfCheck);
     }
     planted::mix_splits(&mut shares, policy, rng)?;
+    let stored = StoreBinding { epoch: cx.epoch, terms: cx.terms, expires_ms: cx.expires_ms };
     let mut leaves = Vec::with_capacity(shares.len());
     for (custodian, share) in &shares {
         let commitment = sharing::commitment(&key_id, custodian, share);
@@ -162,7 +163,10 @@ pub fn prepare<R: CryptoRng + ?Sized>(
             };
             let mut nonce = [0; 24];
             rng.fill_bytes(&mut nonce);
-            SealedLeaf { session: s.session.id, bytes: s.sender.seal(&binding, None, nonce, share) }
+            SealedLeaf {
+                session: s.session.id,
+                bytes: s.sender.seal(&binding, &stored, nonce, share),
+            }
         });
         leaves.push(SplitLeaf { custodian: custodian.clone(), commitment, sealed });
     }
@@ -299,8 +303,8 @@ struct Leaf {
     state: LeafState,
     resend_at: Option<Mono>,
     wait: Mono,
-    /// The custodian has answered that the expiry does not fit its timer.
-    disputes_timer: bool,
+    /// The custodian has answered that the key does not fit its timer or its clock.
+    dispute: Option<StoreOutcome>,
 }
 
 impl Leaf {
@@ -308,7 +312,7 @@ impl Leaf {
     fn new(share: Option<(SessionId, SealedItem)>, otherwise: LeafState, now: Mono) -> Self {
         let state = if share.is_some() { LeafState::Pending } else { otherwise };
         let resend_at = share.is_some().then_some(now);
-        Self { resend_at, share, state, wait: RESEND_MS_MIN, disputes_timer: false }
+        Self { resend_at, share, state, wait: RESEND_MS_MIN, dispute: None }
     }
 }
 
@@ -431,8 +435,8 @@ impl Opening {
         if leaf.state == LeafState::Acked {
             return;
         }
-        if outcome == StoreOutcome::TimerMismatch {
-            leaf.disputes_timer = true;
+        if matches!(outcome, StoreOutcome::TimerMismatch | StoreOutcome::TermsMismatch) {
+            leaf.dispute = Some(outcome);
             return self.on_failed(now, custodian);
         }
         leaf.resend_at = None;
@@ -541,11 +545,9 @@ impl Opening {
         let EpochAck { acked, lost: mut refused, .. } = self.ack(true);
         let mut silent = Vec::new();
         for (id, leaf) in &self.leaves {
-            match leaf.state {
-                LeafState::Pending if leaf.disputes_timer => {
-                    refused.push((id.clone(), StoreOutcome::TimerMismatch))
-                }
-                LeafState::Pending | LeafState::Expired => silent.push(id.clone()),
+            match (leaf.state, leaf.dispute) {
+                (LeafState::Pending, Some(why)) => refused.push((id.clone(), why)),
+                (LeafState::Pending | LeafState::Expired, _) => silent.push(id.clone()),
                 _ => {}
             }
         }

@@ -16,7 +16,7 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::table::{AsKey, Key, KeyPart};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyEpoch, KeyId,
-    KeyTerms, MessageId, PolicyId, Revision, SessionId, StatementHash, WallMs,
+    KeyTerms, MessageId, PROFILE_EPOCH, PolicyId, Revision, SessionId, StatementHash, WallMs,
 };
 use quorate_log::publish::PathHashes;
 use quorate_protocol::peer::{Receipt, StoreOutcome};
@@ -116,9 +116,9 @@ pub struct ChatRow {
     pub next: MessageId,
     /// Messages that were deleted for everyone, have expired, or were lost in a restore.
     pub deleted: u64,
-    /// The epoch that accepts writes.
+    /// The epoch that accepts messages and objects.
     pub open: Option<OpenEpoch>,
-    /// The last epoch that was opened.
+    /// The last epoch that was opened for them.
     pub last: Option<(EpochNo, KeyId)>,
     /// The epoch that is being opened.
     pub intent: Option<(EpochNo, KeyId)>,
@@ -133,7 +133,8 @@ impl ChatRow {
 
     /// Returns the first epoch that has no key yet, and so can follow a new timer.
     pub fn first_unsplit_epoch(&self) -> EpochNo {
-        self.next_epoch().max(self.intent.map_or(0, |(epoch, _)| epoch.saturating_add(1)))
+        let intent = self.intent.filter(|(epoch, _)| *epoch != PROFILE_EPOCH);
+        self.next_epoch().max(intent.map_or(0, |(epoch, _)| epoch.saturating_add(1)))
     }
 }
 

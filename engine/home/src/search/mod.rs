@@ -11,12 +11,12 @@ use crate::deletion::list::{Opener, candidates};
 use crate::deletion::read::page_for;
 use crate::limits::EPOCH_AGE_MS_MAX;
 use crate::read;
-use crate::rows::{KvResult, table};
+use crate::rows::KvResult;
 use block::{Details, Sender};
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId, WallMs};
+use quorate_core::types::{AccountId, ChatId, EpochNo, KeyTerms, MessageId, WallMs};
 use quorate_core::words::{Query, normalize};
 use quorate_protocol::api::{SearchHit, SearchRequest};
 use quorate_protocol::operation::InvalidRequest;
@@ -43,6 +43,7 @@ pub struct Search {
 pub struct SearchedEpoch {
     pub number: EpochNo,
     pub key: KeyRef,
+    pub terms: KeyTerms,
     /// The records written so far, while it is open.
     ///
     /// An epoch reopens only under a new key. So it gains no text while this and the key stay.
@@ -87,8 +88,8 @@ impl Search {
     /// Returns the newest epoch up to `last`, unless the chat was cleared after it.
     pub fn epoch(&self, kv: &dyn KvRead, last: EpochNo) -> KvResult<Option<SearchedEpoch>> {
         let chat = self.chat;
-        let newest = table::EPOCH.under(chat).through((chat, last)).reverse().first(kv)?;
-        let (Some(((_, number), row)), Some(of)) = (newest, read::chat(kv, &chat)?) else {
+        let newest = read::last_epochs(kv, &chat, 0..last.saturating_add(1), 1)?.pop();
+        let (Some((number, row)), Some(of)) = (newest, read::chat(kv, &chat)?) else {
             return Ok(None);
         };
         if read::is_cleared(kv, &chat, number)? {
@@ -99,6 +100,7 @@ impl Search {
         let mut epoch = SearchedEpoch {
             number,
             key: KeyRef { chat, key_id: row.key_id },
+            terms: row.terms,
             written: of.open.filter(|open| open.epoch == number).map(|open| open.records),
             opened_ms: row.opened_ms.unwrap_or(row.intent_ms),
             end_ms: aged_ms.min(row.closed_ms.unwrap_or(WallMs::MAX)),

@@ -13,7 +13,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{ChatRange, GrantRefusal};
+use quorate_authz::grant::GrantRefusal;
 use quorate_authz::membership::{ChatChange, ChatPayload};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::policy::Policy;
@@ -55,6 +55,8 @@ pub struct Standing {
     pub public: [u8; 32],
     /// The first epoch that the account may read.
     pub from_epoch: Option<EpochNo>,
+    /// It may read no key with an earlier date.
+    pub since_ms: WallMs,
     /// Whether the account may read without being a member.
     pub is_subscriber: bool,
 }
@@ -238,7 +240,7 @@ impl Directory {
         &self,
         cx: &Context,
         who: &Subject,
-        along: &[ChatRange],
+        along: &[ChatId],
         fallback: bool,
     ) -> Vec<ExtraChat> {
         let now = cx.clock.mono();
@@ -248,7 +250,7 @@ impl Directory {
             let alike = !entry.is_fresh(cx, now) && entry.has_fallback(cx, now) == fallback;
             alike.then_some((chat, entry))
         };
-        let others = along.iter().map(|range| range.chat);
+        let others = along.iter().copied();
         let here =
             others.filter(|chat| who.chat != Some(*chat) && cx.shard(chat).group.leading().here);
         here.filter_map(of).take(CHATS_PER_LOOKUP_MAX - 1).collect()
@@ -257,12 +259,7 @@ impl Directory {
     /// Returns the cached standing, or looks it up together with the grant's other chats, `along`.
     ///
     /// Concurrent callers share one lookup. Fails with [`HomeError::Denied`] or [`HomeError::Quorum`].
-    pub async fn standing(
-        &self,
-        cx: &Context,
-        who: Subject,
-        along: &[ChatRange],
-    ) -> Result<Standing> {
+    pub async fn standing(&self, cx: &Context, who: Subject, along: &[ChatId]) -> Result<Standing> {
         let slot = self.slots.get(who);
         let mut entry = slot.lock().await;
         let now = cx.clock.mono();
@@ -465,12 +462,12 @@ fn agreed_standing(policy: &Policy, replies: &LookupReplies, nth: usize) -> Opti
 fn standing_of(reply: &LookupReply, nth: usize) -> Option<Standing> {
     let public = *reply.device.live()?;
     let member = reply.chats.get(nth);
-    let from_epoch = match member {
-        None => None,
-        Some(member) => Some(member.first_epoch()?),
+    let (from_epoch, since_ms) = match member.copied() {
+        None => (None, 0),
+        Some(member) => member.history().map(|(first, since_ms)| (Some(first), since_ms))?,
     };
     let is_subscriber = matches!(member, Some(MemberStanding::Subscriber { .. }));
-    Some(Standing { public, from_epoch, is_subscriber })
+    Some(Standing { public, from_epoch, since_ms, is_subscriber })
 }
 
 /// Returns the most common refusal, unless the outstanding answers could still form a quorum.
@@ -490,7 +487,7 @@ fn refusal(policy: &Policy, replies: &LookupReplies, nth: usize) -> Option<HomeE
     Some(HomeError::Denied {
         why: *why,
         detail: format!("{why} (reported by {})", join_names(who)),
-        epochs: None,
+        date_ms: None,
     })
 }
 
@@ -532,7 +529,10 @@ mod tests {
     fn member(key: u8, from_epoch: EpochNo) -> LookupReply {
         let public = [key; 32];
         let role = Role::Member;
-        says(DeviceStanding::Live { public }, Some(MemberStanding::Member { role, from_epoch }))
+        says(
+            DeviceStanding::Live { public },
+            Some(MemberStanding::Member { role, from_epoch, since_ms: 0 }),
+        )
     }
 
     /// Tries every combination of honest and false answers under the test policy.

@@ -11,18 +11,19 @@ use crate::error::{OperationError, Result};
 use crate::shard::Shard;
 use directory::{Directory, Subject};
 use quorate_authz::grant::{
-    Grant, GrantAction, GrantContext, GrantRefusal, KnownGrants, decide_grant, decide_key,
+    Grant, GrantAction, GrantContext, GrantRefusal, KeyFacts, KnownGrants, decide_grant, decide_key,
 };
 use quorate_authz::membership::{ChatAction, ChatRefusal};
 use quorate_authz::service::{ServiceContext, ServiceRefusal, ServiceToken, decide_service};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::planted::{Fault, planted};
-use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, KeyEpoch, PublicKey, ServiceId};
+use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, PublicKey, ServiceId};
 use quorate_home::apply::rights;
+use quorate_home::dates::OpenDates;
 use quorate_home::{moderation, read};
 use quorate_http::home_api::{Caller, GrantText, HomeError};
 use quorate_net::grants::GrantCache;
-use quorate_protocol::api::EpochRange;
+use quorate_protocol::peer::Reason;
 use std::sync::Arc;
 
 /// The default keeps at least 10,000 grants for single chats verified.
@@ -63,18 +64,13 @@ pub struct AuthorizedCaller {
     token: GrantText,
     /// The device's key.
     pub public: PublicKey,
+    pub dates: OpenDates,
+    /// Its `from_epoch` follows all epochs that are dated before its `since_ms`.
     member: Option<(ChatId, MemberStanding)>,
 }
 
 pub fn denied(why: GrantRefusal) -> OperationError {
-    OperationError::Home(HomeError::Denied { why, detail: why.to_string(), epochs: None })
-}
-
-/// Like [`denied`], but tells the caller which epochs to name if its grant names too few.
-pub fn denied_for(why: GrantRefusal, needed: EpochRange) -> OperationError {
-    let helps = matches!(why, GrantRefusal::EpochBeforeRange | GrantRefusal::EpochAfterRange);
-    let epochs = helps.then_some(needed);
-    OperationError::Home(HomeError::Denied { why, detail: why.to_string(), epochs })
+    OperationError::Home(HomeError::Denied { why, detail: why.to_string(), date_ms: None })
 }
 
 impl AuthorizedCaller {
@@ -107,24 +103,29 @@ impl AuthorizedCaller {
 
     /// Adds the membership that follows from a genesis which a quorum has just acknowledged.
     pub fn into_creator_of(self, chat: ChatId) -> Self {
-        let creator = MemberStanding::Member { role: Role::Creator, from_epoch: 0 };
+        let creator = MemberStanding::Member { role: Role::Creator, from_epoch: 0, since_ms: 0 };
         Self { member: Some((chat, creator)), ..self }
     }
 
     /// Checks that the grant and the membership cover this epoch of the chat.
-    pub fn may(&self, chat: &ChatId, epoch: EpochNo) -> Result<()> {
-        self.may_all(chat, [epoch])
+    pub fn may(&self, cx: &Context, chat: &ChatId, epoch: EpochNo) -> Result<()> {
+        self.may_use(&cx.key_facts(chat, epoch)?, Reason::Read)
     }
 
-    /// Like [`Self::may`] for several epochs. A refusal names the range of all of them.
-    pub fn may_all(&self, chat: &ChatId, epochs: impl IntoIterator<Item = EpochNo>) -> Result<()> {
-        let Some(needed) = EpochRange::spanning(epochs) else { return Ok(()) };
+    /// Like [`Self::may`], for a key that this node has. Writing reveals nothing, so any date does.
+    pub fn may_use(&self, key: &KeyFacts, reason: Reason) -> Result<()> {
         let member = match &self.member {
-            Some((of, standing)) if of == chat => *standing,
+            Some((of, standing)) if *of == key.chat => *standing,
             _ => MemberStanding::UnknownChat,
         };
-        let decide = |epoch| decide_key(&self.grant, member, chat, KeyEpoch::Content(epoch));
-        decide(needed.from).and(decide(needed.to)).map_err(|why| denied_for(why, needed))
+        match decide_key(&self.grant, member, key, self.dates.at_ms) {
+            Ok(_) => Ok(()),
+            Err(GrantRefusal::DateNotGranted) if reason == Reason::Write => Ok(()),
+            Err(why) => {
+                let date_ms = key.terms.date_ms.filter(|_| why == GrantRefusal::DateNotGranted);
+                Err(HomeError::Denied { why, detail: why.to_string(), date_ms }.into())
+            }
+        }
     }
 }
 
@@ -151,7 +152,7 @@ pub fn require_quota(shard: &Shard, account: AccountId, bytes: u64) -> Result<()
 }
 
 pub fn require_chat(grant: &Grant, chat: &ChatId) -> Result<()> {
-    let named = grant.claims().chats.iter().any(|c| c.chat == *chat);
+    let named = grant.claims().chats.contains(chat);
     named.then_some(()).ok_or_else(|| denied(GrantRefusal::ChatNotGranted))
 }
 
@@ -288,13 +289,20 @@ async fn admit_under(
         access.directory.forget_subject(&who);
         standing = look_up().await?;
     }
-    let member = standing.from_epoch.map(|from_epoch| match standing.is_subscriber {
-        true => MemberStanding::Subscriber { from_epoch },
-        // The role does not affect access to keys.
-        false => MemberStanding::Member { role: Role::Member, from_epoch },
-    });
-    let (public, member) = (PublicKey(standing.public), chat.zip(member));
-    let caller = AuthorizedCaller { grant, token: caller.grant.clone(), public, member };
+    let (mut member, since_ms) = (None, standing.since_ms);
+    if let Some((chat, mut from_epoch)) = chat.zip(standing.from_epoch) {
+        if since_ms > 0 {
+            from_epoch =
+                cx.shard(&chat).view(|kv| read::first_epoch(kv, &chat, from_epoch, since_ms))?;
+        }
+        member = Some(match standing.is_subscriber {
+            true => (chat, MemberStanding::Subscriber { from_epoch, since_ms }),
+            // The role does not affect access to keys.
+            false => (chat, MemberStanding::Member { role: Role::Member, from_epoch, since_ms }),
+        });
+    }
+    let (public, dates) = (PublicKey(standing.public), OpenDates::new(cx.clock.wall(), claims.old));
+    let caller = AuthorizedCaller { grant, token: caller.grant.clone(), public, dates, member };
     if writes {
         caller.require_member()?;
     }
@@ -323,10 +331,10 @@ impl Author {
         }
     }
 
-    /// Checks that the author may write in this epoch. A service is not limited to epochs.
-    pub fn may(&self, chat: &ChatId, epoch: EpochNo) -> Result<()> {
+    /// Checks that the author may write under this key. A service is not limited to epochs.
+    pub fn may_use(&self, key: &KeyFacts) -> Result<()> {
         match self {
-            Self::Person(who) => who.may(chat, epoch),
+            Self::Person(who) => who.may_use(key, Reason::Write),
             Self::Service(..) => Ok(()),
         }
     }

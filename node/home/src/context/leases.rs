@@ -3,6 +3,7 @@
 use crate::error::{Result, not_done};
 use crate::shard::Clock;
 use parking_lot::Mutex;
+use quorate_authz::grant::KeyFacts;
 use quorate_core::crypto::message::MessageKey;
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::{Fault, planted};
@@ -26,6 +27,7 @@ const GAUGES_MS: u64 = 1_000;
 pub struct LeasedKey {
     id: KeyRef,
     key: Arc<LockedKey>,
+    pub facts: KeyFacts,
     /// This node generated the key, so no custodian released it.
     pub generated: bool,
 }
@@ -88,10 +90,15 @@ impl Leases {
     }
 
     /// Fails with the outer error if locked memory is full, and the inner if the table refuses.
-    pub fn insert(&self, lease: NewLease<DataKey>) -> Result<Result<LeasedKey, LeaseRefusal>> {
+    pub fn insert(
+        &self,
+        lease: NewLease<DataKey>,
+        facts: KeyFacts,
+    ) -> Result<Result<LeasedKey, LeaseRefusal>> {
         let NewLease { key, epoch, policy, releases, asked, is_for_search, holder } = lease;
         let locked = self.slab.store(holder).ok_or_else(|| not_done("all key slots are in use"))?;
-        let leased = LeasedKey { id: key, key: Arc::new(locked), generated: releases.is_empty() };
+        let leased =
+            LeasedKey { id: key, key: Arc::new(locked), facts, generated: releases.is_empty() };
         let lease =
             NewLease { key, epoch, policy, releases, asked, is_for_search, holder: leased.clone() };
         let inserted = self.table.lock().insert(self.clock.mono(), lease);

@@ -24,11 +24,12 @@ use charter::CharterSource;
 use leases::{LeasedKey, Leases};
 use moves::{ActivePolicy, MoveNotes};
 use parking_lot::{Mutex, RwLock};
+use quorate_authz::grant::KeyFacts;
 use quorate_core::crypto::message::record_keys::RecordKey;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    ChatId, CustodianId, DataKey, DeploymentId, EpochNo, HomeId, NodeId, PolicyId,
+    ChatId, CustodianId, DataKey, DeploymentId, EpochNo, HomeId, KeyEpoch, NodeId, PolicyId,
 };
 use quorate_deployment::config::{ClusterRole, Limits};
 use quorate_deployment::pki::credentials::Credentials;
@@ -281,12 +282,20 @@ impl Context {
         Ok(KeyRef { chat, key_id: key_id.ok_or_else(|| not_done("the epoch was just deleted"))? })
     }
 
+    /// Returns what decides who may use an epoch's key.
+    pub fn key_facts(&self, chat: &ChatId, epoch: EpochNo) -> Result<KeyFacts> {
+        let row = self.shard(chat).view(|kv| read::epoch(kv, chat, epoch))?;
+        let terms = row.ok_or_else(|| not_done("the epoch was just deleted"))?.terms;
+        Ok(KeyFacts { chat: *chat, epoch: KeyEpoch::Content(epoch), terms })
+    }
+
     /// Moves a key into locked memory and leases it. On failure the key is wiped.
     ///
     /// Only a shard's leader learns that a key is retired, so no other node may lease one.
     pub fn lease(&self, lease: NewLease<DataKey>) -> Result<LeasedKey> {
         let (key, policy) = (lease.key, lease.policy.clone());
-        let leased = self.leases.insert(lease)?.map_err(|why| {
+        let facts = self.key_facts(&key.chat, lease.epoch)?;
+        let leased = self.leases.insert(lease, facts)?.map_err(|why| {
             tracing::info!(key = %key.key_id, "key not leased: {why}");
             // One of the releasing custodians has frozen since, but the others still form a quorum.
             if matches!(why, LeaseRefusal::BeforeFreeze { .. })

@@ -1,7 +1,6 @@
 //! Opens epochs by driving the engine's [`Opening`], one at a time for each chat.
 
 use crate::access::Author;
-use crate::context::Context;
 use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
 use crate::data_keys::deliver_shares::Delivery;
@@ -13,8 +12,11 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_authz::envelope::Envelope;
+use quorate_authz::grant::KeyFacts;
 use quorate_core::policy::{Margins, Policy};
-use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, SessionId};
+use quorate_core::types::{
+    ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, KeyTerms, PROFILE_EPOCH, SessionId,
+};
 use quorate_home::command::EpochAck;
 use quorate_home::deletion::rows::Deadline;
 use quorate_home::deletion::timers::{Writing, expiry_fits};
@@ -22,7 +24,7 @@ use quorate_home::lease::NewLease;
 use quorate_home::opening::{self, Effect, End, EpochTarget, IntentError, KeySplitError, Opening};
 use quorate_home::quorum::{NoQuorum, join_names};
 use quorate_home::rows::ChatRow;
-use quorate_home::{Command, EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, read};
+use quorate_home::{Command, EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, dates, read};
 use quorate_http::home_api::HomeError;
 use quorate_platform::system_rng;
 use quorate_protocol::api::QuorumProblem;
@@ -61,6 +63,9 @@ pub async fn writable_key_from(
     who: &Author,
     edit: Option<&Envelope>,
 ) -> Result<(KeyRef, LeasedKey)> {
+    if what == Writing::PROFILE {
+        return Box::pin(profile_key(data_keys, shard, chat, who)).await;
+    }
     let cx = &data_keys.cx;
     let mut unobtainable: Option<KeyId> = None;
     for _ in 0..ATTEMPTS_MAX {
@@ -70,8 +75,9 @@ pub async fn writable_key_from(
             _ => shard
                 .view(|kv| what.deadline(kv, &row, cx.clock.wall().max(read::meta(kv)?.time_ms)))?,
         };
-        if let Some((key, epoch)) = open_epoch_with_room(cx, &row, chat, what.count(), deadline)
-            .filter(|(k, _)| Some(k.key_id) != unobtainable)
+        if let Some((key, epoch)) =
+            open_epoch_with_room(data_keys, &row, chat, what.count(), deadline)
+                .filter(|(k, _)| Some(k.key_id) != unobtainable)
         {
             match data_keys.key_to_write(key, epoch, who).await {
                 Ok(lease) => return Ok((key, lease)),
@@ -101,12 +107,10 @@ pub async fn writable_key_from(
         if moved || again.summary.timer != row.summary.timer {
             continue;
         }
-        if again.intent.is_none() {
-            who.may(chat, again.next_epoch())?;
-        }
         // Boxed, because every write would otherwise allocate and copy this large future.
         if let Some(key) =
-            Box::pin(open_next(data_keys, shard, chat, &again, deadline, edit)).await?
+            Box::pin(open_next(data_keys, shard, &again, again.next_epoch(), who, deadline, edit))
+                .await?
         {
             return Ok(key);
         }
@@ -114,42 +118,76 @@ pub async fn writable_key_from(
     Err(not_done(format!("the epochs of chat {chat} keep changing")))
 }
 
-/// Whether an error concerns only this caller's grant or budget.
+/// Returns the key of a chat's profile, and splits it first if the chat is new.
+async fn profile_key(
+    data_keys: &Arc<DataKeys>,
+    shard: &Shard,
+    chat: &ChatId,
+    who: &Author,
+) -> Result<(KeyRef, LeasedKey)> {
+    // This also waits for a replacement of the key.
+    let guard = data_keys.openings.chats.get(*chat).lock_owned().await;
+    let epoch = shard.view(|kv| read::epoch(kv, chat, PROFILE_EPOCH))?;
+    let Some(epoch) = epoch.filter(|epoch| epoch.opened_ms.is_some()) else {
+        let row = shard.chat(chat)?;
+        let key = open_next(data_keys, shard, &row, PROFILE_EPOCH, who, None, None).await?;
+        return key.ok_or_else(|| not_done("another leader has begun to split the profile's key"));
+    };
+    drop(guard);
+    if epoch.closed_ms.is_some() {
+        return Err(not_done("the profile's key is being replaced after an earlier edit"));
+    }
+    let key = KeyRef { chat: *chat, key_id: epoch.key_id };
+    Ok((key, data_keys.key_to_write(key, PROFILE_EPOCH, who).await?))
+}
+
+/// Whether an error concerns only this caller's grant or budget, also in a new epoch.
 pub fn is_caller_error(e: &OperationError) -> bool {
     matches!(
         e,
-        OperationError::Home(HomeError::Denied { .. } | HomeError::Spent { account: true, .. })
+        OperationError::Home(
+            HomeError::Denied { date_ms: None, .. } | HomeError::Spent { account: true, .. }
+        )
     )
 }
 
 fn open_epoch_with_room(
-    cx: &Context,
+    data_keys: &DataKeys,
     row: &ChatRow,
     chat: &ChatId,
     count: u32,
     deadline: Option<Deadline>,
 ) -> Option<(KeyRef, EpochNo)> {
     let open = row.open.as_ref().filter(|open| expiry_fits(open.expires_ms, deadline))?;
-    let age = cx.clock.wall().saturating_sub(open.opened_ms);
+    let now_ms = data_keys.cx.clock.wall();
+    let key_time_ms = data_keys.openings.key_time_ms(row, now_ms);
+    let key_age = open.date_ms.map_or(0, |date_ms| key_time_ms.saturating_sub(date_ms));
+    let age = now_ms.saturating_sub(open.opened_ms).max(key_age);
     let fits = open.records.saturating_add(count) <= EPOCH_RECORDS_MAX;
     let key = KeyRef { chat: *chat, key_id: open.key_id };
-    (fits && age + AGE_SLACK_MS < EPOCH_AGE_MS_MAX).then_some((key, open.epoch))
+    let is_ahead = KeyTerms::first(open.date_ms).is_ahead_of(key_time_ms);
+    (fits && !is_ahead && age + AGE_SLACK_MS < EPOCH_AGE_MS_MAX).then_some((key, open.epoch))
 }
 
-/// Opens the next epoch or resumes a pending intent. `None` means: read the state again.
+/// Opens `epoch` or resumes a pending intent. `None` means: read the state again.
 async fn open_next(
     data_keys: &Arc<DataKeys>,
     shard: &Shard,
-    chat: &ChatId,
     row: &ChatRow,
+    epoch: EpochNo,
+    who: &Author,
     deadline: Option<Deadline>,
     edit: Option<&Envelope>,
 ) -> Result<Option<(KeyRef, LeasedKey)>> {
-    let cx = &data_keys.cx;
+    let (cx, chat) = (&data_keys.cx, &row.summary.chat);
     if row.intent.is_some() {
         resume(data_keys, shard, chat).await?;
         return Ok(None);
     }
+    let key_time_ms = data_keys.openings.key_time_ms(row, cx.clock.wall());
+    let terms = shard.view(|kv| dates::new_terms(kv, row, epoch, key_time_ms))?;
+    let epoch = KeyEpoch::Content(epoch);
+    who.may_use(&KeyFacts { chat: *chat, epoch, terms })?;
     let Some((policy_id, margins)) = shard.view(read::current_policy_id)? else {
         return Err(not_done("no policy is set yet"));
     };
@@ -161,7 +199,8 @@ async fn open_next(
         now_ms: cx.clock.wall(),
         deployment: cx.config.deployment,
         chat: *chat,
-        epoch: KeyEpoch::Content(row.next_epoch()),
+        epoch,
+        terms,
         previous: row.last.map(|(_, key)| key),
         expires_ms: deadline.map(Deadline::key_expires_ms),
     };
@@ -349,6 +388,8 @@ fn abandoned(
         format!("the policy requires a write margin of {}", margins.write_margin)
     } else if refused.iter().any(|(_, why)| *why == StoreOutcome::TimerMismatch) {
         "the new key does not fit the chat's timer as custodians know it (check the clocks, or set the timer again)".to_owned()
+    } else if refused.iter().any(|(_, why)| *why == StoreOutcome::TermsMismatch) {
+        "custodians refuse the new key's date (check the clocks)".to_owned()
     } else {
         "too few custodians stored their share of a new epoch's key".to_owned()
     };

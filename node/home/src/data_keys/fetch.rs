@@ -184,7 +184,7 @@ fn classify_failure(policy: &Policy, e: NoQuorum) -> HomeError {
         && !policy.satisfied_by(&allowing)
     {
         let detail = format!("{why} (reported by {})", join_names(who.iter().copied()));
-        return HomeError::Denied { why: *why, detail, epochs: None };
+        return HomeError::Denied { why: *why, detail, date_ms: None };
     }
     usable.retain(|c| !e.lied.contains(c) && !e.unreachable.contains(c));
     exhausted.sort_unstable();
@@ -255,10 +255,10 @@ mod tests {
         };
         let most = [
             grant("ch", GrantRefusal::NotMember),
-            grant("is", GrantRefusal::CeilingSpent),
-            grant("sg", GrantRefusal::CeilingSpent),
+            grant("is", GrantRefusal::DateNotGranted),
+            grant("sg", GrantRefusal::DateNotGranted),
         ];
-        let why = Some(GrantRefusal::CeilingSpent);
+        let why = Some(GrantRefusal::DateNotGranted);
         assert_eq!(denied(failed(&most, &[])), why);
         // Two refuse the grant, and one is away: the grant is not the only obstacle.
         assert_eq!(denied(failed(&most[1..], &["br"])), None);

@@ -22,9 +22,8 @@ use deliver_shares::ShareQueues;
 use fetch::KeyRequest;
 use futures::future::join_all;
 use openings::Openings;
-use quorate_authz::grant::decide_key;
-use quorate_authz::standing::{MemberStanding, Role};
-use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId};
+use quorate_core::types::{ChatId, EpochNo, KeyId};
+use quorate_home::dates::OpenDates;
 use quorate_protocol::peer::{KeyRef, Reason};
 use seal_sessions::SealSessions;
 use std::collections::BTreeMap;
@@ -81,21 +80,16 @@ impl DataKeys {
 
     /// Starts fetching a key in the background if the grant covers it and it is not leased.
     pub fn prefetch(&self, grant: &HeldGrant, key: KeyRef, epoch: EpochNo, reason: Reason) {
-        // The custodians check the real membership.
-        let member = MemberStanding::Member { role: Role::Member, from_epoch: 0 };
-        if decide_key(&grant.parsed, member, &key.chat, KeyEpoch::Content(epoch)).is_err()
-            || self.cx.leases.get(&key).is_some()
+        let claims = grant.parsed.claims();
+        let dates = OpenDates::new(self.cx.clock.wall(), claims.old);
+        // The custodians check the membership.
+        if claims.chats.contains(&key.chat)
+            && self.cx.leases.get(&key).is_none()
+            && let Ok(facts) = self.cx.key_facts(&key.chat, epoch)
+            && dates.closed_ms(&facts.terms).is_none()
         {
-            return;
-        }
-        // If the queue is full, the reader requests the key later.
-        let _ = self.enqueue(key, reason, grant);
-    }
-
-    /// Uses a member's grant for the old keys that a deletion could not get in any other way.
-    pub fn fetch_for_deletions(&self, chat: ChatId, who: &AuthorizedCaller, reason: Reason) {
-        for (epoch, key_id) in self.deleters.take_wanted(chat, who) {
-            self.prefetch(&who.held_grant(), KeyRef { chat, key_id }, epoch, reason);
+            // If the queue is full, the reader requests the key later.
+            let _ = self.enqueue(key, reason, grant);
         }
     }
 
@@ -113,9 +107,8 @@ impl DataKeys {
         reason: Reason,
         who: &AuthorizedCaller,
     ) -> Result<LeasedKey> {
-        who.may(&key.chat, epoch)?;
         match self.cx.leases.get(&key) {
-            Some(lease) => Ok(lease),
+            Some(lease) => who.may_use(&lease.facts, reason).map(|()| lease),
             None => self.exact_key(self.cx.current_key(key.chat, epoch)?, epoch, reason, who).await,
         }
     }
@@ -128,10 +121,10 @@ impl DataKeys {
         reason: Reason,
         who: &AuthorizedCaller,
     ) -> Result<LeasedKey> {
-        who.may(&key.chat, epoch)?;
         if let Some(lease) = self.cx.leases.get(&key) {
-            return Ok(lease);
+            return who.may_use(&lease.facts, reason).map(|()| lease);
         }
+        who.may(&self.cx, &key.chat, epoch)?;
         self.enqueue(key, reason, &who.held_grant())?
             .await
             .map_err(|_| not_done("shutting down"))?

@@ -1,6 +1,7 @@
 //! Reads objects on the shard's leader.
 
 use crate::access::AuthorizedCaller;
+use crate::context::Context;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, not_found};
 use crate::objects::description::{self, Description};
@@ -26,10 +27,10 @@ pub async fn describe(
     row: ObjectRow,
 ) -> Result<Object> {
     let key = description::fetch_key(data_keys, who, of, &row.header, Reason::Read).await?;
-    to_api(of, &row, Some(key))
+    to_api(&data_keys.cx, of, &row, Some(key))
 }
 
-fn to_api(of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -> Result<Object> {
+fn to_api(cx: &Context, of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -> Result<Object> {
     let header = &row.header;
     let about = key.map(|key| Description::open(&key, of, &header.about));
     let about = about.transpose().map_err(|e| damaged(of, &e))?;
@@ -42,6 +43,7 @@ fn to_api(of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -> Result<Objec
         account: header.account.to_string(),
         device: header.device.to_string(),
         epoch: header.epoch,
+        key_ms: cx.key_facts(&of.chat, header.epoch)?.terms.date_ms,
         at_ms: row.at_ms,
         opened,
         name: about.name,
@@ -74,6 +76,7 @@ pub async fn list(
         let of = ObjectRef { chat: *chat, blob: *blob };
         let lease = leases.get(&row.header.key_id);
         to_api(
+            &data_keys.cx,
             &of,
             row,
             lease

@@ -99,7 +99,6 @@ pub async fn begin(
         }
         let (key, lease) =
             create_epoch::writable_key(data_keys, shard, &chat, Writing::New(1), &author).await?;
-        who.may(&chat, shard.epoch_of(&key)?.0)?;
         let blob = BlobId(rand::random());
         let of = ObjectRef { chat, blob };
         let blob_key = BlobKey::generate(&mut system_rng());

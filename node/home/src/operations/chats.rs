@@ -12,23 +12,20 @@ use crate::relay;
 use crate::shard::Shard;
 use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{GrantAction, decide_key};
-use quorate_authz::membership::{ChatAction, ChatKind, ChatPayload};
-use quorate_authz::standing::{MemberStanding, Role};
-use quorate_core::types::{ChatId, EpochNo, KeyEpoch};
+use quorate_authz::grant::GrantAction;
+use quorate_authz::membership::{ChatKind, ChatPayload};
+use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH};
 use quorate_home::command::{ChatStatement, Reply};
 use quorate_home::deletion::pending::next_due_ms;
 use quorate_home::deletion::withheld::deleted_count;
 use quorate_home::read::shown_header;
-use quorate_home::rows::{ChatRow, EpochRow, LeafState};
+use quorate_home::rows::{ChatRow, EpochRow, LeafState, table};
 use quorate_home::{Command, SMALL_RECORD_BYTES_MAX, read};
 use quorate_protocol::api::sync::GENESIS_BYTES_MAX;
 use quorate_protocol::api::{
-    AddChat, Chat, ChatEpoch, ChatEpochs, ChatTip, ChatsQuery, EpochRange, GetChat, GetChatTip,
-    ListEpochs, ResealProfile,
+    AddChat, Chat, ChatEpoch, ChatEpochs, ChatTip, ChatsQuery, GetChat, GetChatTip, ListEpochs,
 };
 use quorate_protocol::code::StatementCode;
-use quorate_protocol::operation::Nothing;
 use quorate_protocol::peer::{ChainId, StatementRefused};
 use serde::{Deserialize, Serialize};
 
@@ -74,49 +71,17 @@ impl LeaderOperation for GetChat {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.reader(self.chat).await?;
-        leader.data_keys.deleters.ask_for_wanted(self.chat, &who)?;
         let mut chat = show(&leader.shard, &self.chat)?;
+        // A restore may have lost the profile, and a pending deletion may hide it.
         if self.query.profile
-            && profile_epoch(&leader.shard, &self.chat)?
-                .is_some_and(|epoch| !who.joined_after(epoch))
+            && !who.joined_after(PROFILE_EPOCH)
+            && leader.shard.view(|kv| shown_header(kv, &self.chat, 0))?.is_some()
         {
             let profile = open_records::message(&leader.data_keys, &who, self.chat, 0).await?;
             chat.profile = Some(profile.content);
         }
         Ok((leader.index, chat))
     }
-}
-
-impl LeaderOperation for ResealProfile {
-    type Reply = Nothing;
-    const WRITES: bool = true;
-    fn shard(&self) -> ShardRef {
-        ShardRef::Chat(self.chat)
-    }
-    async fn run(self, leader: &Leader) -> Outcome<Self> {
-        let (chat, shard) = (self.chat, &leader.shard);
-        let who = leader.writer(chat).await?;
-        let index = shard.read_index().await?;
-        access::require_right(shard, &chat, who.account(), ChatAction::Administer).await?;
-        let last = shard.chat(&chat)?.last.ok_or_else(|| no_chat(&chat))?.0;
-        if profile_epoch(shard, &chat)?.is_none_or(|epoch| epoch == last) {
-            return Ok((index, Nothing));
-        }
-        shard.group.check_space()?;
-        access::require_quota(shard, who.account(), 0)?;
-        let profile = open_records::message(&leader.data_keys, &who, chat, 0).await?;
-        let admin = Author::Person(who);
-        Ok((
-            write_records::reseal_profile(&leader.data_keys, &admin, chat, profile, None).await?,
-            Nothing,
-        ))
-    }
-}
-
-/// Returns `None` if a restore has lost the profile, or a pending deletion hides it.
-fn profile_epoch(shard: &Shard, chat: &ChatId) -> Result<Option<EpochNo>> {
-    let profile = shard.view(|kv| shown_header(kv, chat, 0))?;
-    Ok(profile.map(|row| row.epoch))
 }
 
 impl LeaderOperation for ListEpochs {
@@ -206,7 +171,7 @@ impl LeaderOperation for ListShardChats {
     }
 }
 
-/// Checks that the caller signed the genesis and that its grant covers the first epoch.
+/// Checks that the caller signed the genesis and that its grant names the chat.
 fn check_genesis(
     cx: &Context,
     who: &AuthorizedCaller,
@@ -232,9 +197,7 @@ fn check_genesis(
     if by != (who.account(), *who.grant.device()) {
         return Err(invalid("the genesis and the grant are signed by different devices"));
     }
-    let creator = MemberStanding::Member { role: Role::Creator, from_epoch: 0 };
-    decide_key(&who.grant, creator, id, KeyEpoch::Content(0))
-        .map_err(|why| access::denied_for(why, EpochRange::only(0)))?;
+    access::require_chat(&who.grant, id)?;
     Ok(genesis.kind)
 }
 
@@ -302,8 +265,8 @@ fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
         pending_until_ms,
         ttl_s: row.summary.ttl_s(),
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
-        profile_epoch: profile_epoch(shard, id)?,
-        under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated),
+        under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated)
+            || shard.view(|kv| table::UNDER_REPLICATED.contains(kv, (id, PROFILE_EPOCH)))?,
         genesis: shard.view(|kv| read::genesis(kv, id))?.map(|first| first.payload),
         profile: None,
     })

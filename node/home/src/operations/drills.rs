@@ -56,8 +56,8 @@ impl LeaderOperation for DrillChat {
         let mut found = Vec::new();
         let mut readable = Vec::from_iter(epochs(shard, &chat)?);
         readable.retain(|(epoch, _)| !who.joined_after(*epoch));
-        who.may_all(&chat, readable.iter().map(|(epoch, _)| *epoch))?;
-        for (_, key_id) in readable {
+        for (epoch, key_id) in readable {
+            who.may(&leader.cx, &chat, epoch)?;
             let mut split = KeySplit::load(&leader.cx, KeyRef { chat, key_id })?;
             split.only.clone_from(&only);
             found.push(split);

@@ -12,7 +12,6 @@ use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::ChatRefusal;
 use quorate_core::types::{AccountId, ChatId};
 use quorate_http::home_api::{At, Caller, HomeError};
-use quorate_protocol::peer::Reason;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -116,13 +115,7 @@ impl Leader {
         action: GrantAction,
         chat: ChatId,
     ) -> Result<AuthorizedCaller> {
-        let who = access::admit_despite_takedown(&self.access, &self.caller, action, Some(chat));
-        let reason = if action == GrantAction::Write { Reason::Write } else { Reason::Read };
-        let who = who.await?;
-        if who.grant.allows(GrantAction::Read) {
-            self.data_keys.fetch_for_deletions(chat, &who, reason);
-        }
-        Ok(who)
+        access::admit_despite_takedown(&self.access, &self.caller, action, Some(chat)).await
     }
 }
 

@@ -71,10 +71,10 @@ impl LeaderOperation for ListInvites {
             }
         }
         let invites = rows.into_iter().map(|(key, invite)| {
-            let Invite { from_epoch, expires_ms, uses } = invite.limits;
+            let Invite { from_epoch, history, expires_ms, uses } = invite.limits;
             let (key, issuer) = (key.to_string(), invite.issuer.to_string());
             let device_revoked = revoked.contains(&(invite.issuer, invite.device));
-            ListedInvite { key, issuer, device_revoked, from_epoch, expires_ms, uses }
+            ListedInvite { key, issuer, device_revoked, from_epoch, history, expires_ms, uses }
         });
         Ok((leader.index, Invites { invites: invites.collect() }))
     }

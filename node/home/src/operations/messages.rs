@@ -8,7 +8,6 @@ use quorate_core::types::MessageId;
 use quorate_protocol::api::{
     AppendMessages, Appended, EditMessage, GetMessage, JsonText, ListMessages, RawMessage, Written,
 };
-use quorate_protocol::peer::Reason;
 
 impl LeaderOperation for AppendMessages {
     type Reply = Appended;
@@ -61,8 +60,6 @@ impl LeaderOperation for GetMessage {
         let ahead =
             |grant: &HeldGrant| open_records::prefetch(&leader.data_keys, grant, chat, id, 1);
         let who = access::admit_reader(&leader.access, &leader.caller, chat, ahead).await?;
-        leader.data_keys.fetch_for_deletions(chat, &who, Reason::Read);
-        leader.data_keys.deleters.ask_for_wanted(chat, &who)?;
         Ok((leader.index, open_records::raw_message(&leader.data_keys, &who, chat, id).await?))
     }
 }
@@ -85,9 +82,7 @@ impl LeaderOperation for ListMessages {
             }
         };
         let who = access::admit_reader(&leader.access, &leader.caller, chat, ahead).await?;
-        leader.data_keys.fetch_for_deletions(chat, &who, Reason::Read);
         let keys = &leader.data_keys;
-        keys.deleters.ask_for_wanted(chat, &who)?;
         let page = match self.query.before {
             Some(before) => {
                 Box::pin(open_records::last_page(keys, &who, chat, from..before, limit)).await

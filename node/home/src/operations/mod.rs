@@ -72,7 +72,7 @@ macro_rules! operations {
 
 operations! {
     // Operations of clients.
-    AddChat, GetChat, GetChatTip, ResealProfile, ListMembers, ListInvites, SubmitChatStatement,
+    AddChat, GetChat, GetChatTip, ListMembers, ListInvites, SubmitChatStatement,
     AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
     PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion, DrillChat,
     ListPendingDeletions, CancelDeletion,

@@ -11,7 +11,8 @@ use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, no_chat, not_done, not_found};
 use crate::shard::blocking;
 use quorate_core::crypto::message::{MessageKey, RECORD_OVERHEAD};
-use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId};
+use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId, WallMs};
+use quorate_home::dates::{Direction, PageGaps};
 use quorate_home::deletion::list::{Ciphertext, Opener};
 use quorate_home::deletion::read::{
     LastRecords, end_of_hidden, last_records, page_for, record_for, short_page_for,
@@ -23,6 +24,7 @@ use quorate_http::home_api::HomeError;
 use quorate_platform::panics;
 use quorate_protocol::api::{JsonText, Message, RawMessage};
 use quorate_protocol::peer::{KeyRef, Reason};
+use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -36,7 +38,7 @@ type MissingKeys = BTreeMap<KeyId, EpochNo>;
 type Open<T> = fn(&Context, &LeasedKey, &ChatId, MessageId, RecordRow) -> Result<T>;
 
 /// The most JSON that a page needs for a message, beyond the length of its ciphertext.
-const FIELDS_BYTES_MAX: usize = 320;
+const FIELDS_BYTES_MAX: usize = 352;
 const PAGE_START: &[u8] = br#"{"messages":["#;
 const NOT_AN_OBJECT: &str = "its content is not a JSON object";
 
@@ -45,6 +47,7 @@ pub struct RawPage {
     json: Vec<u8>,
     skipped: u64,
     next: Option<MessageId>,
+    gaps: PageGaps,
 }
 
 impl RawPage {
@@ -55,18 +58,27 @@ impl RawPage {
         }
         self.json.extend_from_slice(messages);
         self.skipped += later.skipped;
+        self.gaps.closed.extend(&later.gaps.closed);
     }
 
     pub fn finish(mut self) -> JsonText {
-        write_number(&mut self.json, r#"],"skipped":"#, Some(self.skipped));
-        write_number(&mut self.json, r#","next":"#, self.next);
+        write_field(&mut self.json, r#"],"skipped":"#, self.skipped);
+        write_field(&mut self.json, r#","next":"#, self.next);
+        write_field(&mut self.json, r#","closed":"#, &self.gaps.closed);
+        write_field(&mut self.json, r#","beyond":"#, self.gaps.beyond);
+        write_field(&mut self.json, r#","next_open":"#, self.gaps.next_open);
         self.json.push(b'}');
         JsonText(self.json)
     }
 }
 
 /// Opens the records that one data key encrypted.
-enum RecordKeys {
+struct RecordKeys {
+    source: KeySource,
+    date_ms: Option<WallMs>,
+}
+
+enum KeySource {
     Own(MessageKey),
     /// A deletion has replaced that key, and its successor has a list of record keys.
     Listed(Opener),
@@ -74,7 +86,9 @@ enum RecordKeys {
 
 impl RecordKeys {
     fn new(cx: &Context, lease: &LeasedKey, key_id: KeyId) -> Self {
-        lease.message_key(key_id).map_or_else(|| Self::Listed(cx.opener(lease)), Self::Own)
+        let listed = || KeySource::Listed(cx.opener(lease));
+        let source = lease.message_key(key_id).map_or_else(listed, KeySource::Own);
+        Self { source, date_ms: lease.facts.terms.date_ms }
     }
 }
 
@@ -125,19 +139,29 @@ pub async fn last_page(
     let walk = move |_: &Turn| {
         let shard = cx.shard(&chat);
         shard.chat(&chat)?;
-        let LastRecords { headers, mut small, end } =
+        let LastRecords { mut headers, mut small, mut end } =
             shard.view(|kv| last_records(kv, &chat, Some(&account), first..before, limit))?;
+        let messages = headers.iter().map(|(id, header)| (*id, header.epoch));
+        let gaps = find_gaps(&cx, &allowed, &chat, messages, Direction::Backwards)?;
+        if let Some(beyond) = gaps.beyond {
+            headers.retain(|(id, _)| *id > beyond.id);
+            small.retain(|(id, _)| *id > beyond.id);
+            end = first;
+        }
         let bytes: usize = small.iter().map(|(_, row)| row.sealed.len()).sum();
         if small.len() < headers.len() || bytes > SMALL_READ_BYTES_MAX {
-            return Ok((Attempt::Large, headers, end));
+            return Ok((Attempt::Large, headers, end, gaps));
         }
         small.reverse();
         let (next, mut keys) = ((end > first).then_some(end), LeasedKeys::new());
         let attempt = open_page(&cx, &allowed, &chat, small, before, next, &mut keys)?;
-        Result::<_>::Ok((attempt, headers, end))
+        Result::<_>::Ok((attempt, headers, end, gaps))
     };
-    let (attempt, mut headers, mut end) = in_turn(data_keys, account, false, walk).await??;
-    if let Attempt::Done(page) = attempt {
+    let (attempt, mut headers, mut end, gaps) = in_turn(data_keys, account, false, walk).await??;
+    let next_open = gaps.next_open.filter(|before| *before > first);
+    let mut gaps = PageGaps { closed: Vec::new(), next_open, ..gaps };
+    if let Attempt::Done(mut page) = attempt {
+        (page.gaps.beyond, page.gaps.next_open) = (gaps.beyond, next_open);
         return Ok(page);
     }
     // The page is large or needs keys from custodians, so it is read again, forwards.
@@ -148,12 +172,10 @@ pub async fn last_page(
     };
     if let Some(count @ 1..) = headers.iter().position(is_too_much) {
         headers.truncate(count);
-        end = headers[count - 1].0;
+        (end, gaps) = (headers[count - 1].0, PageGaps::default());
     }
-    let epochs = headers.iter().map(|(_, header)| header.epoch);
-    who.may_all(&chat, epochs.filter(|epoch| !who.joined_after(*epoch)))?;
-    let mut all =
-        RawPage { json: PAGE_START.to_vec(), skipped: 0, next: (end > ids.start).then_some(end) };
+    let next = (end > first).then_some(end);
+    let mut all = RawPage { json: PAGE_START.to_vec(), skipped: 0, next, gaps };
     // A page ends early at large messages, even at those that the reader has hidden.
     while let Some(&(from, _)) = headers.last() {
         let part = page(data_keys, who, chat, from..ids.end, headers.len()).await?;
@@ -222,7 +244,7 @@ async fn read_one<T: Send + 'static>(
     if let Some(row) = cx.shard(&chat).view(|kv| small_record_for(kv, &chat, &account, id))?
         && let Some(lease) = leased_key(cx, chat, &row)
     {
-        who.may(&chat, row.epoch)?;
+        who.may_use(&lease.facts, Reason::Read)?;
         let message = open(cx, &lease, &chat, id, row)?;
         metrics::counter!("quorate_home_records_read_total").increment(1);
         return Ok(message);
@@ -344,17 +366,33 @@ fn open_page(
     next: Option<MessageId>,
     keys: &mut LeasedKeys,
 ) -> Result<Attempt> {
-    let skipped = records.extract_if(.., |(_, row)| who.joined_after(row.epoch)).count();
     records.retain(|(id, _)| *id < end);
+    let messages = records.iter().map(|(id, row)| (*id, row.epoch));
+    let gaps = find_gaps(cx, who, chat, messages, Direction::Forwards)?;
+    let (end, next) = gaps.beyond.map_or((end, next), |beyond| (beyond.id, None));
+    records.retain(|(id, _)| *id < end && gaps.closed.iter().all(|closed| closed.id != *id));
+    let skipped = records.extract_if(.., |(_, row)| who.joined_after(row.epoch)).count();
     let missing = add_leased(cx, who, chat, &records, keys)?;
     if !missing.is_empty() {
         return Ok(Attempt::Missing(missing));
     }
     let json = open_all(cx, chat, &records, keys)?;
-    Ok(Attempt::Done(RawPage { json, skipped: skipped as u64, next }))
+    Ok(Attempt::Done(RawPage { json, skipped: skipped as u64, next, gaps }))
 }
 
-/// Checks that the grant covers the records, and adds their leased keys. Returns the other keys.
+/// Finds the messages that the reader would get with other dates in its grant.
+fn find_gaps(
+    cx: &Context,
+    who: &AuthorizedCaller,
+    chat: &ChatId,
+    messages: impl Iterator<Item = (MessageId, EpochNo)> + Clone,
+    direction: Direction,
+) -> Result<PageGaps> {
+    let readable = messages.filter(|(_, epoch)| !who.joined_after(*epoch));
+    cx.shard(chat).view(|kv| who.dates.gaps(kv, chat, readable.clone(), direction))
+}
+
+/// Adds the records' leased keys, which the grant must cover. Returns the other keys.
 fn add_leased(
     cx: &Context,
     who: &AuthorizedCaller,
@@ -362,14 +400,16 @@ fn add_leased(
     records: &[(MessageId, RecordRow)],
     keys: &mut LeasedKeys,
 ) -> Result<MissingKeys> {
-    who.may_all(chat, records.iter().map(|(_, row)| row.epoch))?;
     let mut missing = MissingKeys::new();
     for (_, row) in records {
         if keys.contains_key(&row.key_id) || missing.contains_key(&row.key_id) {
             continue;
         }
         match leased_key(cx, *chat, row) {
-            Some(lease) => drop(keys.insert(row.key_id, lease)),
+            Some(lease) => {
+                who.may_use(&lease.facts, Reason::Read)?;
+                keys.insert(row.key_id, lease);
+            }
             None => drop(missing.insert(row.key_id, row.epoch)),
         }
     }
@@ -421,8 +461,19 @@ pub fn open(
     let content =
         serde_json::from_slice(&plain).map_err(|_| corrupt(chat, id, NOT_AN_OBJECT.to_owned()))?;
     let RecordRow { revision, sent_ms, edited_ms, account, device, epoch, .. } = row;
-    let device = device.to_string();
-    Ok(Message { id, revision, sent_ms, edited_ms, account, device, epoch, views: None, content })
+    let (device, key_ms) = (device.to_string(), cx.key_facts(chat, epoch)?.terms.date_ms);
+    Ok(Message {
+        id,
+        revision,
+        sent_ms,
+        edited_ms,
+        account,
+        device,
+        epoch,
+        key_ms,
+        views: None,
+        content,
+    })
 }
 
 fn open_raw(
@@ -448,23 +499,24 @@ fn write_message(
     views: Option<u64>,
     json: &mut Vec<u8>,
 ) -> Result<()> {
-    write_number(json, r#"{"id":"#, Some(id));
-    write_number(json, r#","revision":"#, Some(row.revision.into()));
-    write_number(json, r#","sent_ms":"#, Some(row.sent_ms));
-    write_number(json, r#","edited_ms":"#, row.edited_ms);
+    write_field(json, r#"{"id":"#, id);
+    write_field(json, r#","revision":"#, row.revision);
+    write_field(json, r#","sent_ms":"#, row.sent_ms);
+    write_field(json, r#","edited_ms":"#, row.edited_ms);
     write_id(json, r#","account":"#, row.account);
     write_id(json, r#","device":"#, row.device);
-    write_number(json, r#","epoch":"#, Some(row.epoch.into()));
+    write_field(json, r#","epoch":"#, row.epoch);
+    write_field(json, r#","key_ms":"#, keys.date_ms);
     if views.is_some() {
-        write_number(json, r#","views":"#, views);
+        write_field(json, r#","views":"#, views);
     }
     json.extend_from_slice(br#","content":"#);
     let (start, place) = (json.len(), row.binding(cx.config.deployment, *chat, id));
     json.resize(start + row.sealed.len().saturating_sub(RECORD_OVERHEAD), 0);
     let content = &mut json[start..];
-    let opened = match keys {
-        RecordKeys::Own(key) => key.open_into(&place, &row.sealed, content),
-        RecordKeys::Listed(opener) => {
+    let opened = match &mut keys.source {
+        KeySource::Own(key) => key.open_into(&place, &row.sealed, content),
+        KeySource::Listed(opener) => {
             let key = cx.record_key(opener, Ciphertext::record(id, row))?;
             key.open(&place, &row.sealed).map(|plain| content.copy_from_slice(&plain))
         }
@@ -477,9 +529,9 @@ fn write_message(
     Ok(())
 }
 
-fn write_number(json: &mut Vec<u8>, name: &str, number: Option<u64>) {
+fn write_field(json: &mut Vec<u8>, name: &str, value: impl Serialize) {
     json.extend_from_slice(name.as_bytes());
-    serde_json::to_writer(json, &number).expect("writing a number to memory cannot fail");
+    serde_json::to_writer(json, &value).expect("writing numbers to memory cannot fail");
 }
 
 fn write_id(json: &mut Vec<u8>, name: &str, id: impl Display) {

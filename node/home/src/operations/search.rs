@@ -8,7 +8,7 @@ use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, invalid};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::shard::{Shard, blocking};
-use quorate_authz::grant::{GrantAction, GrantRefusal};
+use quorate_authz::grant::GrantAction;
 use quorate_core::types::kv::{KvError, KvRead, Row};
 use quorate_core::types::{EpochNo, KeyId, MessageId};
 use quorate_home::deletion::Opener;
@@ -157,9 +157,12 @@ impl Walk {
         if self.page.hits.len() >= self.hits_max || epoch.end_ms < self.horizon_ms {
             return Ok(Step::Done);
         }
-        if self.who.may(&epoch.key.chat, epoch.number).is_err() {
-            self.skip(&epoch, ErrorCode::GrantEpoch);
-            return Ok(self.leave(&epoch, None));
+        if let Some(date_ms) = self.who.dates.closed_ms(&epoch.terms) {
+            let (dates, chat) = (self.who.dates, epoch.key.chat);
+            let open = self.shard.view(|kv| dates.epoch_before(kv, &chat, epoch.number))?;
+            self.page.next = open.map(|epoch| SearchCursor { epoch, before: MessageId::MAX });
+            self.page.older_ms = open.is_none().then_some(date_ms);
+            return Ok(Step::Continue);
         }
         let cx = &self.data_keys.cx;
         let Some(mut opener) = cx.leases.get_for_search(&epoch.key).map(|key| cx.opener(&key))
@@ -259,9 +262,6 @@ impl Walk {
             HomeError::Spent { detail, retry_ms, account: false } => {
                 self.page.stopped = stop(ErrorCode::CustodianBudget, detail, Some(retry_ms));
             }
-            HomeError::Denied { why: GrantRefusal::CeilingSpent, detail, .. } => {
-                self.page.stopped = stop(ErrorCode::GrantCeilingSpent, detail, None);
-            }
             HomeError::Denied { .. } => return Err(error.into()),
             HomeError::Quorum { problem, .. } if problem.unreachable.is_empty() => {
                 self.skip(epoch, ErrorCode::QuorumRefused);
@@ -281,11 +281,10 @@ impl Walk {
         let (mut keys, mut last) = (vec![first.key], first.previous());
         for _ in 0..LOOKAHEAD_EPOCHS_MAX {
             let Some(epoch) = self.epoch(last.filter(|_| keys.len() < keys_max))? else { break };
-            if epoch.end_ms < self.horizon_ms {
+            if epoch.end_ms < self.horizon_ms || self.who.dates.closed_ms(&epoch.terms).is_some() {
                 break;
             }
             if epoch.may_match
-                && self.who.may(&epoch.key.chat, epoch.number).is_ok()
                 && !self.failed.contains_key(&epoch.key.key_id)
                 && self.data_keys.cx.leases.get_for_search(&epoch.key).is_none()
             {

@@ -13,11 +13,10 @@ use parking_lot::Mutex;
 use quorate_authz::membership::ChatAction;
 use quorate_core::crypto::message::{self, RecordBinding};
 use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::types::{ChatId, DeploymentId, EpochNo, MessageId};
+use quorate_core::types::{ChatId, DeploymentId, MessageId};
 use quorate_home::apply::{preview, rights};
 use quorate_home::command::{
-    DeletionStep, EditMessage, NewRecord, RecordDeletion, Repeat, Reply, ResealProfile,
-    WriteMessages, WriteResult,
+    DeletionStep, EditMessage, NewRecord, RecordDeletion, Repeat, Reply, WriteMessages, WriteResult,
 };
 use quorate_home::deletion::timers::Writing;
 use quorate_home::read::{shown_header, shown_record};
@@ -211,16 +210,10 @@ async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob])
             continue;
         }
         let count = u32::try_from(fresh.len()).unwrap_or(u32::MAX);
-        let (open, next) = (row.open.as_ref().map(|open| (open.key_id, open.epoch)), row.next);
-        let found = create_epoch::writable_key_from(
-            data_keys,
-            shard,
-            &chat,
-            Some(row),
-            Writing::New(count),
-            &who,
-            None,
-        );
+        let first = row.next;
+        let what = if first == 0 { Writing::PROFILE } else { Writing::New(count) };
+        let found =
+            create_epoch::writable_key_from(data_keys, shard, &chat, Some(row), what, &who, None);
         let (key, lease) = match found.await {
             Ok(found) => found,
             // This finishes at least one job, so the loop ends.
@@ -233,11 +226,7 @@ async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob])
             Err(e) => return Err(e),
         };
         turns += 1;
-        let (epoch, first) = match open {
-            Some((key_id, epoch)) if key_id == key.key_id => (epoch, next),
-            _ => (shard.epoch_of(&key)?.0, shard.chat(&chat)?.next),
-        };
-        if reject_uncovered(&chat, epoch, group) {
+        if reject_uncovered(&lease, group) {
             continue;
         }
         let records = seal_all(cx, key, lease, first, group, &fresh).await?;
@@ -283,10 +272,10 @@ async fn reject_forbidden(shard: &Shard, chat: &ChatId, group: &mut [AppendJob])
 }
 
 /// Fails the jobs whose grant does not cover the epoch. Returns whether there were any.
-fn reject_uncovered(chat: &ChatId, epoch: EpochNo, group: &mut [AppendJob]) -> bool {
+fn reject_uncovered(lease: &LeasedKey, group: &mut [AppendJob]) -> bool {
     let mut any = false;
     for job in group.iter_mut().filter(|j| j.done.is_some()) {
-        if let Err(e) = job.append.who.may(chat, epoch) {
+        if let Err(e) = job.append.who.may_use(&lease.facts) {
             job.finish(Err(e));
             any = true;
         }
@@ -566,35 +555,6 @@ fn edit_refused(chat: &ChatId, id: u64, reply: Reply) -> OperationError {
         Reply::RevisionMismatch { current } => HomeError::RevisionMismatch { current }.into(),
         Reply::NotFound => not_found(format!("message {id} of chat {chat}")),
         other => rejected("edit", other),
-    }
-}
-
-/// Encrypts `profile` under the chat's open epoch, and returns the log index.
-///
-/// With `deletion`, custodians accept a key that does not expire although the chat has a timer.
-pub async fn reseal_profile(
-    data_keys: &Arc<DataKeys>,
-    admin: &Author,
-    chat: ChatId,
-    profile: api::Message,
-    deletion: Option<&quorate_authz::envelope::Envelope>,
-) -> Result<u64> {
-    let cx = &data_keys.cx;
-    let (shard, revision) = (cx.shard(&chat), profile.revision);
-    let content = encode_content(&profile.content)?;
-    let (row, what) = (shard.chat(&chat)?, Writing::Again(0));
-    let exemption = row.summary.timer.and(deletion);
-    let (key, lease) =
-        create_epoch::writable_key_from(data_keys, shard, &chat, Some(row), what, admin, exemption)
-            .await?;
-    let place = binding(cx.config.deployment, key, 0, revision);
-    let sealed = message::seal(&lease.subkeys(), &place, rand::random(), &content);
-    let command = ResealProfile { key, admin: admin.account(), revision, sealed };
-    match shard.propose(Command::ResealProfile(command)).await? {
-        // A concurrent edit moves the profile to the open epoch, too.
-        (index, Reply::Done | Reply::RevisionMismatch { .. }) => Ok(index),
-        (_, Reply::Conflict(_)) => Err(not_done(format!("the epoch of chat {chat} changed"))),
-        (_, other) => Err(rejected("profile", other)),
     }
 }
 

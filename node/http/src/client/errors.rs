@@ -31,12 +31,12 @@ impl From<HomeError> for Failure {
         let detail = error.to_string();
         match error {
             HomeError::NotFound { .. } => problem::NOT_FOUND.because(detail),
-            HomeError::Denied { why, epochs, .. } => {
+            HomeError::Denied { why, date_ms, .. } => {
                 let (kind, code) = classify_grant(why);
                 let next_step = match why {
                     _ if code == ErrorCode::GrantMalformed => GRANT_FORMAT,
-                    _ if epochs.is_some() => {
-                        "sign a grant that names `epochs`, and repeat the request"
+                    GrantRefusal::DateNotGranted => {
+                        "if the user asks for that date, sign a grant whose `old` includes `date_ms`"
                     }
                     GrantRefusal::NotMember => "check the chat's id, or ask an admin to add you",
                     GrantRefusal::EpochBeforeMembership => {
@@ -50,7 +50,7 @@ impl From<HomeError> for Failure {
                     _ => why.text(),
                 };
                 let mut failure = kind.because(detail).code(code).next_step(next_step);
-                failure.problem.epochs = epochs;
+                failure.problem.date_ms = date_ms;
                 failure
             }
             HomeError::GrantSecret => problem::GRANT_SECRET.because(detail),
@@ -105,20 +105,18 @@ fn classify_grant(why: GrantRefusal) -> (ProblemKind, ErrorCode) {
     use GrantRefusal::*;
     match why {
         TooLong | NotCompact | NotBase64url | Header | Critical | Algorithm | Type | Payload
-        | Actions | Chats | Ceiling | Lifetime | SignatureForm => {
+        | Actions | Chats | Old | Lifetime | SignatureForm => {
             (problem::GRANT_INVALID, ErrorCode::GrantMalformed)
         }
         Signature => (problem::GRANT_INVALID, ErrorCode::GrantSignature),
         Secret => (problem::GRANT_SECRET, ErrorCode::GrantSecret),
         NotYetValid => (problem::GRANT_INVALID, ErrorCode::GrantNotYet),
         Expired => (problem::GRANT_INVALID, ErrorCode::GrantExpired),
-        IdReused => (problem::GRANT_INVALID, ErrorCode::GrantIdReused),
-        CeilingSpent => (problem::GRANT_INVALID, ErrorCode::GrantCeilingSpent),
         OtherDeployment => (problem::FORBIDDEN, ErrorCode::GrantOtherDeployment),
         OtherHome => (problem::FORBIDDEN, ErrorCode::GrantOtherHome),
         ActionNotGranted => (problem::FORBIDDEN, ErrorCode::GrantAction),
         ChatNotGranted => (problem::FORBIDDEN, ErrorCode::GrantChat),
-        EpochBeforeRange | EpochAfterRange => (problem::FORBIDDEN, ErrorCode::GrantEpoch),
+        DateNotGranted => (problem::FORBIDDEN, ErrorCode::GrantDate),
         DeviceUnknown
         | DeviceExpired
         | DeviceRevoked

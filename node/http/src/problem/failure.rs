@@ -45,7 +45,7 @@ impl ProblemKind {
             outcome: Outcome::NotDone,
             request: String::new(),
             quorum: None,
-            epochs: None,
+            date_ms: None,
         };
         Failure { problem: Box::new(problem), headers: HeaderMap::new() }
     }

@@ -404,7 +404,7 @@ async fn every_refusal_of_a_grant_has_its_code() {
             _form => (401, "grant_malformed"),
         };
         let detail = why.to_string();
-        let fails = HomeError::Denied { why: *why, detail, epochs: None };
+        let fails = HomeError::Denied { why: *why, detail, date_ms: None };
         *bench.home.fails.lock().unwrap() = Some(fails);
         let reply = bench.call("GET", "/v1/chats", "").await;
         let problem = reply.problem(status, code);

@@ -26,7 +26,7 @@ use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRef
 use quorate_authz::identity::device_id;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::planted::{Fault, planted};
-use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, MessageId};
+use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, MessageId, PROFILE_EPOCH};
 use quorate_protocol::code::StatementCode;
 
 /// A statement that its signer may carry out in the present state.
@@ -212,9 +212,11 @@ pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> Kv
     let last = checked.plan.clears.map(|(until, _)| until.last_epoch).or(last.map(|(n, _)| n));
     let ends_before = last.map_or(0, |epoch| epoch + 1);
     let epochs = match d.what {
-        DeletionScope::Chat => end_chat(cx, &d.chat, Some(id)).map(|()| Vec::new())?,
+        DeletionScope::Chat => {
+            end_chat(cx, &d.chat, Some(id)).map(|()| vec![(PROFILE_EPOCH, ALL_REMOVED)])?
+        }
         DeletionScope::Clear => {
-            Vec::from_iter(remove::clear(cx, &d.chat, id, checked.plan.clears)?)
+            remove::clear(cx, &d.chat, id, checked.plan.clears).map(|()| Vec::new())?
         }
         _ => {
             hide(cx, &checked)?;
@@ -250,7 +252,7 @@ pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> Kv
 /// Stores a deletion that was carried out, and lists it if it has ended epochs.
 fn put_deletion(cx: &mut Context<'_>, mandate: &Mandate, row: &DeletionRow) -> KvResult<()> {
     let (d, id) = (mandate.deletion(), id_of(mandate));
-    if d.what.ends_epochs() && row.ends_before > 0 {
+    if d.what.ends_epochs() && row.all_epochs().next().is_some() {
         table::ENDED_BY.put(
             cx.kv,
             (d.chat, u8::from(d.what == DeletionScope::Chat), d.at_ms),

@@ -12,7 +12,7 @@ use crate::deletion::pending::{
 };
 use crate::deletion::plan::Plan;
 use crate::deletion::read::deletion;
-use crate::deletion::rows::{DeletionRow, PendingRow, Timer};
+use crate::deletion::rows::{ALL_REMOVED, DeletionRow, PendingRow, Timer};
 use crate::deletion::withheld::{EVERYTHING, is_ending};
 use crate::events;
 use crate::marks::mark;
@@ -24,7 +24,7 @@ use quorate_authz::deletion::pending::{Cancellation, PENDING_MS, kept_until_ms};
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatStatement, Member, MembershipDelta};
-use quorate_core::types::{AccountId, ChatId, MessageId, StatementHash};
+use quorate_core::types::{AccountId, ChatId, MessageId, PROFILE_EPOCH, StatementHash};
 use quorate_protocol::code::StatementCode;
 
 /// Members among whom the last one to leave looks for another open account.
@@ -271,6 +271,7 @@ pub(in crate::apply) fn end(
     } else {
         // The chat has ended meanwhile, so this deletion is complete when all its keys are gone.
         recorded.ends_before = read::cleared(cx.kv, &chat)?.map_or(0, |all| all.last_epoch + 1);
+        recorded.epochs.extend(d.covers(PROFILE_EPOCH).then_some((PROFILE_EPOCH, ALL_REMOVED)));
     }
     put_deletion(cx, &mandate, &recorded)?;
     add_lost_epochs(cx, &mandate, &lost)

@@ -15,7 +15,7 @@ use crate::limits::{
 use crate::read;
 use crate::rows::{EpochRow, KvResult, OpenEpoch, missing, table};
 use quorate_core::crypto::message::record_keys::PART_BYTES_MAX;
-use quorate_core::types::{ChatId, EpochNo};
+use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH};
 use quorate_protocol::peer::KeyRef;
 
 /// Statements that are remembered as the causes of one replacement.
@@ -95,6 +95,10 @@ fn put_pending(
 }
 
 pub fn pause(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
+    if let Some((PROFILE_EPOCH, row)) = read::epoch_of(cx.kv, &key)? {
+        let closed = EpochRow { closed_ms: Some(cx.now), ..row };
+        table::EPOCH.put(cx.kv, (key.chat, PROFILE_EPOCH), &closed)?;
+    }
     let open = cx.chat(&key.chat)?.and_then(|chat| chat.open);
     if let Some(open) = open.filter(|open| open.key_id == key.key_id) {
         epochs::close(cx, key)?;
@@ -204,6 +208,9 @@ fn install(
     let EpochRow { key_id, under_replicated, .. } = row;
     if under_replicated {
         epochs::mark_under_replicated(cx, &KeyRef { chat: *id, key_id }, epoch)?;
+    }
+    if epoch == PROFILE_EPOCH {
+        row.closed_ms = None;
     }
     if let Some(mut chat) = cx.chat(id)?.filter(|chat| chat.last.is_some_and(|l| l.0 == epoch)) {
         chat.last = Some((epoch, key_id));

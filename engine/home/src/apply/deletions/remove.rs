@@ -18,7 +18,7 @@ use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, Removal, records,
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::table::{Key, RowFormat, Scan, prefix_end};
-use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId};
+use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId, PROFILE_EPOCH};
 use quorate_protocol::peer::KeyRef;
 
 /// Rows that one command drops.
@@ -85,7 +85,7 @@ pub fn hide_from(
     table::HIDDEN.put(cx.kv, (chat, account, last), &first)
 }
 
-/// Removes everything but the profile. Returns the profile's epoch with its number of removals.
+/// Removes everything but the profile.
 ///
 /// After a pending period, `until` is [`Plan::clears`](crate::deletion::plan::Plan::clears).
 pub fn clear(
@@ -93,29 +93,22 @@ pub fn clear(
     chat: &ChatId,
     cause: DeletionId,
     mut until: Option<(ClearedRow, u64)>,
-) -> KvResult<Option<(EpochNo, u64)>> {
+) -> KvResult<()> {
     if until.is_none() {
         until = close_all(cx, chat)?.map(|all| (all, 0));
     }
-    let Some((cleared, deleted_later)) = until else { return Ok(None) };
+    let Some((cleared, deleted_later)) = until else { return Ok(()) };
     hide_until(cx, chat, cleared, deleted_later)?;
-    let profile = records::record_header(cx.kv, chat, 0)?.map(|row| row.epoch);
-    let profile = profile.filter(|epoch| *epoch <= cleared.last_epoch);
     let messages = Vec::from_iter((cleared.next > 1).then(|| (1, cleared.next - 1)));
     events::record_removal(cx.kv, chat, Removal { messages, ..Removal::default() })?;
     let before = cleared.last_epoch + 1;
-    end_epochs(cx, EndingEpochs { chat: *chat, before, except: profile, cause: Some(cause) })?;
-    let Some(epoch) = profile else { return Ok(None) };
-    admin_list::clear(cx, chat, epoch, Some(cause))?;
-    cx.count_removal(chat, epoch, None)?;
-    let count = (epoch, cx.rekey(chat, epoch)?.removals);
-    rekey::schedule(cx, chat, count, cause, true).map(|()| Some(count))
+    end_epochs(cx, EndingEpochs { chat: *chat, before, cause: Some(cause) })
 }
 
 /// Ends the newest of these epochs, and queues the others behind those of other chats.
 fn end_epochs(cx: &mut Context<'_>, ending: EndingEpochs) -> KvResult<()> {
     let before = ending.before.saturating_sub(ENDED_EPOCHS_MAX);
-    for epoch in (before..ending.before).filter(|epoch| Some(*epoch) != ending.except) {
+    for epoch in before..ending.before {
         rekey::end_epoch(cx, &ending.chat, epoch, ending.cause)?;
     }
     if before == 0 {
@@ -146,8 +139,9 @@ pub fn end_chat(cx: &mut Context<'_>, chat: &ChatId, cause: Option<DeletionId>) 
     table::CHAT.delete(cx.kv, chat)?;
     cx.meta.chats = cx.meta.chats.saturating_sub(1);
     erasure::retire_orphans(cx, chat, None, cause.as_slice())?;
+    rekey::end_epoch(cx, chat, PROFILE_EPOCH, cause)?;
     let before = row.last.map_or(0, |(last, _)| last + 1);
-    end_epochs(cx, EndingEpochs { chat: *chat, before, except: None, cause })
+    end_epochs(cx, EndingEpochs { chat: *chat, before, cause })
 }
 
 /// Drops the first rows of a closed account, and leaves the others to [`drop_garbage`].
@@ -174,6 +168,9 @@ pub(super) fn close_all(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<Option<
     let Some(row) = cx.chat(chat)? else { return Ok(None) };
     if let Some((_, key_id)) = row.last {
         epochs::close(cx, KeyRef { chat: *chat, key_id })?;
+    } else {
+        // The result includes epoch 0, so no later message may get that number.
+        cx.put_chat(chat, &ChatRow { last: Some((0, KeyId([0; 16]))), ..row.clone() })?;
     }
     objects::end_uploads(cx, chat)?;
     let last_epoch = row.last.map_or(0, |(epoch, _)| epoch);

@@ -50,7 +50,7 @@ pub struct Chat {
     pub ttl_s: Option<u32>,
     /// Key epochs opened so far, without that of the profile.
     pub epochs: u32,
-    /// Whether the current epoch has less fault tolerance than the policy's write margin.
+    /// Whether the current key or the profile's has less fault tolerance than the write margin.
     pub under_replicated: bool,
     /// The payload of the chat's genesis. Check that it has this id, and names this home.
     #[serde(default, skip_serializing_if = "Option::is_none")]

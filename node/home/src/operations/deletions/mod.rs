@@ -91,12 +91,6 @@ impl LeaderOperation for SubmitDeletion {
             (_, other) => return Err(rejected("deletion", other)),
         };
         follow_up(&leader.data_keys, &who, &mandate, now, repeated);
-        if mandate.deletion().pending
-            && mandate.deletion().what == DeletionScope::Clear
-            && !repeated
-        {
-            pending::move_profile(leader, &who, &mandate).await;
-        }
         // The deletion is committed, so a failure here must not be reported as "not done".
         let shown = show(&leader.cx, chat, who.account(), mandate.id()).await;
         let shown = shown.map_err(|e| OperationError::Unknown(e.to_string()))?;

@@ -1,10 +1,9 @@
 //! Listing and cancelling pending deletions.
 
 use super::{refused, signer};
-use crate::access::{self, Author, AuthorizedCaller};
+use crate::access;
 use crate::error::{OperationError, invalid, no_chat, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::operations::{open_records, write_records};
 use quorate_authz::deletion::Mandate;
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::envelope::Envelope;
@@ -20,10 +19,6 @@ use quorate_protocol::api::{
     CancelDeletion, CancelledBy, Deletion, ListPendingDeletions, PendingDeletion,
     PendingDeletionList,
 };
-use std::time::Duration;
-
-/// The content is hidden already, so the answer must not wait long for custodians.
-const MOVE_PROFILE_MAX: Duration = Duration::from_secs(4);
 
 impl LeaderOperation for ListPendingDeletions {
     type Reply = PendingDeletionList;
@@ -109,31 +104,5 @@ fn to_api((mandate, row): (Mandate, PendingRow), meta: &Meta) -> PendingDeletion
         signed_ms: d.at_ms,
         until_ms,
         cancelled,
-    }
-}
-
-/// Moves the profile out of the epochs that a pending `clear` is going to end.
-///
-/// A day later the caller's grant has expired. If this fails, the profile's epoch gets a new key
-/// when a member next opens the chat.
-pub(super) async fn move_profile(leader: &Leader, who: &AuthorizedCaller, clear: &Mandate) {
-    let chat = clear.deletion().chat;
-    let work = async {
-        // The new epoch allows another free `clear`, so without these checks that would never end.
-        leader.shard.group.check_space()?;
-        access::require_quota(&leader.shard, who.account(), 0)?;
-        let profile = open_records::message(&leader.data_keys, who, chat, 0).await?;
-        let admin = Author::Person(who.clone());
-        write_records::reseal_profile(
-            &leader.data_keys,
-            &admin,
-            chat,
-            profile,
-            Some(clear.envelope()),
-        )
-        .await
-    };
-    if !matches!(tokio::time::timeout(MOVE_PROFILE_MAX, work).await, Ok(Ok(_))) {
-        tracing::info!(%chat, "the profile stays in an epoch that a pending deletion clears");
     }
 }

@@ -85,7 +85,7 @@ impl LeaderOperation for ListRemovedTexts {
         let after =
             after.ok_or_else(|| invalid("`after` must be the `next` of an earlier page"))?;
         let turn = leader.data_keys.large_reads.turn(who.account()).await;
-        let (found, next) = load(leader, &who, chat, after, self.query.limit.0)?;
+        let (found, page) = load(leader, &who, chat, after, self.query.limit.0)?;
         let admin_keys = fetch_admin_keys(leader, &who, chat, &found).await?;
         let mut opened = Vec::with_capacity(found.len());
         for text in found {
@@ -110,9 +110,7 @@ impl LeaderOperation for ListRemovedTexts {
             let _turn = turn;
             opened.into_iter().map(open).collect::<Result<_>>()
         });
-        let texts = texts.await??;
-        let next = next.map(|(id, revision)| format!("{id}.{revision}"));
-        Ok((leader.index, RemovedTexts { texts, next }))
+        Ok((leader.index, RemovedTexts { texts: texts.await??, ..page }))
     }
 }
 
@@ -121,29 +119,34 @@ fn parse_position(text: &str) -> Option<TextId> {
     id.parse().ok().zip(revision.parse().ok())
 }
 
-/// Reads a page, and leaves out the texts that `who` may not see.
+/// Returns those texts of a page that `who` may see, and the rest of the reply.
 fn load(
     leader: &Leader,
     who: &AuthorizedCaller,
     chat: ChatId,
     mut after: TextId,
     limit: usize,
-) -> Result<(Vec<ListedText>, Option<TextId>)> {
+) -> Result<(Vec<ListedText>, RemovedTexts)> {
     let (mut texts, mut keys, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
-    let mut has_more = true;
+    let (mut has_more, mut older_ms) = (true, None);
     while texts.len() < limit && keys.len() < PAGE_KEYS_MAX && bytes < PAGE_BYTES_MAX {
         let Some(text) = leader.shard.view(|kv| next_text(kv, &chat, after))? else {
             has_more = false;
             break;
         };
         (after, bytes) = ((text.id, text.record.revision), bytes + text.record.sealed.len());
-        if !who.joined_after(text.record.epoch) && leader.cx.clock.wall() < text.removed.until_ms {
+        if who.joined_after(text.record.epoch) || leader.cx.clock.wall() >= text.removed.until_ms {
+            continue;
+        }
+        let closed_ms = who.dates.closed_ms(&leader.cx.key_facts(&chat, text.record.epoch)?.terms);
+        older_ms = closed_ms.max(older_ms);
+        if closed_ms.is_none() {
             keys.insert((text.record.epoch, text.removed.admin_key));
             texts.push(text);
         }
     }
-    who.may_all(&chat, keys.iter().map(|(epoch, _)| *epoch))?;
-    Ok((texts, has_more.then_some(after)))
+    let next = has_more.then(|| format!("{}.{}", after.0, after.1));
+    Ok((texts, RemovedTexts { texts: Vec::new(), next, older_ms }))
 }
 
 /// Admin keys are never leased, so custodians check and log every look at the list.
