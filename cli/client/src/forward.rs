@@ -11,8 +11,7 @@ use crate::objects;
 use quorate_authz::chain::ChainId;
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::content::{self, COMMAND, ContentView, FILES, REPORT, Report};
-use quorate_core::types::{AccountId, BlobId, ChatId};
-use quorate_protocol::api::EpochRange;
+use quorate_core::types::{AccountId, BlobId, ChatId, Dates};
 use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message, NewMessage, Written};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
@@ -49,14 +48,17 @@ pub struct Forwarded {
 /// Copies message `id` of the chat `from`, with its files, to the chat `to`, at any home.
 ///
 /// Repeating the idempotency key `key` continues the uploads, and writes no second copy.
+/// `old` opens dates of `from`, as [`Client::with_old`] does.
 pub async fn forward(
     homes: &Homes,
     from: ChatId,
     id: u64,
+    old: Option<Dates>,
     to: ChatId,
     key: &str,
 ) -> Result<Forwarded, Failure> {
     let (source, target) = (homes.of_chat(from).await?, homes.of_chat(to).await?);
+    let source = source.with_old(&[from], old);
     let message = read(&source, from, id).await?;
     if message.content.keys().all(|key| key.starts_with(content::RESERVED_PREFIX)) {
         let what = format!("message {id} is empty, or only a part of an imported message");
@@ -185,6 +187,9 @@ async fn write(
                     Err(e) => return Err(e),
                 }
             }
+            Err(ClientError::Problem(p)) if p.code == ErrorCode::GrantDate => {
+                "it is older than the dates that you opened"
+            }
             Err(ClientError::Problem(p)) if matches!(p.status, 403 | 404 | 410) => {
                 "it was deleted, or you may not read it"
             }
@@ -219,10 +224,7 @@ async fn dialogue_with_timer(
     let left = dialogues.len() - live.len();
     // A repetition must choose the same one, whatever was written since.
     for chat in live {
-        let found = client
-            .with_key_ceiling(chat, EpochRange::NONE, 1)?
-            .chat(&chat.to_string(), false)
-            .await?;
+        let found = client.chat(&chat.to_string(), false).await?;
         if found.ttl_s.is_some() && found.pending_until_ms.is_none() {
             return Ok(chat);
         }

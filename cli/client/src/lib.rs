@@ -36,6 +36,7 @@
 pub mod accounts;
 pub mod client;
 mod clock;
+mod dates;
 pub mod deployment;
 pub mod directory;
 pub mod encrypted;
@@ -54,12 +55,13 @@ pub use accounts::{Keystore, Signer, now_ms};
 pub use client::{Client, ClientError, ClientOptions, EventStream, NewChat, Replacement};
 pub use client::{Contact, Draft, Inbox, InboxChange, InboxStream, Settings};
 pub use client::{Search, SearchEnd, SearchGap, SearchOptions};
+pub use dates::{dates_between, options_for};
 pub use deployment::Deployment;
 pub use exit::Failure;
 pub use homes::{Homes, Inboxes, MissingHomes};
 pub use quorate_authz::deletion::DeletionScope;
 pub use quorate_authz::membership::{ChatChange, ChatKind};
-pub use quorate_core::types::content;
+pub use quorate_core::types::{Dates, content};
 pub use quorate_deployment::layout;
 pub use quorate_protocol::{api, operation};
 

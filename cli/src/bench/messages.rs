@@ -6,12 +6,11 @@
 use super::{BenchResult, Handled, Load};
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_client::api::{
-    Content, EpochRange, GetMessage, ListMessages, MESSAGES_PER_CALL_MAX, Message, NewMessage,
-    PageQuery,
+    Content, GetMessage, ListMessages, MESSAGES_PER_CALL_MAX, Message, NewMessage, PageQuery,
 };
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::operation::{Access, PageLimit};
-use quorate_client::{Client, ClientError, NewChat, idempotency_key, small_file};
+use quorate_client::{Client, NewChat, idempotency_key, small_file};
 use quorate_core::types::ChatId;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -134,20 +133,12 @@ impl MessageBench {
         Ok(self.client.append_raw(&chat.to_string(), body.into()).await?.messages.len())
     }
 
-    /// Calls `visit` with the number of each chat, after it has signed a grant for its first epoch.
-    ///
-    /// Otherwise the home would first check and cache a grant without epochs for each chat.
+    /// Calls `visit` with the number of each chat.
     async fn visit_chats(
         &self,
-        access: fn(Vec<ChatId>) -> Access,
         visit: impl AsyncFn(usize) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let signer = self.client.signer().ok_or(ClientError::NoKeystore)?;
-        let one = async |n: usize| {
-            let (access, first) = (access(vec![self.chats[n]]), [EpochRange::only(0)]);
-            signer.token_for(&access, Some(&first[..])).map_err(Failure::internal)?;
-            visit(n).await
-        };
+        let one = async |n: usize| visit(n).await;
         let visits = stream::iter(0..self.chats.len()).map(one);
         visits.buffer_unordered(CHATS_AT_ONCE).try_collect().await
     }
@@ -174,7 +165,7 @@ impl MessageBench {
     ) -> Result<BenchResult, Failure> {
         if warm_up_s > 0 {
             let write = async |n: usize| self.append(self.chats[n], n..n + 1).await.map(drop);
-            self.visit_chats(Access::write, write).await?;
+            self.visit_chats(write).await?;
         }
         let load = Load { seconds: warm_up_s, ..self.load };
         let warm_up = super::run("", load, self.clone(), Self::write).await;
@@ -188,7 +179,7 @@ impl MessageBench {
             let message = self.client.call(&GetMessage { chat: self.chats[n], id: 1 }).await?;
             self.check(n, &[message], 1)
         };
-        self.visit_chats(Access::read, check).await?;
+        self.visit_chats(check).await?;
         let load = Load { seconds: warm_up_s, ..self.load };
         let warm_up = super::run("", load, self.clone(), Self::read).await;
         Ok(super::run("warm single reads", self.load, self, Self::read).await.after(warm_up))
@@ -200,7 +191,7 @@ impl MessageBench {
             let page = self.client.call(&self.list(self.chats[n], 1)).await?;
             self.check(n, &page.messages, self.load.batch)
         };
-        self.visit_chats(Access::read, check).await?;
+        self.visit_chats(check).await?;
         let load = Load { seconds: warm_up_s, ..self.load };
         let warm_up = super::run("", load, self.clone(), Self::page).await;
         Ok(super::run("warm page reads", self.load, self, Self::page).await.after(warm_up))
@@ -246,8 +237,7 @@ impl MessageBench {
         let (at, batch) = (self.next_cold.fetch_add(1, Ordering::Relaxed), self.load.batch);
         let granted = Vec::from_iter(self.chats.iter().skip(at - at % batch).take(batch).copied());
         let Some(&chat) = granted.get(at % batch) else { return Ok(None) };
-        let (epochs, access) = (vec![EpochRange::only(0); granted.len()], Access::read(granted));
-        self.client.call_for(&GetMessage { chat, id: 0 }, Some(access), Some(epochs)).await?;
+        self.client.call_under(&GetMessage { chat, id: 0 }, Some(Access::read(granted))).await?;
         Ok(Some(1))
     }
 }

@@ -1,6 +1,10 @@
 //! Arguments that several commands share.
 
+use super::Context;
+use crate::output::moment;
 use quorate_authz::unlock::SlotKind;
+use quorate_client::{Client, Dates, Failure, dates_between};
+use quorate_core::types::ChatId;
 use std::path::PathBuf;
 
 /// A custodian, and the reason for a request to it.
@@ -22,6 +26,32 @@ pub struct Signer {
     /// Sign the statement; without this flag, only show it
     #[arg(long)]
     pub(crate) yes: bool,
+}
+
+/// The old history that the user opens for one command.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct DatesArgs {
+    /// Open the history from this date on to the home, such as 2019-03-01 (UTC) [default: only the last 30 days]
+    #[arg(long, value_name = "DATE", value_parser = moment)]
+    pub(crate) since: Option<u64>,
+    /// Open only the history before this date
+    #[arg(long, value_name = "DATE", value_parser = moment, requires = "since")]
+    pub(crate) until: Option<u64>,
+}
+
+impl DatesArgs {
+    pub(crate) fn old(self) -> Result<Option<Dates>, Failure> {
+        if self.since.zip(self.until).is_some_and(|(since, until)| since >= until) {
+            let next = "give an --until after --since; a date means the start of that day";
+            return Err(Failure::usage("no message can be between --since and --until", next));
+        }
+        Ok(self.since.and_then(|since| dates_between(since, self.until)))
+    }
+
+    /// Returns the client of the chat's home, which opens these dates of it.
+    pub(crate) async fn client(self, chat: ChatId, context: &Context) -> Result<Client, Failure> {
+        Ok(context.client_of(chat).await?.with_old(&[chat], self.old()?))
+    }
 }
 
 /// `NAME=KEY`, or another pair of values that parse.

@@ -9,11 +9,12 @@ use super::records::{Joiner, PART};
 use super::senders::{self, read_profile};
 use super::survey::CHATS;
 use super::value::{JsonWriter, VALUE};
+use super::with_old;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
-use quorate_client::client::{Client, ClientError};
+use quorate_client::client::{Client, ClientError, require_open};
 use quorate_client::exit::{Exit, Failure};
-use quorate_core::types::BlobId;
+use quorate_core::types::{BlobId, Dates};
 use quorate_protocol::api::{Content, Message};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
@@ -41,16 +42,23 @@ pub struct ExportSummary {
 }
 
 /// Writes the JSON of an archive or a chat to `out`. Calls `progress` with numbers of written messages.
+///
+/// It opens all dates of `chat`. The home can forge an archive that lists any chat, so listed chats
+/// open only for the dates in `listed`.
 pub async fn export(
     client: &Client,
     chat: &str,
+    listed: Option<Dates>,
     partial: bool,
     out: &mut dyn Write,
     files: Option<MediaWriter<'_>>,
     progress: &dyn Fn(u64),
 ) -> Result<ExportSummary, Failure> {
     let (json, summary) = Default::default();
-    Exporter { client, out, json, summary, files, progress, nested: true }.run(chat, partial).await
+    let (named, nested) = (chat, true);
+    Exporter { client, named, listed, out, json, summary, files, progress, nested }
+        .run(partial)
+        .await
 }
 
 /// Like [`export`], but writes an archive without its chats: only its contacts and other fields.
@@ -64,11 +72,15 @@ pub async fn export_alone(
     progress: &dyn Fn(u64),
 ) -> Result<ExportSummary, Failure> {
     let ((json, summary), files) = (Default::default(), Some(files));
-    Exporter { client, out, json, summary, files, progress, nested: false }.run(chat, true).await
+    let (named, listed, nested) = (chat, None, false);
+    Exporter { client, named, listed, out, json, summary, files, progress, nested }.run(true).await
 }
 
 struct Exporter<'a> {
     client: &'a Client,
+    /// The chat that the user has named.
+    named: &'a str,
+    listed: Option<Dates>,
     out: &'a mut dyn Write,
     json: JsonWriter,
     summary: ExportSummary,
@@ -97,7 +109,12 @@ fn add_id_and_dates(message: &mut Value, id: u64, sent_ms: u64, edited_ms: Optio
 }
 
 impl Exporter<'_> {
-    async fn run(mut self, chat: &str, partial: bool) -> Result<ExportSummary, Failure> {
+    fn reader(&self, chat: &str) -> Client {
+        with_old(self.client, chat, if chat == self.named { Some(Dates::ALL) } else { self.listed })
+    }
+
+    async fn run(mut self, partial: bool) -> Result<ExportSummary, Failure> {
+        let chat = self.named;
         let profile = match read_profile(self.client, chat).await {
             // A salvage can lose the profile of a chat that still exists.
             Err(e) if e.code == ErrorCode::NotFound => {
@@ -150,8 +167,10 @@ impl Exporter<'_> {
         value: &mut Value,
         ids: Option<Value>,
     ) -> Result<(), Failure> {
-        if let (Some(ids), Some(files)) = (ids, &mut self.files) {
-            self.summary.skipped.extend(files.write(self.client, chat, value, &ids).await?);
+        let Some(ids) = ids else { return Ok(()) };
+        let reader = self.reader(chat);
+        if let Some(files) = &mut self.files {
+            self.summary.skipped.extend(files.write(&reader, chat, value, &ids).await?);
         }
         Ok(())
     }
@@ -178,7 +197,7 @@ impl Exporter<'_> {
         let Some(records) = mark["profile_records"].as_u64() else { return Ok(None) };
         let mut joiner = Joiner::default();
         for id in 1..=records.min(self.client.chat(chat, false).await?.messages) {
-            let record = match self.client.message(chat, id).await {
+            let record = match self.reader(chat).message(chat, id).await {
                 // These records can be deleted like any message.
                 Err(ClientError::Problem(p)) if matches!(p.status, 404 | 410) => break,
                 record => record?,
@@ -201,7 +220,8 @@ impl Exporter<'_> {
         let inline = profile.get("root").and_then(Value::as_object).cloned().unwrap_or_default();
         let used = mark["profile_records"].as_u64().unwrap_or(0);
         let mut lists: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        let mut pages = pages(self.client, id, used.saturating_add(1)).await?;
+        let reader = self.reader(id);
+        let mut pages = pages(&reader, id, used.saturating_add(1)).await?;
         while let Some(page) = self.next_page(&mut pages).await? {
             self.summary.complete |= page.iter().any(|m| m.content.contains_key(COMPLETE));
             for (record, entry) in page.iter().filter_map(|m| Some((m.id, m.content.get(CHAT)?))) {
@@ -294,7 +314,8 @@ impl Exporter<'_> {
         self.json.key("messages").open(b'[');
         // One for each account, so that nobody can add a part to another's message.
         let mut joiners = BTreeMap::<_, Joiner>::new();
-        let mut pages = pages(self.client, chat, from).await?;
+        let reader = self.reader(chat);
+        let mut pages = pages(&reader, chat, from).await?;
         while let Some(page) = self.next_page(&mut pages).await? {
             let before = self.summary.messages;
             for mut m in page {
@@ -369,6 +390,7 @@ async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<Fetche
             }
             page => page?,
         };
+        require_open(&page, to)?;
         // Deleted messages leave gaps, so a page can reach beyond `to`.
         let end = page.next.unwrap_or(u64::MAX);
         let ascending = page.messages.is_sorted_by(|a, b| a.id < b.id);

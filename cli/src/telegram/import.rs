@@ -15,6 +15,7 @@ use super::journal::{self, ChatProgress, ImportJournal, Receipt};
 use super::records::{self, Messages, records};
 use super::survey::{Ending, Item, NAMED_MAX, SourceChat, Survey, Unread};
 use super::value::Notes;
+use super::with_old;
 use crate::progress::Progress;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -22,7 +23,7 @@ use parking_lot::Mutex;
 use quorate_authz::membership::ChatKind;
 use quorate_client::client::{Client, ClientError, NewChat};
 use quorate_client::exit::{Exit, Failure};
-use quorate_core::types::Secret;
+use quorate_core::types::{Dates, Secret};
 use quorate_platform::spawn_blocking;
 use quorate_protocol::api::{Append, Chat, Content, Written};
 use quorate_protocol::code::ErrorCode;
@@ -66,6 +67,8 @@ pub struct ImportPlan {
     pub part: Phase,
     /// Whether to upload the media files next to `file`.
     pub files: bool,
+    /// The dates for reading what earlier runs have stored.
+    pub old: Option<Dates>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -248,7 +251,7 @@ impl Importer {
             (true, Phase::Messages) => MediaMode::Service,
             (true, _) => MediaMode::Upload,
         };
-        let media = MediaUploader::new(client.clone(), secret, &plan.file, mode)?;
+        let media = MediaUploader::new(client.clone(), plan.old, secret, &plan.file, mode)?;
         Ok(Self {
             client,
             media,
@@ -401,8 +404,8 @@ impl Importer {
             found => found?,
         };
         let Some(last) = last else { return Ok(Some(found)) };
-        let is_intact = match self.client.message(chat, last.id).await.map_err(|e| self.stopped(e))
-        {
+        let reader = with_old(&self.client, chat, self.plan.old);
+        let is_intact = match reader.message(chat, last.id).await.map_err(|e| self.stopped(e)) {
             // `count_deleted` reports messages that were deleted.
             Err(e) if is_gone(&e) => last.id <= found.messages,
             message => message?.sent_ms == last.sent_ms,
@@ -476,10 +479,11 @@ impl Importer {
         }
         // The chat was created from a truncated file, so its profile may lack later fields.
         let count = self.client.chat(&chat, false).await.map_err(stopped)?.messages;
+        let client = with_old(&self.client, &chat, self.plan.old);
         let parsed = pieces.iter().map(|piece| serde_json::from_str(piece));
         for (id, content) in (0..=count).zip(std::iter::once(Ok(profile)).chain(parsed)) {
             let mut content = content.map_err(Failure::internal)?;
-            let old = self.client.message(&chat, id).await.map_err(stopped)?;
+            let old = client.message(&chat, id).await.map_err(stopped)?;
             content.extend(old.content.get(FILES).map(|ids| (FILES.to_owned(), ids.clone())));
             if old.content == content {
                 continue;
@@ -490,7 +494,7 @@ impl Importer {
                 return Err(self.not_resumable("import_not_resumable", &what));
             }
             let key = format!("{prefix}-fix-{id}-{}", old.revision);
-            self.client.edit(&chat, id, old.revision, key, content).await.map_err(stopped)?;
+            client.edit(&chat, id, old.revision, key, content).await.map_err(stopped)?;
         }
         Ok(Some((ChatProgress::new(chat), pieces)))
     }

@@ -24,3 +24,11 @@ pub mod scan;
 mod senders;
 pub mod survey;
 pub mod value;
+
+use quorate_client::{Client, Dates};
+use quorate_core::types::ChatId;
+
+/// Like [`Client::with_old`], for an id as text. An invalid one opens nothing.
+fn with_old(client: &Client, chat: &str, old: Option<Dates>) -> Client {
+    client.with_old(chat.parse::<ChatId>().ok().as_slice(), old)
+}

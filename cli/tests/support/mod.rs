@@ -203,7 +203,7 @@ fn device(shared: &Shared, parts: &hyper::http::request::Parts, chat: Option<&st
     // The grant must allow no more than the request needs.
     assert_eq!(grant.allows(GrantAction::Write), action == GrantAction::Write);
     if let Some(chat) = chat {
-        let named: Vec<_> = claims.chats.iter().map(|c| c.chat.to_string()).collect();
+        let named: Vec<_> = claims.chats.iter().map(ToString::to_string).collect();
         assert_eq!(named, [chat], "a grant for the chat of the request alone");
     }
     grant.device().to_string()
@@ -254,7 +254,7 @@ fn problem(
         outcome: Outcome::NotDone,
         request: String::new(),
         quorum: None,
-        epochs: None,
+        date_ms: None,
     })
 }
 
@@ -407,7 +407,6 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         kind: "group".into(),
         public: false,
         epochs: 1,
-        profile_epoch: Some(0),
         under_replicated: false,
         genesis: Some(room.genesis.clone()),
         profile: profile.then(|| room.messages[0].content.clone()),
@@ -425,6 +424,7 @@ fn message(id: u64, account: AccountId, device: &str, content: Content) -> Messa
         account,
         device: device.to_owned(),
         epoch: 0,
+        key_ms: None,
         views: None,
         content,
     }
@@ -554,7 +554,7 @@ fn page(room: &Room, from: u64, limit: u64) -> Page {
     let messages: Vec<_> =
         room.messages.iter().skip(from.max(1) as usize).take(limit as usize).cloned().collect();
     let next = messages.last().map(|m| m.id + 1).filter(|n| *n < room.messages.len() as u64);
-    Page { messages, skipped: 0, next }
+    Page { messages, skipped: 0, next, closed: Vec::new(), beyond: None, next_open: None }
 }
 
 fn status() -> Status {

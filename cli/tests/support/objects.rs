@@ -46,6 +46,7 @@ fn object(id: &str, item: &Item) -> Object {
         account: "a".into(),
         device: "d".into(),
         epoch: 0,
+        key_ms: None,
         at_ms: 1_700_000_000_000,
         opened: true,
         name: item.request.name.clone(),

@@ -1,7 +1,7 @@
 //! A device's key, and everything that it signs: grants, statements, deletions.
 //!
 //! Grants are signed when a call needs one, and reused until they have nearly expired. Each names one action, and
-//! only the chats and epochs that calls needed: a home that is compromised meanwhile gets no more than that.
+//! only the chats and dates of that call: a home that is compromised meanwhile gets no more than that.
 
 use super::card::Tip;
 use crate::clock::Clock;
@@ -13,7 +13,7 @@ use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{
-    AccessToken, ChatRange, Claims, GRANT_LIFE_S_MAX, Grant, GrantRefusal, GrantSecret,
+    AccessToken, Claims, GRANT_LIFE_S_MAX, Grant, GrantRefusal, GrantSecret,
 };
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
@@ -23,11 +23,12 @@ use quorate_core::crypto::blob::BlobKey;
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, EpochNo, GrantId, HomeId, Nonce, PublicKey, Secret,
+    AccountId, ChatId, Dates, DeploymentId, DeviceId, EpochNo, HomeId, Nonce, PublicKey, Round,
+    Secret,
 };
 use quorate_deployment::pki::files;
 use quorate_protocol::api::sync::MARKED_CHATS_MAX;
-use quorate_protocol::api::{DeletionTarget, EpochRange, PendingDeletion};
+use quorate_protocol::api::{DeletionTarget, PendingDeletion};
 use quorate_protocol::operation::Access;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -35,8 +36,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock};
 
-/// Most keys that each custodian releases under one grant.
-const CEILING: u32 = 4_096;
 /// Grants and tokens begin this many seconds in the past, because clocks differ.
 pub(super) const BACKDATE_S: u64 = 60;
 /// How long a grant is valid after it is signed, in seconds, unless the user wants it shorter.
@@ -46,8 +45,6 @@ const RENEW_S: u64 = 120;
 /// Sets of chats whose grants are kept: enough to read and write each chat of a full inbox.
 const ACCESSES_MAX: NonZeroUsize = NonZeroUsize::new(2 * MARKED_CHATS_MAX).expect("not zero");
 const GENESES_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
-/// Grants for different epochs of the same chats that are kept at once.
-const RANGES_MAX: usize = 16;
 /// Keeps a file of geneses well below the limit for small files.
 const GENESES_PER_FILE_MAX: usize = 256;
 /// How long a home remembers idempotency keys, in seconds: seven days.
@@ -63,14 +60,6 @@ pub fn now_ms() -> u64 {
 struct KeptGrant {
     token: AccessToken,
     expires_s: u64,
-    /// One range for each chat.
-    epochs: Vec<EpochRange>,
-}
-
-impl KeptGrant {
-    fn each_range(&self, others: &[EpochRange], test: fn(EpochRange, EpochRange) -> bool) -> bool {
-        self.epochs.iter().zip(others).all(|(own, other)| test(*own, *other))
-    }
 }
 
 /// A device of an account, at one home.
@@ -82,8 +71,7 @@ pub struct Signer {
     home: HomeId,
     life_s: AtomicU64,
     clock: Clock,
-    /// The grant that a call last asked for comes last.
-    grants: Mutex<LruCache<Access, Vec<KeptGrant>>>,
+    grants: Mutex<LruCache<Access, KeptGrant>>,
     /// Signed geneses of chats, by idempotency key.
     geneses: Mutex<LruCache<String, Envelope>>,
     geneses_dir: OnceLock<PathBuf>,
@@ -204,87 +192,34 @@ impl Signer {
         &self.deployment
     }
 
-    /// Returns a grant for all epochs of the chats in `access`. Prefer [`Signer::token_for`].
-    pub fn token(&self, access: &Access) -> Result<AccessToken, GrantRefusal> {
-        self.token_for(access, Some(&vec![EpochRange::ALL; access.chats.len()]))
-    }
-
-    /// Returns a grant for `access` with its secret. `epochs` has one range for each chat.
-    ///
-    /// Without `epochs`, this is the grant that was last asked for, or one that names no epoch. The home
-    /// refuses it if the call needs others, and says which.
+    /// Returns a grant for exactly `access`, with its secret.
     ///
     /// It stays valid for two more minutes, or a quarter of its life. Fails if `access` names too many chats.
-    pub fn token_for(
-        &self,
-        access: &Access,
-        epochs: Option<&[EpochRange]>,
-    ) -> Result<AccessToken, GrantRefusal> {
+    pub fn token(&self, access: &Access) -> Result<AccessToken, GrantRefusal> {
         let renew_s = RENEW_S.min(self.life_s.load(Ordering::Relaxed).div_ceil(4));
         let usable_until_s = self.now_ms() / 1000 + renew_s;
         let mut grants = self.grants.lock();
-        let kept = grants.get_or_insert_mut_ref(access, Vec::new);
-        kept.retain(|grant| usable_until_s < grant.expires_s);
-        if let (None, Some(last)) = (epochs, kept.last()) {
-            return Ok(last.token.clone());
+        if let Some(kept) = grants.get(access).filter(|kept| usable_until_s < kept.expires_s) {
+            return Ok(kept.token.clone());
         }
-        let none = vec![EpochRange::NONE; access.chats.len()];
-        let needed = epochs.unwrap_or(&none);
-        let grant = match kept.iter().rposition(|g| g.each_range(needed, EpochRange::contains)) {
-            Some(found) => kept.remove(found),
-            None => self.sign_beside(kept, access, needed)?,
-        };
-        let token = grant.token.clone();
-        if kept.len() == RANGES_MAX {
-            kept.remove(0);
-        }
-        // A grant without epochs is the worst guess for the next call.
-        kept.insert(if grant.epochs == none { 0 } else { kept.len() }, grant);
+        let claims = self.claims(access);
+        let (expires_s, token) = (claims.expires_s, self.sign_token(claims)?);
+        grants.put(access.clone(), KeptGrant { token: token.clone(), expires_s });
         Ok(token)
     }
 
-    /// Signs a grant for `needed` that replaces the adjacent ones in `kept`.
-    ///
-    /// It expires with the first of them, so it gives the home nothing but `needed`.
-    fn sign_beside(
-        &self,
-        kept: &mut Vec<KeptGrant>,
-        access: &Access,
-        needed: &[EpochRange],
-    ) -> Result<KeptGrant, GrantRefusal> {
-        let (mut epochs, mut first_end_s) = (needed.to_vec(), u64::MAX);
-        for old in kept.extract_if(.., |grant| grant.each_range(needed, EpochRange::touches)) {
-            epochs.iter_mut().zip(old.epochs).for_each(|(new, old)| *new = new.join(old));
-            first_end_s = first_end_s.min(old.expires_s);
-        }
-        let claims = self.claims_for(access, &epochs);
-        let expires_s = claims.expires_s.min(first_end_s);
-        Ok(KeptGrant { token: self.sign_token(Claims { expires_s, ..claims })?, expires_s, epochs })
-    }
-
-    /// Makes the claims of a new grant for all epochs. [`Signer::sign_token`] adds the secret's hash.
+    /// Makes the claims of a new grant. [`Signer::sign_token`] adds the secret's hash.
     pub fn claims(&self, access: &Access) -> Claims {
-        self.claims_for(access, &vec![EpochRange::ALL; access.chats.len()])
-    }
-
-    /// Like [`Signer::claims`], with one range of `epochs` for each chat.
-    pub fn claims_for(&self, access: &Access, epochs: &[EpochRange]) -> Claims {
         let not_before_s = (self.now_ms() / 1000).saturating_sub(BACKDATE_S);
-        let range = |(chat, &EpochRange { from, to }): (&ChatId, &EpochRange)| ChatRange {
-            chat: *chat,
-            from,
-            to: (to < EpochNo::MAX).then_some(to),
-        };
         Claims {
             account: self.account,
             deployment: self.deployment,
             home: self.home.clone(),
             actions: vec![access.action],
-            chats: access.chats.iter().zip(epochs).map(range).collect(),
-            ceiling: CEILING,
+            chats: access.chats.clone(),
+            old: access.old,
             not_before_s,
             expires_s: not_before_s + BACKDATE_S + self.life_s.load(Ordering::Relaxed),
-            id: GrantId(rand::random()),
             secret_hash: Default::default(),
             secret_public: Default::default(),
         }
@@ -301,8 +236,8 @@ impl Signer {
     /// Stops using `token`, because it was refused.
     pub fn forget(&self, token: &str) {
         let mut grants = self.grants.lock();
-        for (_, kept) in grants.iter_mut() {
-            kept.retain(|grant| &**grant.token.expose() != token);
+        for (_, kept) in grants.iter_mut().filter(|(_, kept)| &**kept.token.expose() == token) {
+            kept.expires_s = 0;
         }
     }
 
@@ -432,11 +367,14 @@ impl Signer {
     }
 
     /// Signs what is to be deleted, and that the home may replace the keys of `epochs` for it.
+    ///
+    /// That covers only keys that are recent, or whose date is in `old`.
     pub fn deletion(
         &self,
         chat: ChatId,
         target: &DeletionTarget,
-        epochs: Vec<EpochNo>,
+        epochs: Vec<(EpochNo, Round)>,
+        old: Option<Dates>,
     ) -> Result<Envelope, MandateRefusal> {
         let deletion = Deletion {
             deployment: self.deployment,
@@ -450,6 +388,7 @@ impl Signer {
             pending: target.pending,
             objects: target.objects.clone(),
             epochs,
+            old,
             at_ms: self.clock.deletion_ms(),
             nonce: Nonce(rand::random()),
             retry: false,
@@ -463,7 +402,7 @@ impl Signer {
         original: &Deletion,
         target: &DeletionTarget,
     ) -> Result<Envelope, MandateRefusal> {
-        let again = self.deletion(original.chat, target, original.epochs.clone())?;
+        let again = self.deletion(original.chat, target, original.epochs.clone(), None)?;
         Deletion { retry: true, ..Mandate::read(&again)?.deletion().clone() }.sign(&self.key)
     }
 
@@ -522,7 +461,7 @@ mod tests {
         grant.verify(&public).unwrap();
         let claims = grant.claims();
         assert_eq!((claims.account, claims.home.as_str()), (p.account(), "ae"));
-        assert_eq!((claims.chats.len(), claims.chats[0].to), (1, None));
+        assert_eq!((claims.chats.len(), claims.old), (1, None));
         let now_s = now_ms() / 1000;
         assert!(claims.not_before_s < now_s && claims.expires_s > now_s + 12 * 60);
         assert!(grant.allows(GrantAction::Read) && !grant.allows(GrantAction::Write));
@@ -544,7 +483,8 @@ mod tests {
         let first = p.token(&read).unwrap();
         for n in 1..2 * MARKED_CHATS_MAX {
             let chat = ChatId(*blake3::hash(&n.to_le_bytes()).as_bytes());
-            p.grants.lock().put(Access::write(vec![chat]), Vec::new());
+            let kept = KeptGrant { token: first.clone(), expires_s: 0 };
+            p.grants.lock().put(Access::write(vec![chat]), kept);
         }
         assert_eq!(p.token(&read).unwrap(), first);
     }
@@ -559,7 +499,7 @@ mod tests {
         assert!(claims.expires_s <= now_s + 4 && claims.expires_s + 2 > now_s);
         assert_eq!(claims.expires_s - claims.not_before_s, BACKDATE_S + 4);
         let mut kept = p.grants.lock();
-        kept.get_mut(&read).unwrap()[0].expires_s = now_s + 1;
+        kept.get_mut(&read).unwrap().expires_s = now_s + 1;
         drop(kept);
         assert_ne!(p.token(&read).unwrap(), first);
         let longest = signer().with_grant_life(u64::MAX).token(&read).unwrap();
@@ -568,29 +508,12 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_names_only_needed_epochs_and_is_reused() {
-        let (p, read) = (signer(), Access::read(vec![ChatId([3; 32])]));
-        let sign = |epochs: Option<(u32, u32)>| {
-            let needed = epochs.map(|(from, to)| [EpochRange { from, to }]);
-            let token = p.token_for(&read, needed.as_ref().map(|one| &one[..])).unwrap();
-            Grant::parse(token.grant()).unwrap().claims().clone()
-        };
-        let named = |claims: &Claims| (claims.chats[0].from, claims.chats[0].to);
-        assert_eq!(named(&sign(None)), (u32::MAX, None));
-        let (new, old) = (sign(Some((90, 91))), sign(Some((4, 4))));
-        assert_eq!((named(&new), named(&old)), ((90, Some(91)), (4, Some(4))));
-        assert_eq!(
-            [sign(None).id, sign(Some((91, 91))).id, sign(None).id],
-            [old.id, new.id, new.id]
-        );
-        // Joining adjacent ranges must not extend the time for which the home can use them.
-        p.grants.lock().get_mut(&read).unwrap().last_mut().unwrap().expires_s = new.expires_s - 60;
-        let joined = sign(Some((88, 89)));
-        assert_eq!((named(&joined), joined.expires_s), ((88, Some(91)), new.expires_s - 60));
-        for epoch in (100..200).step_by(2) {
-            sign(Some((epoch, epoch)));
+    fn a_grant_for_old_dates_serves_no_other_call() {
+        let p = signer();
+        for old in [Some(Dates::ALL), None, Some(Dates { from: 5, to: 9 })] {
+            let token = p.token(&Access { old, ..Access::read(vec![ChatId([3; 32])]) }).unwrap();
+            assert_eq!(Grant::parse(token.grant()).unwrap().claims().old, old);
         }
-        assert_eq!(p.grants.lock().get(&read).unwrap().len(), RANGES_MAX);
     }
 
     #[test]

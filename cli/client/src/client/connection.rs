@@ -3,7 +3,6 @@
 use super::transport::{SendError, Stream};
 use super::{BACKOFF_MS_MAX, Client, ClientError, Request, is_token_misdated, retry_after};
 use hyper::Method;
-use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::events::RenewStream;
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::Access;
@@ -53,7 +52,8 @@ pub(super) struct Connection {
 impl Connection {
     pub fn new(client: &Client, access: Access, event_bytes_max: usize) -> Self {
         Self {
-            client: client.clone(),
+            // A stream renews its grant long after the user's action.
+            client: Client { old: None, ..client.clone() },
             is_persistent: true,
             is_impatient: false,
             access,
@@ -151,9 +151,8 @@ impl Connection {
     }
 
     async fn attempt(&self, uri: &str) -> Result<Open, ClientError> {
-        let request =
-            Request::new(Method::GET, uri, Some(self.access.clone())).with_epochs(EpochRange::NONE);
-        let grant = self.client.authorization(&request, None)?.ok_or(ClientError::NoKeystore)?;
+        let request = Request::new(Method::GET, uri, Some(self.access.clone()));
+        let grant = self.client.authorization(&request)?.ok_or(ClientError::NoKeystore)?;
         let (transport, id) = (&self.client.transport, hex::encode(rand::random::<[u8; 16]>()));
         let node = self.node % transport.nodes();
         let request = transport.request(node, &request, &id, Some(&grant));
@@ -199,14 +198,13 @@ impl Connection {
     async fn renew(&mut self) {
         let Some(open) = &mut self.open else { return };
         let Some(stream) = open.name.clone() else { return };
-        let request =
-            Request::new(Method::GET, "", Some(self.access.clone())).with_epochs(EpochRange::NONE);
-        let Ok(Some(fresh)) = self.client.authorization(&request, None) else { return };
+        let request = Request::new(Method::GET, "", Some(self.access.clone()));
+        let Ok(Some(fresh)) = self.client.authorization(&request) else { return };
         if open.grant == fresh {
             return;
         }
         let renew = RenewStream { stream };
-        let renewed = self.client.call_for(&renew, request.access, request.epochs);
+        let renewed = self.client.call_under(&renew, request.access);
         match tokio::time::timeout(RENEWAL_MAX, renewed).await {
             Ok(Ok(_)) => open.grant = fresh,
             // The next check tries again. Without success the stream ends, and another continues.

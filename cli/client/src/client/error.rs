@@ -1,6 +1,7 @@
 //! Errors of calls, and their exit codes.
 
 use super::transport::{CERTIFICATE_REFUSED, SendError};
+use crate::dates::options_for;
 use crate::exit::{Exit, Failure};
 use quorate_core::types::Outcome;
 use quorate_deployment::pki::verify::CLAIMS_LOCKED;
@@ -32,6 +33,14 @@ pub enum ClientError {
     /// The deletion statement would be malformed, or exceed a limit.
     #[error("cannot sign this deletion: {0}")]
     Statement(String),
+    /// The home says that the call needs keys outside the grant's dates. Ask the user.
+    #[error("this needs history from before the last 30 days")]
+    Closed {
+        /// The earliest date that the home named, in Unix milliseconds.
+        first_ms: u64,
+        /// The latest one.
+        last_ms: u64,
+    },
     /// The home refused, with its reasons.
     #[error("{}", .0.detail)]
     Problem(Box<Problem>),
@@ -55,13 +64,23 @@ impl ClientError {
     /// Whether the request took effect.
     pub fn outcome(&self) -> Outcome {
         match self {
-            Self::NotSent { .. } | Self::NoKeystore | Self::Grant(_) | Self::Statement(_) => {
-                Outcome::NotDone
-            }
+            Self::NotSent { .. }
+            | Self::NoKeystore
+            | Self::Grant(_)
+            | Self::Statement(_)
+            | Self::Closed { .. } => Outcome::NotDone,
             Self::Unknown { .. } | Self::TooLarge { .. } | Self::Malformed { .. } => {
                 Outcome::Unknown
             }
             Self::Problem(p) => p.outcome,
+        }
+    }
+
+    /// Fails if the home has named any closed dates.
+    pub(super) fn unless_closed(dates_ms: &[u64]) -> Result<(), Self> {
+        match dates_ms.iter().min().zip(dates_ms.iter().max()) {
+            Some((&first_ms, &last_ms)) => Err(Self::Closed { first_ms, last_ms }),
+            None => Ok(()),
         }
     }
 
@@ -109,6 +128,13 @@ impl From<ClientError> for Failure {
             ClientError::NoKeystore => Self::no_keystore(e),
             ClientError::Grant(_) => Self::usage(e, "ask for fewer chats at once"),
             ClientError::Statement(_) => Self::usage(e, "delete fewer messages at once"),
+            ClientError::Closed { first_ms, last_ms } => {
+                let options = options_for(*first_ms, *last_ms);
+                let next = format!(
+                    "to open it to the home, add `{options}`, or widen your dates that far"
+                );
+                Self::new(Exit::Denied, ErrorCode::GrantDate, &e, next)
+            }
             ClientError::Problem(p) => problem_failure(p),
         }
     }
@@ -118,6 +144,9 @@ fn problem_failure(p: &Problem) -> Failure {
     // These codes end a whole command, which one home among several must not be able to do.
     if matches!(p.code, ErrorCode::File | ErrorCode::Stdout) {
         return Failure::bad_answer(format!("the server sent the code {}: {}", p.code, p.detail));
+    }
+    if let (ErrorCode::GrantDate, Some(ms)) = (&p.code, p.date_ms) {
+        return ClientError::Closed { first_ms: ms, last_ms: ms }.into();
     }
     let lacks_quorum = matches!(
         p.code,

@@ -317,7 +317,7 @@ fn refusal(code: ErrorCode, detail: String, next_step: String) -> ClientError {
         outcome: Outcome::NotDone,
         request: String::new(),
         quorum: None,
-        epochs: None,
+        date_ms: None,
     }))
 }
 
@@ -347,8 +347,7 @@ mod tests {
             first: 0,
             last: 0,
             last_ms: first_byte.into(),
-            last_epoch: 0,
-            profile_epoch: 0,
+            last_key_ms: None,
         }
     }
 

@@ -144,16 +144,18 @@ impl Client {
 
     /// Adds any number of distinct accounts as members, who may read from `from_epoch` on.
     ///
+    /// With `history` they get as much as the signer has, and otherwise a week at most.
     /// It skips members, so repeat it after a failure.
     pub async fn add_members(
         &self,
         chat: ChatId,
         accounts: &[AccountId],
         from_epoch: EpochNo,
+        history: bool,
     ) -> Result<AddedMembers, ClientError> {
         let (mut batches, mut statements) = (MemberBatches::new(accounts), Vec::new());
         while let Some(batch) = batches.pop() {
-            let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch };
+            let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch, history };
             match self.change_chat(chat, &change, None).await {
                 Err(error) if code_of(&error) == Some(&ErrorCode::Blocked) => batches.split(batch),
                 result => statements.push(result?),

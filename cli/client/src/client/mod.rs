@@ -26,7 +26,7 @@ pub use error::ClientError;
 pub use events::EventStream;
 pub use inbox::{Inbox, InboxChange, InboxStream};
 pub use members::{AddedMembers, MemberBatches, Races};
-pub use operations::NewChat;
+pub use operations::{NewChat, require_open};
 pub use search::{Search, SearchEnd, SearchGap, SearchOptions};
 pub use settings::{Contact, Draft, Settings};
 pub use transport::{Identity, SetupError, Transport};
@@ -36,14 +36,14 @@ use crate::accounts::signer::Signer;
 use bytes::Bytes;
 use failover::NodeChoice;
 use hyper::Method;
-use quorate_authz::grant::{Claims, GrantAction};
 use quorate_core::refusal::ServiceRefusal;
-use quorate_core::types::{ChatId, HomeId, Outcome, RequestId};
-use quorate_protocol::api::{EpochRange, Problem};
+use quorate_core::types::{ChatId, Dates, HomeId, Outcome, RequestId};
+use quorate_protocol::api::Problem;
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use quorate_protocol::operation::{Access, Operation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
@@ -54,8 +54,6 @@ use transport::{REPLY_BYTES_MAX, Reply, SendError};
 const BACKOFF_MS_MAX: u64 = 2_000;
 /// First wait before another attempt; it doubles with each round through the nodes.
 const BACKOFF_MS: u64 = 50;
-/// How often the home may ask for further epochs in one request.
-const WIDENINGS_MAX: u32 = 8;
 /// Most chats in a page of a list with profiles: one grant names them all.
 pub const CHATS_PER_PAGE: usize = 48;
 
@@ -100,6 +98,8 @@ pub struct Client {
     memory_left: Option<Arc<AtomicUsize>>,
     /// The home that errors name, if the deployment has several.
     label: Option<HomeId>,
+    /// The arguments of [`Self::with_old`].
+    old: Option<Arc<(BTreeSet<ChatId>, Dates)>>,
 }
 
 struct Request {
@@ -107,8 +107,6 @@ struct Request {
     uri: String,
     /// What a grant must allow; `None`: the operation takes no grant.
     access: Option<Access>,
-    /// The epochs that it needs of each chat in `access`, if they are known.
-    epochs: Option<Vec<EpochRange>>,
     body: Option<Bytes>,
     media_type: &'static str,
     /// The revision that is replaced.
@@ -120,16 +118,7 @@ struct Request {
 impl Request {
     fn new(method: Method, uri: impl Into<String>, access: Option<Access>) -> Self {
         let (uri, media_type) = (uri.into(), "application/json");
-        Self {
-            method,
-            uri,
-            access,
-            epochs: None,
-            body: None,
-            media_type,
-            if_match: None,
-            range: None,
-        }
+        Self { method, uri, access, body: None, media_type, if_match: None, range: None }
     }
 
     fn of<O: Operation>(operation: &O, access: Option<Access>) -> Result<Self, ClientError> {
@@ -139,15 +128,6 @@ impl Request {
             Some(body) => request.with_json(body),
             None => Ok(request),
         }
-    }
-
-    /// Says that it needs the same epochs of all its chats.
-    fn with_epochs(self, epochs: EpochRange) -> Self {
-        Self { epochs: Some(self.for_each_chat(epochs)), ..self }
-    }
-
-    fn for_each_chat(&self, epochs: EpochRange) -> Vec<EpochRange> {
-        vec![epochs; self.access.as_ref().map_or(0, |access| access.chats.len())]
     }
 
     fn with_json(mut self, body: &impl Serialize) -> Result<Self, ClientError> {
@@ -205,6 +185,7 @@ impl Client {
             reply_bytes_max: REPLY_BYTES_MAX,
             memory_left: None,
             label: None,
+            old: None,
         })
     }
 
@@ -291,19 +272,21 @@ impl Client {
         Self { credentials: Credentials::Token(token.into()), ..self.clone() }
     }
 
-    /// The same client with one new grant, which opens at most `ceiling` keys of these `epochs` of `chat`.
+    /// The same client, but its grants and deletions also open these dates of `chats` to the home.
     ///
-    /// It signs no other grant. Use it for a chat that the home has named, and not the user.
-    pub fn with_key_ceiling(
-        &self,
-        chat: ChatId,
-        epochs: EpochRange,
-        ceiling: u32,
-    ) -> Result<Self, ClientError> {
-        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
-        let claims = Claims { ceiling, ..signer.claims_for(&Access::read(vec![chat]), &[epochs]) };
-        let token = signer.sign_token(claims).map_err(|e| ClientError::Grant(e.to_string()))?;
-        Ok(self.with_token(token.expose()))
+    /// Otherwise they open the last 30 days. Pass only chats and dates that the user has chosen,
+    /// never a date from a reply, and drop the result once that action is done.
+    /// [`dates_between`](crate::dates_between) makes the range.
+    #[must_use]
+    pub fn with_old(&self, chats: &[ChatId], old: impl Into<Option<Dates>>) -> Self {
+        let old = old.into().map(|old| Arc::new((BTreeSet::from_iter(chats.iter().copied()), old)));
+        Self { old, ..self.clone() }
+    }
+
+    /// Returns the dates that the user has opened in all of `chats`.
+    fn old_for(&self, chats: &[ChatId]) -> Option<Dates> {
+        let (opened, old) = self.old.as_deref()?;
+        (!chats.is_empty() && chats.iter().all(|chat| opened.contains(chat))).then_some(*old)
     }
 
     /// Calls an operation of [`quorate_protocol::api`], under a grant if it needs one.
@@ -317,19 +300,7 @@ impl Client {
         operation: &O,
         access: Option<Access>,
     ) -> Result<O::Reply, ClientError> {
-        self.call_for(operation, access, None).await
-    }
-
-    /// Like [`Self::call_under`], with the `epochs` that the call needs of each chat in `access`.
-    ///
-    /// That saves the round trip in which the home names them.
-    pub async fn call_for<O: Operation>(
-        &self,
-        operation: &O,
-        access: Option<Access>,
-        epochs: Option<Vec<EpochRange>>,
-    ) -> Result<O::Reply, ClientError> {
-        let request = Request { epochs, ..Request::of(operation, access)? };
+        let request = Request::of(operation, access)?;
         let reply = self.send(&request).await?;
         let json: &[u8] = if O::STATUS == 204 { b"null" } else { &reply };
         decode(&request.uri, json)
@@ -361,22 +332,13 @@ impl Client {
     }
 
     /// Returns the bearer token for a request. Signs a new grant if the last one has nearly expired.
-    ///
-    /// `asked` are the epochs that the home has asked for in this request.
-    fn authorization(
-        &self,
-        request: &Request,
-        asked: Option<EpochRange>,
-    ) -> Result<Option<Arc<str>>, ClientError> {
+    fn authorization(&self, request: &Request) -> Result<Option<Arc<str>>, ClientError> {
         let grant = match (&self.credentials, &request.access) {
             (Credentials::Token(token), _) => Ok(token.clone()),
             (_, None) => return Ok(None),
             (Credentials::None, _) => return Err(ClientError::NoKeystore),
             (Credentials::Signer(s), Some(access)) => {
-                // A search skips the epochs that its grant lacks, instead of asking for them.
-                let all = (access.action == GrantAction::Search).then_some(EpochRange::ALL);
-                let asked = all.or(asked).map(|epochs| request.for_each_chat(epochs));
-                let token = s.token_for(access, asked.as_deref().or(request.epochs.as_deref()));
+                let token = s.token(&Access { old: self.old_for(&access.chats), ..access.clone() });
                 token.map(|token| token.expose().clone()).map_err(|e| e.to_string())
             }
             (Credentials::Service(service), Some(access)) => {
@@ -394,9 +356,8 @@ impl Client {
         let request_id = RequestId(rand::random()).to_string();
         let (mut attempt, mut renewed, mut sent) = (0, false, false);
         let (mut budget_wait_ms, mut last_problem) = (0, None);
-        let (mut asked, mut widenings) = (None, 0);
         loop {
-            let grant = self.authorization(request, asked)?;
+            let grant = self.authorization(request)?;
             let node = self.choice.preferred();
             let http = self.transport.request(node, request, &request_id, grant.as_deref());
             let last = attempt + 1 >= self.options.attempts_max;
@@ -435,14 +396,6 @@ impl Client {
                 }
                 Err(e) => e,
             };
-            if let (Credentials::Signer(_), ClientError::Problem(problem)) =
-                (&self.credentials, &error)
-                && let Some(needed) = problem.epochs.filter(|_| widenings < WIDENINGS_MAX)
-            {
-                asked = Some(needed.join(asked.unwrap_or(needed)));
-                widenings += 1;
-                continue;
-            }
             if !renewed && grant.is_some_and(|grant| self.renew(&grant, &error)) {
                 renewed = true;
                 continue;
@@ -560,8 +513,7 @@ fn retry_after(e: &ClientError) -> Option<u64> {
 
 /// Whether the home may accept a fresh grant where it refused this one.
 fn needs_fresh_grant(e: &ClientError) -> bool {
-    use ErrorCode::{GrantCeilingSpent, GrantIdReused};
-    matches!(e, ClientError::Problem(p) if is_token_misdated(&p.code) || matches!(p.code, GrantCeilingSpent | GrantIdReused))
+    matches!(e, ClientError::Problem(p) if is_token_misdated(&p.code))
 }
 
 fn is_token_misdated(code: &ErrorCode) -> bool {

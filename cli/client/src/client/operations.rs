@@ -6,16 +6,15 @@ use hyper::Method;
 use quorate_authz::membership::ChatKind;
 use quorate_protocol::api::drills::{DrillChat, Drilled, PostDrill};
 use quorate_protocol::api::objects::{
-    BeginUpload, CompleteUpload, GetObject, ListObjects, Object, ObjectList, StartUpload, Upload,
+    BeginUpload, CompleteUpload, GetObject, Object, StartUpload, Upload,
 };
 use quorate_protocol::api::{
     AddChat, Append, AppendMessages, Appended, Availability, Chat, ChatList, ChatQuery, ChatsQuery,
-    Content, CreateChat, EpochRange, GetChat, GetDeployment, GetMessage, GetStatus, ListChats,
-    ListMembers, ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status,
-    Written,
+    Content, CreateChat, GetChat, GetDeployment, GetMessage, GetStatus, ListChats, ListMembers,
+    ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status, Written,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
-use quorate_protocol::operation::{Access, Operation, PAGE_ITEMS_MAX, PageLimit};
+use quorate_protocol::operation::{Access, PAGE_ITEMS_MAX, PageLimit};
 use std::ops::RangeInclusive;
 
 /// A chat that is to be created.
@@ -45,6 +44,12 @@ fn id<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, Cli
     text.parse().map_err(|e| ClientError::malformed("/v1/chats", e))
 }
 
+/// Fails if a page that goes forwards lacks a message up to `last` because of its date.
+pub fn require_open(page: &Page, last: u64) -> Result<(), ClientError> {
+    let closed = page.closed.iter().chain(&page.beyond).filter(|closed| closed.id <= last);
+    ClientError::unless_closed(&Vec::from_iter(closed.map(|closed| closed.date_ms)))
+}
+
 impl Client {
     /// Creates a chat with a genesis signed by this client's device.
     pub async fn create_chat(&self, new: &NewChat) -> Result<Chat, ClientError> {
@@ -57,8 +62,7 @@ impl Client {
                 genesis.map_err(|e| ClientError::NotSent { detail: e.what })?;
             let (idempotency_key, profile) = (key.clone(), new.profile.clone());
             let body = CreateChat { idempotency_key, profile, genesis: (&genesis).into() };
-            let (add, first) = (AddChat { body }, vec![EpochRange::only(0)]);
-            match self.call_for(&add, add.access(), Some(first)).await {
+            match self.call(&AddChat { body }).await {
                 Ok(chat) if chat.id != expected.to_string() => {
                     return Err(ClientError::malformed("/v1/chats", "it names another chat"));
                 }
@@ -95,10 +99,7 @@ impl Client {
         }
         // The home opens only profiles of chats that the grant names, so their ids come first.
         let chats = bare.chats.iter().map(|c| id(&c.id)).collect::<Result<_, _>>()?;
-        let epochs =
-            bare.chats.iter().map(|c| c.profile_epoch.map_or(EpochRange::NONE, EpochRange::only));
-        let (access, epochs) = (Access::read(chats), epochs.collect());
-        checked(self.call_for(&list(true), Some(access), Some(epochs)).await?)
+        checked(self.call_under(&list(true), Some(Access::read(chats))).await?)
     }
 
     /// Gets a chat's metadata, and its profile if asked for.
@@ -174,6 +175,8 @@ impl Client {
     }
 
     /// Passes the messages with these ids to `visit`. Returns how many precede the membership.
+    ///
+    /// Fails with [`ClientError::Closed`] if one is outside the grant's dates.
     pub async fn each_message(
         &self,
         chat: &str,
@@ -184,6 +187,7 @@ impl Client {
         while let Some(from) = next.filter(|from| ids.contains(from)) {
             let limit = (ids.end() - from).min(PAGE_ITEMS_MAX as u64 - 1) + 1;
             let page = self.page(chat, from, limit as usize).await?;
+            require_open(&page, *ids.end())?;
             page.messages.into_iter().filter(|m| ids.contains(&m.id)).try_for_each(&mut visit)?;
             skipped += page.skipped;
             next = page.next.filter(|next| *next > from);
@@ -249,17 +253,6 @@ impl Client {
     /// Gets an object's metadata.
     pub async fn object(&self, chat: &str, object: &str) -> Result<Object, ClientError> {
         self.call(&GetObject { chat: id(chat)?, object: id(object)? }).await
-    }
-
-    /// Lists a chat's objects, one page, with the names that the account may read.
-    pub async fn list_objects(&self, list: &ListObjects) -> Result<ObjectList, ClientError> {
-        let page = self.call(list).await?;
-        if page.objects.iter().all(|object| object.opened) {
-            return Ok(page);
-        }
-        // The home leaves out the names in epochs that the grant lacks.
-        let epochs = EpochRange::spanning(page.objects.iter().map(|object| object.epoch));
-        self.call_for(list, list.access(), epochs.map(|epochs| vec![epochs])).await
     }
 
     /// Downloads an object's bytes from offset `from` up to, but not including, `to`.

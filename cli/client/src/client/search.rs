@@ -14,7 +14,6 @@ use quorate_protocol::api::{
     SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX, SEARCH_KEYS_MAX, SearchCursor, SearchHit, SearchMessages,
     SearchPage, SearchRequest, SearchStop, SkippedEpoch,
 };
-use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::Access;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -55,7 +54,7 @@ impl SearchOptions {
 /// Why a search ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SearchEnd {
-    /// Nothing is left, except the [gaps](Search::gaps).
+    /// Nothing is left, except the [gaps](Search::gaps) and [older dates](Search::older_ms).
     Finished,
     /// It has returned `limit` hits, and there may be more.
     Limit,
@@ -92,6 +91,8 @@ pub struct Search {
 
 impl Client {
     /// Prepares a search of these chats. The home gets a grant for each of them.
+    ///
+    /// It covers the last 30 days, and the dates of [`Self::with_old`].
     pub fn search(&self, chats: &[ChatId], options: SearchOptions) -> Search {
         Search::new(vec![(self.clone(), chats.to_vec())], options)
     }
@@ -199,7 +200,6 @@ impl Search {
             }
             // Under one grant, the home fetches the keys of all these chats together.
             let access = Access::search(group.iter().map(|n| self.state.chats[*n].id).collect());
-            let token = client.signer().and_then(|signer| signer.token(&access).ok());
             let mut calls = Vec::new();
             for &n in group {
                 let operation = self.state.request(n, horizon_ms, &self.filter);
@@ -214,12 +214,7 @@ impl Search {
                 () = tokio::time::sleep(time_left), if has_others => vec![Err(late())],
             };
             let mut is_last = false;
-            for (&n, mut reply) in group.iter().zip(replies) {
-                if let (Ok(page), Some(signer), Some(token)) = (&mut reply, client.signer(), &token)
-                    && page.stopped.take_if(|s| s.code == ErrorCode::GrantCeilingSpent).is_some()
-                {
-                    signer.forget(token.expose());
-                }
+            for (&n, reply) in group.iter().zip(replies) {
                 is_last |= match &reply {
                     Ok(page) => page.stopped.is_some(),
                     Err(e) => !matches!(e, ClientError::Problem(_)),
@@ -249,9 +244,14 @@ impl Search {
 
     /// Everything that was stored after this time has been searched, except the gaps.
     ///
-    /// `None` means all history. An imported message counts as stored at its import.
+    /// `None` means all dates that are open. An imported message counts as stored at its import.
     pub fn reached_ms(&self) -> Option<u64> {
         self.state.chats.iter().filter(|chat| chat.is_open()).map(|chat| chat.reached_ms).max()
+    }
+
+    /// Returns the latest date that was left out because it is not open, as the homes report it.
+    pub fn older_ms(&self) -> Option<u64> {
+        self.state.chats.iter().filter_map(|chat| chat.older_ms).max()
     }
 
     /// Counts the keys that the home has fetched for this search.
@@ -325,6 +325,7 @@ struct ChatProgress {
     home: usize,
     after: Option<SearchCursor>,
     reached_ms: u64,
+    older_ms: Option<u64>,
     /// Hits that were not returned yet, because another chat may have newer ones.
     hits: Vec<SearchHit>,
     skipped: Vec<SkippedEpoch>,
@@ -427,6 +428,7 @@ impl SearchState {
         }
         (chat.after, chat.reached_ms) = (page.next, reached_ms);
         chat.is_finished = page.next.is_none();
+        chat.older_ms = chat.older_ms.max(page.older_ms);
         chat.hits.extend(page.hits);
         chat.skipped.extend(page.skipped);
         let is_behind = !chat.is_finished && horizon_ms.is_some_and(|ms| reached_ms >= ms);
@@ -507,6 +509,7 @@ impl SearchState {
 mod tests {
     use super::*;
     use quorate_core::types::AccountId;
+    use quorate_protocol::code::ErrorCode;
 
     const DAY_MS: u64 = 24 * 60 * 60 * 1000;
     const NOW_MS: u64 = 10_000 * DAY_MS;

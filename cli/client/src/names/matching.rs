@@ -328,8 +328,7 @@ mod tests {
                 first: 0,
                 last: 0,
                 last_ms: 0,
-                last_epoch: 0,
-                profile_epoch: 0,
+                last_key_ms: None,
             };
             self.rows.insert(chat, row);
             self.cache.titles.insert(

@@ -20,7 +20,6 @@ use futures::future::join_all;
 use matching::{KnownNames, LISTED_MAX, as_prefix, is_short_id};
 use quorate_core::types::content::ContentView;
 use quorate_core::types::{AccountId, ChatId, HomeId};
-use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::sync::InboxRow;
 use quorate_protocol::api::{GetMessage, ListMembers, MembersQuery, Message};
 use quorate_protocol::operation::PageLimit;
@@ -28,7 +27,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Most titles that one call fetches: half of an account's release budget.
+/// Most titles that one call fetches: a quarter of an account's release budget.
 const FETCHED_TITLES_MAX: usize = 1_024;
 /// In how many of the latest chats a short id is looked for among the members.
 const SEARCHED_CHATS_MAX: usize = 256;
@@ -36,8 +35,6 @@ const SEARCHED_CHATS_MAX: usize = 256;
 const REQUESTS_AT_ONCE: usize = 24;
 /// Longest wait for each page of the contacts. Cached titles and ids work without them.
 const CONTACTS_WAIT: Duration = Duration::from_secs(10);
-/// The ceiling of a grant for one title. The second key allows for a retry of the home.
-const TITLE_KEYS_MAX: u32 = 2;
 
 /// The titles and contacts of an account, with a cache in its keystore.
 pub struct NameBook {
@@ -211,10 +208,7 @@ impl NameBook {
                 continue;
             }
             let client = &self.homes.at(home)?;
-            let fetch = |chat: ChatId| {
-                let epoch = rows[&chat].profile_epoch;
-                async move { (chat, read_profile(client, chat, epoch).await) }
-            };
+            let fetch = |chat: ChatId| async move { (chat, read_profile(client, chat).await) };
             let fetches = join_all(Vec::from_iter(batch.iter().copied().map(fetch)));
             let fetched = self.homes.unless_down(home, async { Ok::<_, Failure>(fetches.await) });
             let profiles = match fetched.await {
@@ -362,12 +356,7 @@ impl NameBook {
         };
         let after = format!("{prefix:0<64}").parse().ok();
         let query = MembersQuery { after, limit: PageLimit(LISTED_MAX) };
-        let members = match client
-            .with_small_replies()
-            .with_key_ceiling(chat, EpochRange::NONE, 1)?
-            .call(&ListMembers { chat, query })
-            .await
-        {
+        let members = match client.with_small_replies().call(&ListMembers { chat, query }).await {
             Err(e) if is_refusal(&e) => Vec::new(),
             page => page?.members,
         };
@@ -376,17 +365,8 @@ impl NameBook {
     }
 }
 
-/// The home can claim that any title has changed, so it must get no grant for a whole history.
-async fn read_profile(client: &Client, chat: ChatId, epoch: u32) -> Result<Message, ClientError> {
-    let read = |epoch| async move {
-        let narrow = client.with_key_ceiling(chat, EpochRange::only(epoch), TITLE_KEYS_MAX)?;
-        narrow.with_small_replies().call(&GetMessage { chat, id: 0 }).await
-    };
-    match read(epoch).await {
-        // The profile has moved since the inbox was read.
-        Err(ClientError::Problem(p)) if let Some(needed) = p.epochs => read(needed.to).await,
-        result => result,
-    }
+async fn read_profile(client: &Client, chat: ChatId) -> Result<Message, ClientError> {
+    client.with_small_replies().call(&GetMessage { chat, id: 0 }).await
 }
 
 /// Whether the home says that this is gone, taken down, or not for this account.

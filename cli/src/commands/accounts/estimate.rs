@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 const PAGE: usize = 200;
 /// The requests for a chat's version, members, deletions and counts, which need no key.
 const KEYLESS_REQUESTS_PER_CHAT: u32 = 4;
-/// The requests for its profile, first messages and objects, and one to learn the profile's epoch.
-const OTHER_REQUESTS_PER_CHAT: u32 = 4;
+/// The requests for its profile, first messages and objects.
+const OTHER_REQUESTS_PER_CHAT: u32 = 3;
 const SAMPLE_CHATS_MAX: usize = 128;
 const SAMPLE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Keys for what the device reads beside the export, on top of a quarter for repeated requests.
@@ -35,7 +35,7 @@ const LIMITS: HomeLimits = HomeLimits { time: Duration::from_secs(180), megabyte
 struct Estimate {
     chats: u64,
     messages: u64,
-    /// One for each epoch. Leased keys and deleted epochs make the real number smaller.
+    /// One for each epoch and profile. Leased keys and deleted epochs make the real number smaller.
     keys: u64,
     /// The time for requests, key releases and the chats' folders, without that for media files.
     transfer_s: u64,
@@ -67,7 +67,7 @@ impl Workload {
             let page = collector.list_chats(after.as_deref(), PAGE, false).await?;
             for chat in &page.chats {
                 this.chats += 1;
-                this.keys += u64::from(chat.epochs);
+                this.keys += u64::from(chat.epochs) + 1;
                 this.messages =
                     this.messages.saturating_add(chat.messages.saturating_sub(chat.deleted));
                 // Ids are hashes, so the first chats are a random sample.

@@ -20,7 +20,7 @@ use quorate_client::accounts::now_ms;
 use quorate_client::directory::{Directory, PartialFile, safe_name};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::{Answers, HomeLimits, unlisted_home};
-use quorate_client::{Client, ClientError, MissingHomes, objects};
+use quorate_client::{Client, ClientError, Dates, MissingHomes, objects};
 use quorate_core::crypto::labels::SIGN_EXPORT;
 use quorate_core::types::{AccountId, BlobId, ChatId, DeploymentId, HomeId, PublicKey};
 use quorate_deployment::pki::files::make_dir;
@@ -524,7 +524,8 @@ async fn write_chat(
     partial.finish_unsynced(name).map_err(|e| partial.unwritable(&e))?;
     done.skipped.extend(summary.skipped.iter().map(ToString::to_string));
     let dir = Directory::containing(&messages)?.0;
-    write_objects(client, id, &summary.objects, &dir, &mut done.skipped).await
+    let client = client.with_old(&[id], Dates::ALL);
+    write_objects(&client, id, &summary.objects, &dir, &mut done.skipped).await
 }
 
 /// Downloads the objects that no message refers to.
@@ -538,7 +539,7 @@ async fn write_objects(
     let mut after = None;
     loop {
         let query = ObjectsQuery { after, ..ObjectsQuery::default() };
-        let page = client.list_objects(&ListObjects { chat, query }).await?;
+        let page = client.call(&ListObjects { chat, query }).await?;
         for object in &page.objects {
             let id = object.id.parse().map_err(Failure::bad_answer)?;
             let path =

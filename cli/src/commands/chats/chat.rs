@@ -19,7 +19,6 @@ use quorate_client::names::{NameBook, clean};
 use quorate_core::types::content::{ContentView, TITLE};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_platform::join_few;
-use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::{Chat, ChatList, Content};
 use serde_json::json;
 
@@ -125,10 +124,9 @@ async fn find_dialogue(
     let mut book = NameBook::open(&context.homes()?).await?;
     for id in book.untitled_dialogues(with).await? {
         let client = context.client_of(id).await?;
-        let narrow = client.with_key_ceiling(id, EpochRange::NONE, 1)?;
-        let chat = narrow.chat(&id.to_string(), false).await?;
+        let chat = client.chat(&id.to_string(), false).await?;
         if chat.pending_until_ms.is_none() {
-            narrow.mark_read(id, 0).await?;
+            client.mark_read(id, 0).await?;
             client.use_home();
             return at_home(Chat { id: id.to_string(), ..chat }, &client).map(Some);
         }

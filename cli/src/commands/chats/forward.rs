@@ -3,6 +3,7 @@
 use super::chat::with_key;
 use crate::commands::Context;
 use crate::commands::accounts::session::unverified;
+use crate::commands::args::DatesArgs;
 use crate::commands::names::{AccountArg, ChatArg};
 use crate::output::list;
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -18,6 +19,8 @@ pub struct Original {
     /// Idempotency key: the command with the same key is done only once
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
+    #[command(flatten)]
+    dates: DatesArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -41,15 +44,15 @@ pub struct ReportArgs {
 }
 
 pub(super) async fn run(args: ForwardArgs, context: &Context) -> CommandResult {
-    let Original { chat, id, key } = args.original;
+    let Original { chat, id, key, dates } = args.original;
     let (from, to) = (context.chat(&chat).await?, context.chat_to_send(&args.to).await?);
     let key = key.unwrap_or_else(idempotency_key);
-    let copy = forward::forward(&context.homes()?, from, id, to, &key).await;
+    let copy = forward::forward(&context.homes()?, from, id, dates.old()?, to, &key).await;
     show(&format!("Forwarded message {id}"), &copy.map_err(|e| with_key(e, &key))?, context)
 }
 
 pub(super) async fn report(args: ReportArgs, context: &Context) -> CommandResult {
-    let Original { chat, id, key } = args.original;
+    let Original { chat, id, key, dates } = args.original;
     let deployment = context.deployment()?;
     let moderators = match &args.to {
         Some(given) => context.account(given).await?,
@@ -59,7 +62,8 @@ pub(super) async fn report(args: ReportArgs, context: &Context) -> CommandResult
     };
     let trusted = context.trusted(Some(&deployment))?;
     let trusted = trusted.ok_or_else(|| unverified("the timer of a report"))?;
-    let (chat, client) = context.chat_at_home(&chat).await?;
+    let chat = context.chat(&chat).await?;
+    let client = dates.client(chat, context).await?;
     let key = key.unwrap_or_else(idempotency_key);
     let copy = forward::report(&client, &trusted, (chat, id), moderators, &args.reason, &key).await;
     show(&format!("Reported message {id}"), &copy.map_err(|e| with_key(e, &key))?, context)

@@ -1,6 +1,7 @@
 //! `quorate message history`: pages of messages, forwards and backwards.
 
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};

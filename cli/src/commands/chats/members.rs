@@ -26,7 +26,7 @@ use quorate_deployment::pki::files;
 use quorate_protocol::api::sync::DeleteMark;
 use quorate_protocol::api::timers::GetChatTimer;
 use quorate_protocol::api::{
-    GetChatTip, ListInvites, Members, PostStatement, ResealProfile, SubmitChatStatement, TipQuery,
+    GetChatTip, ListInvites, Members, PostStatement, SubmitChatStatement, TipQuery,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::{Value, json};
@@ -63,9 +63,8 @@ pub enum MembersCommand {
         /// Make them an admin
         #[arg(long)]
         admin: bool,
-        /// First key epoch that they may read; 0 is the beginning [default: the present one, with up to a week of earlier messages]
-        #[arg(long, value_name = "EPOCH")]
-        from_epoch: Option<EpochNo>,
+        #[command(flatten)]
+        reads: NewMemberArgs,
     },
     /// Add all accounts in a file as members; needs the creator or an admin
     AddMany {
@@ -73,9 +72,8 @@ pub enum MembersCommand {
         chat: ChatArg,
         /// File with one account id on each line, or - for standard input
         file: PathBuf,
-        /// First key epoch that they may read; 0 is the beginning [default: the present one, with up to a week of earlier messages]
-        #[arg(long, value_name = "EPOCH")]
-        from_epoch: Option<EpochNo>,
+        #[command(flatten)]
+        reads: NewMemberArgs,
     },
     /// Remove an account from a chat, and end the invites that it created or joined with
     Remove(Member),
@@ -102,11 +100,10 @@ pub enum MembersCommand {
         /// Days until it expires, at most 90
         #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u64).range(1..=90))]
         days: u64,
-        /// First key epoch that they may read; 0 is the beginning [default: the present one, with up to a week of earlier messages]
-        #[arg(long, value_name = "EPOCH")]
-        from_epoch: Option<EpochNo>,
+        #[command(flatten)]
+        reads: NewMemberArgs,
         /// Revoke the invite with this key instead
-        #[arg(long, value_name = "KEY", conflicts_with_all = ["uses", "days", "from_epoch"])]
+        #[arg(long, value_name = "KEY", conflicts_with_all = ["uses", "days", "history", "from_epoch"])]
         revoke: Option<PublicKey>,
     },
     /// List a chat's invites; needs the creator or an admin
@@ -139,6 +136,16 @@ pub enum MembersCommand {
         /// The link, or the chat
         link: String,
     },
+}
+
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct NewMemberArgs {
+    /// Let them read the history, too [default: a week of earlier messages at most]
+    #[arg(long)]
+    history: bool,
+    /// Let them read no key epoch before this one [default: the present one; with --history, 0]
+    #[arg(long, value_name = "EPOCH")]
+    from_epoch: Option<EpochNo>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -195,17 +202,15 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             let header = ["account", "role", "reads from epoch", "contact"];
             return context.done(&all, || table(header, rows) + &more(all.next.as_deref()));
         }
-        M::Add { member, admin, from_epoch } => {
+        M::Add { member, admin, reads } => {
             let account = context.account(&member.account).await?;
-            let from_epoch = session.first_epoch(chat, from_epoch).await?;
+            let from_epoch = session.first_epoch(chat, reads).await?;
             let role = if admin { Role::Admin } else { Role::Member };
-            let change = ChatChange::Add { account, role, from_epoch };
+            let change = ChatChange::Add { account, role, from_epoch, history: reads.history };
             (change, format!("Added {} to the chat", member.account))
         }
-        M::AddMany { file, from_epoch, .. } => {
-            let accounts = read_accounts(&file)?;
-            let from_epoch = session.first_epoch(chat, from_epoch).await?;
-            return session.add_many(chat, &accounts, from_epoch).await;
+        M::AddMany { file, reads, .. } => {
+            return session.add_many(chat, &read_accounts(&file)?, reads).await;
         }
         M::AllowSubscribers { .. } => (
             ChatChange::AllowSubscribers,
@@ -245,11 +250,12 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
         M::Invite { revoke: Some(key), .. } => {
             (ChatChange::RevokeInvite { key }, "Revoked the invite".into())
         }
-        M::Invite { uses, days, from_epoch, revoke: None, .. } => {
-            let from_epoch = session.first_epoch(chat, from_epoch).await?;
+        M::Invite { uses, days, reads, revoke: None, .. } => {
+            let from_epoch = session.first_epoch(chat, reads).await?;
             let now_ms = session.client.signer().map_or_else(now_ms, |signer| signer.now_ms());
             let expires_ms = now_ms + (days * 24 * 60 * 60 * 1000).min(INVITE_LIFE_MS_MAX);
-            return session.invite(chat, Invite { from_epoch, expires_ms, uses }).await;
+            let invite = Invite { from_epoch, history: reads.history, expires_ms, uses };
+            return session.invite(chat, invite).await;
         }
         M::Invites { .. } => return session.list_invites(chat).await,
         M::MakePrivate { .. } => {
@@ -348,7 +354,7 @@ pub(super) async fn add_bot(
     context: &Context,
 ) -> CommandResult {
     let session = MemberEditor::new(context.client_of(chat).await?, context)?;
-    let from_epoch = session.first_epoch(chat, None).await?;
+    let from_epoch = session.first_epoch(chat, NewMemberArgs::default()).await?;
     session.change(chat, &ChatChange::AddBot { account, from_epoch }, None, text, json!({})).await
 }
 
@@ -388,9 +394,9 @@ impl<'a> MemberEditor<'a> {
         })
     }
 
-    /// Returns a new member's first epoch: the given one, or the chat's present one.
-    async fn first_epoch(&self, chat: ChatId, given: Option<EpochNo>) -> Result<EpochNo, Failure> {
-        match given {
+    /// Returns a new member's first epoch. Without `history`, custodians limit a false one.
+    async fn first_epoch(&self, chat: ChatId, reads: NewMemberArgs) -> Result<EpochNo, Failure> {
+        match reads.from_epoch.or(reads.history.then_some(0)) {
             Some(epoch) => Ok(epoch),
             None => Ok(self.client.chat(&chat.to_string(), false).await?.epochs.saturating_sub(1)),
         }
@@ -449,15 +455,6 @@ impl<'a> MemberEditor<'a> {
             self.warn_of_bans(chat, &[*account]).await;
         }
         match change {
-            ChatChange::Add { from_epoch: 1.., .. }
-            | ChatChange::AddMany { from_epoch: 1.., .. }
-            | ChatChange::Invite { invite: Invite { from_epoch: 1.., .. }, .. } => {
-                if let Err(e) = self.client.call(&ResealProfile { chat }).await {
-                    remark(format!(
-                        "New members may not see the chat's title until an admin edits it: {e}"
-                    ));
-                }
-            }
             ChatChange::Leave => forget_title(&self.client, chat),
             ChatChange::Remove { .. } => {
                 let shown = self.client.chat(&chat.to_string(), false).await;
@@ -553,13 +550,14 @@ impl<'a> MemberEditor<'a> {
         &self,
         chat: ChatId,
         accounts: &[AccountId],
-        from_epoch: EpochNo,
+        reads: NewMemberArgs,
     ) -> CommandResult {
+        let (from_epoch, history) = (self.first_epoch(chat, reads).await?, reads.history);
         let (total, mut batches) = (accounts.len(), MemberBatches::new(accounts));
         let progress = Progress::of("adding", "accounts", total as u64, total <= ADD_MANY_MAX);
         let (mut done, mut last) = (0, None);
         while let Some(batch) = batches.pop() {
-            let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch };
+            let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch, history };
             match self.confirm(chat, &change, None).await {
                 Ok(confirmed) => {
                     (done, last) = (done + batch.len(), Some((change, confirmed)));
@@ -648,14 +646,19 @@ impl<'a> MemberEditor<'a> {
 /// Returns a line about the earlier messages that a change lets new members read.
 fn readable_history(change: &ChatChange) -> String {
     match change {
-        ChatChange::Add { from_epoch, .. }
-        | ChatChange::AddMany { from_epoch, .. }
-        | ChatChange::Invite { invite: Invite { from_epoch, .. }, .. } => match *from_epoch {
-            0 => "\nThey can read all earlier messages.".into(),
-            epoch => format!(
-                "\nThey can read earlier messages from the start of epoch {epoch}. An epoch spans up to a week."
-            ),
-        },
+        ChatChange::Add { from_epoch, history, .. }
+        | ChatChange::AddMany { from_epoch, history, .. }
+        | ChatChange::Invite { invite: Invite { from_epoch, history, .. }, .. } => {
+            match *from_epoch {
+                _ if !history => {
+                    "\nThey can read up to a week of earlier messages; --history gives more.".into()
+                }
+                0 => "\nThey can read all earlier messages that you can.".into(),
+                epoch => {
+                    format!("\nThey can read earlier messages from the start of epoch {epoch}.")
+                }
+            }
+        }
         _ => String::new(),
     }
 }

@@ -8,6 +8,7 @@ use super::forward::{self, ForwardArgs, ReportArgs};
 use super::history::{self, HistoryArgs};
 use super::watch::watch;
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::commands::names::{ChatArg, forget_title, remember_profile};
 use crate::commands::transfer::object;
 use crate::output::{remark, time};
@@ -69,6 +70,8 @@ pub enum MessageCommand {
         revision: Option<u32>,
         #[command(flatten)]
         former: DeleteArgs,
+        #[command(flatten)]
+        dates: DatesArgs,
     },
     /// Send a copy of a message and its files to another chat
     Forward(ForwardArgs),
@@ -92,6 +95,8 @@ pub enum MessageCommand {
         chat: ChatArg,
         /// The message; 0 is the chat's profile
         id: u64,
+        #[command(flatten)]
+        dates: DatesArgs,
     },
 }
 
@@ -101,16 +106,18 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
             let chat = context.chat_to_send(&chat).await?;
             send(chat, body, reply_to, file, context).await
         }
-        MessageCommand::Edit { chat, id, body, revision, former } => {
-            edit(context.chat_to_delete(&chat).await?, id, body, revision, former, context).await
+        MessageCommand::Edit { chat, id, body, revision, former, dates } => {
+            let chat = context.chat_to_delete(&chat).await?;
+            edit(chat, id, body, revision, former, dates, context).await
         }
         MessageCommand::History(args) => history::run(args, context).await,
         MessageCommand::Watch { chat } => watch(context.chat(&chat).await?, context).await,
         MessageCommand::Forward(args) => forward::run(args, context).await,
         MessageCommand::Report(args) => forward::report(args, context).await,
         MessageCommand::Delete(args) => messages::run(args, context).await,
-        MessageCommand::Get { chat, id } => {
-            let (chat, client) = context.chat_at_home(&chat).await?;
+        MessageCommand::Get { chat, id, dates } => {
+            let chat = context.chat(&chat).await?;
+            let client = dates.client(chat, context).await?;
             let message = match client.message(&chat.to_string(), id).await {
                 Ok(message) => message,
                 Err(e) => return Err(explain_missing(e.into(), &client, chat, id).await),
@@ -170,9 +177,10 @@ async fn edit(
     body: Body,
     revision: Option<u32>,
     former: DeleteArgs,
+    dates: DatesArgs,
     context: &Context,
 ) -> CommandResult {
-    let client = context.client_of(chat).await?;
+    let client = dates.client(chat, context).await?;
     let (mut message, at) = match (&body.content, revision) {
         (Some(given), Some(revision)) => (content(given)?, revision),
         (given, revision) => {

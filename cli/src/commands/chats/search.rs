@@ -1,13 +1,16 @@
 //! `quorate search`: find messages by their words.
 
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::commands::homes::names_of;
 use crate::commands::names::{AccountArg, ChatArg, Names};
 use crate::output::{list, moment, plain, remark, time, until_reader_leaves};
 use futures::StreamExt;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::SearchScope;
-use quorate_client::{Client, ClientError, Inboxes, Search, SearchEnd, SearchGap, SearchOptions};
+use quorate_client::{
+    Client, ClientError, Inboxes, Search, SearchEnd, SearchGap, SearchOptions, dates_between,
+};
 use quorate_core::types::content::SearchFields;
 use quorate_core::types::{AccountId, ChatId, HomeId};
 use quorate_core::words::{Query, normalize};
@@ -44,7 +47,7 @@ pub struct SearchArgs {
     /// Find only messages of this account or contact, or of an imported sender with this name
     #[arg(long, value_name = "SENDER")]
     from: Option<AccountArg>,
-    /// Find only messages of this date or later, such as 2026-11-21 (UTC)
+    /// Find only messages of this date or later, such as 2026-11-21 (UTC), and open these dates to the home [default: the last 30 days]
     #[arg(long, value_name = "DATE", value_parser = moment)]
     since: Option<u64>,
     /// Find only messages from before this date
@@ -54,7 +57,7 @@ pub struct SearchArgs {
     #[arg(long, default_value_t = SEARCH_HITS_DEFAULT as u64,
         value_parser = clap::value_parser!(u64).range(1..=LIMIT_MAX))]
     limit: u64,
-    /// Go back to the beginning, however many keys it takes; wait if the search budget runs out
+    /// Open these chats to the home back to their beginning or to --since, however many keys it takes; wait if the budget runs out
     #[arg(long)]
     all: bool,
     /// Also search at this home, now and in later searches on this device; it sees your words
@@ -72,13 +75,14 @@ pub async fn run(args: SearchArgs, context: &Context) -> CommandResult {
 async fn find(args: SearchArgs, context: &Context) -> CommandResult {
     let words = args.words.join(" ");
     let query = Query::parse(&words).map_err(|e| Failure::usage(e, "give 1 to 8 words"))?;
-    if args.since.zip(args.until).is_some_and(|(since, until)| since >= until) {
-        let next = "give an --until after --since; a date means the start of that day";
-        return Err(Failure::usage("no message can be between --since and --until", next));
-    }
-    let (SearchScope { chats: targets, unused_homes }, inbox) = find_chats(&args, context).await?;
+    let old = DatesArgs { since: args.since, until: args.until }.old()?;
+    // An imported message has its own date, so --all needs the keys after --until, too.
+    let old = if args.all { dates_between(args.since.unwrap_or(0), None) } else { old };
+    let (SearchScope { chats: mut targets, unused_homes }, inbox) =
+        find_chats(&args, context).await?;
     let (mut clients, small) = (BTreeMap::new(), Client::with_small_replies);
-    for (client, chats) in &targets {
+    for (client, chats) in &mut targets {
+        *client = client.with_old(chats, old);
         clients.extend(chats.iter().map(|chat| (*chat, small(client))));
     }
     let chats = Vec::from_iter(clients.keys().copied());
@@ -94,9 +98,9 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
     if let Some(seconds) = args.seconds_per_home {
         search.set_time_per_home(Duration::from_secs(seconds));
     }
-    let all = args.chat.is_none().then_some(&inbox);
+    let names_chats = args.chat.is_none();
     let mut printer =
-        HitPrinter { context, clients, query, names: None, inbox: all, shown: 0, unread: 0 };
+        HitPrinter { context, clients, query, names: None, names_chats, shown: 0, unread: 0 };
     let (mut reported, mut waited) = (Instant::now(), Duration::ZERO);
     let end = loop {
         let mut is_step_due = false;
@@ -151,7 +155,8 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         more_chats: inbox.has_more(),
         keys_fetched: search.keys_fetched(),
         reached_ms: search.reached_ms(),
-        complete: end == SearchEnd::Finished && !has_gaps,
+        older_ms: search.older_ms(),
+        complete: end == SearchEnd::Finished && !has_gaps && search.older_ms().is_none(),
         end: match &end {
             SearchEnd::Finished => "finished".into(),
             SearchEnd::Limit => "limit".into(),
@@ -232,7 +237,8 @@ fn budget_wait_ms(retry_ms: Option<u64>) -> u64 {
 }
 
 fn reach(search: &Search) -> String {
-    search.reached_ms().map_or("to the beginning".into(), |ms| format!("back to {}", time(ms)))
+    let all = search.older_ms().map_or("to the beginning", |_| "within the open dates");
+    search.reached_ms().map_or(all.into(), |ms| format!("back to {}", time(ms)))
 }
 
 fn show_progress(search: &Search, context: &Context) -> Result<(), Failure> {
@@ -253,8 +259,8 @@ struct HitPrinter<'a> {
     query: Query,
     /// Loaded for the first hit.
     names: Option<Names>,
-    /// Present in a search of all chats, where each line names its chat.
-    inbox: Option<&'a Inboxes>,
+    /// Whether each line names its chat.
+    names_chats: bool,
     shown: usize,
     /// Hits whose message could not be read.
     unread: usize,
@@ -272,8 +278,9 @@ impl HitPrinter<'_> {
             Some(names) => names,
             none => none.insert(context.names().await),
         };
-        if let Some(inbox) = self.inbox {
-            names.load_titles(&affordable_titles(&hits, inbox)).await;
+        if self.names_chats {
+            let chats = BTreeSet::from_iter(hits.iter().map(|(chat, _)| *chat));
+            names.load_titles(&Vec::from_iter(chats)).await;
         }
         let mut reads = Vec::new();
         for (chat, hit) in hits {
@@ -282,7 +289,7 @@ impl HitPrinter<'_> {
         }
         let mut reads = futures::stream::iter(reads).buffered(READS_MAX);
         while let Some((chat, read, hit)) = reads.next().await {
-            let place = self.inbox.map(|_| format!("{}  ", names.chat(&chat))).unwrap_or_default();
+            let place = if self.names_chats { names.chat(&chat) + "  " } else { String::new() };
             let mut value = json!({"event": "hit", "chat": chat, "id": hit.id, "at_ms": hit.at_ms});
             let line = match read {
                 Ok(message) => {
@@ -318,20 +325,6 @@ impl HitPrinter<'_> {
         }
         Ok(discarded)
     }
-}
-
-/// Returns the chats whose titles can be fetched without using more keys than there are hits.
-fn affordable_titles(hits: &[(ChatId, SearchHit)], inbox: &Inboxes) -> Vec<ChatId> {
-    let keys = BTreeSet::from_iter(hits.iter().map(|(chat, hit)| (*chat, hit.epoch)));
-    // A profile that was never edited has the key of the first epoch.
-    let is_free = |chat: &ChatId| {
-        keys.contains(&(*chat, 0))
-            && inbox.find(chat).is_some_and(|(_, row)| row.profile_revision == 0)
-    };
-    let chats = BTreeSet::from_iter(hits.iter().map(|(chat, _)| *chat));
-    let (mut free, others): (Vec<_>, Vec<_>) = chats.into_iter().partition(is_free);
-    free.extend(others.into_iter().take(hits.len() - keys.len()));
-    free
 }
 
 fn searched_text(content: &Content) -> String {
@@ -396,6 +389,8 @@ struct Summary {
     more_chats: bool,
     keys_fetched: usize,
     reached_ms: Option<u64>,
+    /// The latest date that was not open.
+    older_ms: Option<u64>,
     /// Whether no other message of these chats matches.
     complete: bool,
     end: String,
@@ -452,6 +447,11 @@ impl Summary {
                 let next = if is_all { "Raise --seconds-per-home" } else { "Add --all" };
                 text += &format!("\nThe search stopped, because {why}. {next} to wait for it.");
             }
+        }
+        if let Some(older) = self.older_ms.map(time) {
+            text += &format!(
+                "\nLeft out history from {older:.10} and earlier. To open it to the home, add --since DATE, or --all."
+            );
         }
         if let Some(home) = &self.only_home {
             text += &format!("\nSearched only home {home}, which --home or QUORATE_HOME names.");

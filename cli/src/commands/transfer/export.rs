@@ -1,6 +1,7 @@
 //! `quorate export telegram ARCHIVE|CHAT --out FILE`.
 
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
 use crate::output::{StdoutWriter, TerminalJsonWriter, list, remark, until_reader_leaves};
 use crate::progress::{Progress, announce_budget_wait};
@@ -18,6 +19,8 @@ const ATTEMPTS_MAX: u32 = 12;
 #[derive(Debug, clap::Subcommand)]
 pub enum ExportCommand {
     /// Write Telegram Desktop's JSON: an imported archive as it was, or one chat
+    ///
+    /// This opens the whole history of the named chat to the home. --since and --until open the chats that an archive lists.
     Telegram(TelegramExport),
 }
 
@@ -40,10 +43,13 @@ pub struct TelegramExport {
     /// Show no progress
     #[arg(long)]
     quiet: bool,
+    #[command(flatten)]
+    dates: DatesArgs,
 }
 
 pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let ExportCommand::Telegram(args) = command;
+    let listed = args.dates.old()?;
     let (chat, client) = context.chat_at_home(&args.chat).await?;
     let (chat, to_stdout) = (chat.to_string(), args.out.as_os_str() == "-");
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
@@ -55,7 +61,7 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
             let (mut exact, mut escaped) = (StdoutWriter, TerminalJsonWriter(StdoutWriter));
             let out: &mut dyn Write =
                 if stdout().is_terminal() { &mut escaped } else { &mut exact };
-            let summary = export(&client, &chat, args.partial, out, None, &report).await?;
+            let summary = export(&client, &chat, listed, args.partial, out, None, &report).await?;
             for skipped in &summary.skipped {
                 remark(format!("Skipped {skipped}"));
             }
@@ -72,7 +78,8 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let partial = dir.partial(name.as_os_str().as_encoded_bytes())?;
     partial.file.set_len(0).map_err(|e| partial.unwritable(&e))?;
     let files = (!args.no_files).then(|| MediaWriter::if_empty(&dir, name));
-    let written = export(&client, &chat, args.partial, &mut &partial.file, files, &report).await;
+    let written =
+        export(&client, &chat, listed, args.partial, &mut &partial.file, files, &report).await;
     progress.end();
     let finish = |summary| {
         partial.finish(name, args.force).map_err(|e| Failure::file("create", &args.out, &e))?;

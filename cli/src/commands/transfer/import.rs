@@ -1,6 +1,7 @@
 //! `quorate import telegram FILE`.
 
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::output::list;
 use crate::progress::{Progress, announce_budget_wait};
 use crate::telegram::import::{ImportPlan, ImportSummary, Phase, import};
@@ -44,6 +45,8 @@ pub struct TelegramImport {
     /// Show no progress
     #[arg(long)]
     quiet: bool,
+    #[command(flatten)]
+    dates: DatesArgs,
 }
 
 pub async fn run(command: ImportCommand, context: &Context) -> CommandResult {
@@ -68,8 +71,8 @@ pub async fn run(command: ImportCommand, context: &Context) -> CommandResult {
     };
     let journals =
         deployment.imports_dir(&account, client.home().ok_or(ClientError::NoKeystore)?)?;
-    let plan =
-        ImportPlan { file: args.file, journals, copy: args.copy, part, files: !args.no_files };
+    let (files, old) = (!args.no_files, args.dates.old()?);
+    let plan = ImportPlan { file: args.file, journals, copy: args.copy, part, files, old };
     let progress = Arc::new(Progress::new("import", context.output, args.quiet));
     let client = client.with_options(options).with_budget_wait(announce_budget_wait);
     let summary = import(&client, &deployment.secret()?, &plan, progress).await?;

@@ -1,6 +1,7 @@
 //! `quorate object`: photos, videos and documents of a chat.
 
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::commands::chats::deletion::{DeleteArgs, delete};
 use crate::commands::chats::timers::parse_seconds;
 use crate::commands::names::ChatArg;
@@ -70,6 +71,8 @@ pub enum ObjectCommand {
         /// Show no progress
         #[arg(long)]
         quiet: bool,
+        #[command(flatten)]
+        dates: DatesArgs,
     },
     /// List a chat's objects in order of id
     List {
@@ -81,6 +84,8 @@ pub enum ObjectCommand {
         /// Begin after this object
         #[arg(long, value_name = "ID")]
         after: Option<BlobId>,
+        #[command(flatten)]
+        dates: DatesArgs,
     },
     /// Delete objects for everyone
     Delete {
@@ -91,6 +96,8 @@ pub enum ObjectCommand {
         ids: Vec<BlobId>,
         #[command(flatten)]
         how: DeleteArgs,
+        #[command(flatten)]
+        dates: DatesArgs,
     },
     /// Cancel an unfinished upload and delete its data
     Abandon {
@@ -119,10 +126,11 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             let object = put(chat, &source, file_key.as_ref(), quiet, context).await?;
             context.done(&object, || object.id.clone())
         }
-        ObjectCommand::Get { chat, id, out, force, decrypt, quiet } => {
+        ObjectCommand::Get { chat, id, out, force, decrypt, quiet, dates } => {
             let key = decrypt.as_deref().map(read_key).transpose()?;
             let chat = context.chat(&chat).await?;
-            let (client, chat_id, chat) = (context.client_of(chat).await?, chat, chat.to_string());
+            let (client, chat_id, chat) =
+                (dates.client(chat, context).await?, chat, chat.to_string());
             let object = client.object(&chat, &id.to_string()).await?;
             if key.is_none() && object.media_type.as_deref() == Some(encrypted::MEDIA_TYPE) {
                 remark("Its sender encrypted this file; --decrypt KEY_FILE makes it readable.");
@@ -171,13 +179,13 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             }
             context.done(&value, || text.clone())
         }
-        ObjectCommand::List { chat, limit, after } => {
-            list(context.chat(&chat).await?, limit, after, context).await
+        ObjectCommand::List { chat, limit, after, dates } => {
+            list(context.chat(&chat).await?, limit, after, dates, context).await
         }
-        ObjectCommand::Delete { chat, ids, how } => {
+        ObjectCommand::Delete { chat, ids, how, dates } => {
             let chat = context.chat_to_delete(&chat).await?;
             let target = DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(&ids);
-            delete(&context.client_of(chat).await?, chat, &[target], how, context).await
+            delete(&dates.client(chat, context).await?, chat, &[target], how, context).await
         }
         ObjectCommand::Abandon { chat, id } => {
             let chat = context.chat_to_delete(&chat).await?;
@@ -235,15 +243,16 @@ async fn list(
     chat: ChatId,
     limit: usize,
     after: Option<BlobId>,
+    dates: DatesArgs,
     context: &Context,
 ) -> CommandResult {
-    let client = context.client_of(chat).await?.collector();
+    let client = dates.client(chat, context).await?.collector();
     let mut all = ObjectList { objects: Vec::new(), next: after.map(|id| id.to_string()) };
     while all.objects.len() < limit {
         let want = (limit - all.objects.len()).min(OBJECTS_PER_PAGE_MAX);
         let after = all.next.map(|id| id.parse()).transpose().map_err(Failure::bad_answer)?;
         let query = ObjectsQuery { after, limit: PageLimit(want) };
-        let page = client.list_objects(&ListObjects { chat, query }).await?;
+        let page = client.call(&ListObjects { chat, query }).await?;
         all.objects.extend(page.objects);
         all.next = page.next;
         if all.next.is_none() {
@@ -254,7 +263,7 @@ async fn list(
         let rows = all.objects.iter().map(|o| {
             let name = match o.opened {
                 true => o.name.clone().unwrap_or_default(),
-                false => "(cannot be decrypted now)".to_owned(),
+                false => "(needs --since, or cannot be decrypted now)".to_owned(),
             };
             let media_type = o.media_type.clone().unwrap_or_default();
             [o.id.clone(), time(o.at_ms), o.length.to_string(), media_type, name]

@@ -2,11 +2,12 @@
 
 use super::{FILES, NamedFiles, Skipped, named};
 use crate::telegram::records::PART;
+use crate::telegram::with_old;
 use parking_lot::Mutex;
 use quorate_client::directory::{Directory, escape, unescape};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::objects::{self, OpenFile, Source};
-use quorate_client::{Client, idempotency_key};
+use quorate_client::{Client, Dates, idempotency_key};
 use quorate_core::types::Secret;
 use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message};
 use quorate_protocol::code::ErrorCode;
@@ -58,6 +59,7 @@ struct Outcomes {
 /// Its methods block the thread.
 pub struct MediaUploader {
     client: Client,
+    old: Option<Dates>,
     secret: Secret<32>,
     dir: Directory,
     /// The name of the export's JSON file.
@@ -70,13 +72,14 @@ pub struct MediaUploader {
 impl MediaUploader {
     pub fn new(
         client: Client,
+        old: Option<Dates>,
         secret: Secret<32>,
         json: &Path,
         mode: MediaMode,
     ) -> Result<Self, Failure> {
         let (dir, json) = Directory::containing(json)?;
         let (outcomes, uploads) = (Mutex::default(), Semaphore::new(UPLOADS_MAX));
-        Ok(Self { client, secret, dir, json: json.to_owned(), mode, outcomes, uploads })
+        Ok(Self { client, old, secret, dir, json: json.to_owned(), mode, outcomes, uploads })
     }
 
     /// Uploads `files`, and adds their ids to the JSON text of a new record.
@@ -104,8 +107,9 @@ impl MediaUploader {
         if self.mode != MediaMode::Upload || files.is_empty() {
             return self.upload_all(chat, files).map(drop);
         }
-        let stored =
-            Handle::current().block_on(self.client.message(chat, id)).map_err(Failure::from);
+        let stored = Handle::current()
+            .block_on(self.client_for(chat).message(chat, id))
+            .map_err(Failure::from);
         // Repeating an import must not bring back the files of a deleted message.
         if stored.as_ref().is_err_and(|e| e.code == ErrorCode::NotFound) {
             return Ok(());
@@ -114,7 +118,9 @@ impl MediaUploader {
         if let Err(e) =
             stored.and_then(|m| Handle::current().block_on(self.edit(chat, m, files, ids)))
         {
-            if matches!(e.exit, Exit::Unavailable | Exit::NoQuorum) {
+            if matches!(e.exit, Exit::Unavailable | Exit::NoQuorum)
+                || e.code == ErrorCode::GrantDate
+            {
                 return Err(e);
             }
             self.unattached(files, &format!("cannot update message {id} of {chat}: {}", e.what));
@@ -141,7 +147,7 @@ impl MediaUploader {
                 // A stored file stays when the user deletes the original.
                 (None, Some(old)) => {
                     ids.insert(field.clone(), old.into());
-                    match self.client.object(chat, old).await.map_err(Failure::from) {
+                    match self.client_for(chat).object(chat, old).await.map_err(Failure::from) {
                         Err(e) if e.code == ErrorCode::NotFound => continue,
                         object => object?,
                     };
@@ -156,12 +162,18 @@ impl MediaUploader {
         }
         if !changed.is_empty() {
             content.insert(FILES.into(), ids.into());
-            self.client.edit(chat, id, stored.revision, idempotency_key(), content).await?;
+            self.client_for(chat)
+                .edit(chat, id, stored.revision, idempotency_key(), content)
+                .await?;
             // A profile gets its files by an edit in the first run, too.
             let repaired = changed.into_iter().filter(|(_, replaced)| id != 0 || *replaced);
             self.outcomes.lock().repaired.extend(repaired.map(|(path, _)| path.clone()));
         }
         Ok(())
+    }
+
+    fn client_for(&self, chat: &str) -> Client {
+        with_old(&self.client, chat, self.old)
     }
 
     fn unattached(&self, files: &NamedFiles, reason: &str) {

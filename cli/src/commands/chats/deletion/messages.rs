@@ -2,6 +2,7 @@
 
 use super::{DeleteArgs, check, delete};
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
 use crate::output::{list, remark};
 use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};

@@ -7,6 +7,7 @@ mod text;
 pub(crate) use pending::explain_missing;
 
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::commands::names::{ChatArg, forget_title};
 use crate::output::{remark, time};
 use clap::builder::{PossibleValuesParser, TypedValueParser};

@@ -8,7 +8,7 @@ use crate::output::{list, time};
 use quorate_client::client::Client;
 use quorate_client::deployment::{ClientFile, HomeFile, OperatorFile};
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_core::types::{ChatId, MessageId};
+use quorate_core::types::{ChatId, Dates, MessageId};
 use quorate_deployment::config::{ClusterRole, Config};
 use quorate_deployment::pki::ca::DRILL_CERT_DAYS;
 use quorate_deployment::pki::entity::drill::Drill;
@@ -125,6 +125,7 @@ pub(super) async fn prove(
     let (mut decrypted, mut failures) = (0, Vec::new());
     for (chat, next) in chats {
         let from = next.saturating_sub(MESSAGES_PER_CHAT as u64).max(1);
+        let reader = reader.with_old(&[chat], Dates::ALL);
         let page = reader.page(&chat.to_string(), from, MESSAGES_PER_CHAT).await;
         match page.map_err(Failure::from) {
             Ok(page) => decrypted += page.messages.len(),

@@ -92,14 +92,18 @@ impl Sample {
             return Ok(());
         }
         if let Some(member) = member.filter(|_| is_readable) {
-            if let Err(e) = member.message(&chat.to_string(), id).await {
-                // A user may just have deleted it.
-                if look().await?.is_some_and(|record| record.is_readable) {
-                    self.failures.push(format!("chat {chat}: record {id} does not open: {e}"));
+            match member.message(&chat.to_string(), id).await {
+                Ok(_) => self.decrypted += 1,
+                // The home chose this record, so its date stays closed.
+                Err(ClientError::Problem(p)) if p.code == ErrorCode::GrantDate => {}
+                Err(e) => {
+                    // A user may just have deleted it.
+                    if look().await?.is_some_and(|record| record.is_readable) {
+                        self.failures.push(format!("chat {chat}: record {id} does not open: {e}"));
+                    }
+                    return Ok(());
                 }
-                return Ok(());
             }
-            self.decrypted += 1;
         }
         self.equal += 1;
         Ok(())
