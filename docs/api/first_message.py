@@ -98,8 +98,8 @@ class Device:
         statement = self.sign("quorate/account/1", {"genesis": genesis})
         self.account = self.call_service({"sign": {"statement": statement}}, proof=proof)["account"]
 
-    def grant(self, action, chat, first_epoch, last_epoch):
-        """Returns a bearer token that lets the home use these epochs of a chat for ten minutes."""
+    def grant(self, action, chat):
+        """Returns a bearer token that lets the home use the last 30 days of a chat for ten minutes."""
         secret, now_s = secrets.token_bytes(32), now_ms() // 1000
         public = Ed25519PrivateKey.from_private_bytes(secret).public_key()
         header = {"alg": "EdDSA", "typ": "quorate-grant+jwt", "kid": self.id}
@@ -108,11 +108,9 @@ class Device:
             "dep": self.deployment,
             "home": self.home["name"],
             "act": [action],
-            "chats": [{"chat": chat, "from": first_epoch, "to": last_epoch}],
-            "ceiling": 16,
+            "chats": [chat],
             "nbf": now_s - 60,
             "exp": now_s + 600,
-            "jti": secrets.token_hex(16),
             "secret_sha256": hashlib.sha256(secret).hexdigest(),
             "secret_ed25519": public.public_bytes_raw().hex(),
         }
@@ -137,7 +135,7 @@ class Device:
         }
         statement = self.sign("quorate/membership/1", {"genesis": genesis})
         chat = derive("quorate/chat-genesis/1", statement["payload"].encode())
-        token = self.grant("write", chat, 0, 0)
+        token = self.grant("write", chat)
         request = {"idempotency_key": secrets.token_hex(16), "profile": {"title": title}, "genesis": statement}
         self.call_home(token, "POST", "/v1/chats", request)
         return chat, token

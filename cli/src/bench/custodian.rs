@@ -11,9 +11,11 @@ use quorate_client::accounts::Signer;
 use quorate_client::accounts::enrolment::LocalAuthorities;
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::now_ms;
-use quorate_core::crypto::seal::{Sender, deal_info};
+use quorate_core::crypto::seal::{Sender, StoreBinding, deal_info};
 use quorate_core::sharing::{commitment, commitment_holds};
-use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, PolicyId, SessionId, Share};
+use quorate_core::types::{
+    ChatId, CustodianId, KeyEpoch, KeyId, KeyTerms, PolicyId, SessionId, Share,
+};
 use quorate_deployment::layout::Layout;
 use quorate_protocol::operation::Access;
 use quorate_protocol::peer::{
@@ -27,7 +29,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Least number of keys that are stored first, and then released repeatedly.
 const RELEASED_KEYS: usize = 4_096;
-/// Keys that an account's release budget allows at once. Then the next account takes over.
+/// Keys for each account, within its release budget. Then the next account takes over.
 const KEYS_PER_ACCOUNT: usize = 2_048;
 const ACCOUNTS_PER_SECOND: usize = 48;
 const ACCOUNTS_AT_ONCE: usize = 32;
@@ -157,11 +159,14 @@ impl CustodianBench {
             let share = Share::generate(rng);
             let (key, policy, expires_ms) = (KeyRef { chat, key_id }, self.policy, None);
             let binding = self.home.binding(&self.custodian, key, policy);
-            let sealed = self.sender.seal(&binding, None, rand::random(), &share);
+            let (epoch, terms) = (KeyEpoch::Content(epoch), KeyTerms::first(Some(now_ms())));
+            let stored = StoreBinding { epoch, terms, expires_ms };
+            let sealed = self.sender.seal(&binding, &stored, rand::random(), &share);
             let commitment = commitment(&key_id, &self.custodian, &share);
             let item = SealedItem {
                 chat,
-                epoch: KeyEpoch::Content(epoch),
+                epoch,
+                terms,
                 key_id,
                 policy,
                 commitment,

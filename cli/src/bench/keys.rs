@@ -10,7 +10,7 @@ use crate::local::attacks::home_node::HomeNode;
 use crate::progress::Progress;
 use futures::future::try_join_all;
 use quorate_client::{Client, Failure, now_ms};
-use quorate_core::types::{ChatId, CustodianId, KeyEpoch};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyTerms};
 use quorate_deployment::config::Config;
 use quorate_deployment::layout::Layout;
 use quorate_home::command::EpochAck;
@@ -86,6 +86,7 @@ async fn open_epochs(
             epoch: KeyEpoch::Content(epoch),
             previous,
             now_ms,
+            terms: KeyTerms::first(Some(now_ms)),
             expires_ms: None,
         };
         let intent = prepare(&target, &policy, &by_name, &mut rand::rng()).map_err(failed)?;

@@ -157,7 +157,7 @@ impl Demo {
                    sends one share to each custodian. A single share reveals nothing about the key.";
         self.begin("Store chats", why)?;
         let journals = at.imports_dir(&user.account(), user.home())?;
-        let plan = ImportPlan { file, journals, part: Phase::All, files: true, copy: 0 };
+        let plan = ImportPlan { file, journals, part: Phase::All, files: true, copy: 0, old: None };
         let progress = Arc::new(Progress::new("   storing", self.output, self.output.json));
         let done = import(&self.client, &at.secret()?, &plan, progress).await?;
         let mut after = None;
@@ -179,7 +179,8 @@ impl Demo {
         let before = self.log_entries();
         restart_home(&mut self.embedded).await.map_err(failed)?;
         let mut out = Vec::new();
-        let count = export(&self.client, archive, false, &mut out, None, &|_| {}).await?.messages;
+        let count =
+            export(&self.client, archive, None, false, &mut out, None, &|_| {}).await?.messages;
         let logged = self.log_entries().saturating_sub(before);
         // Comparing texts ignores white space, but not the order of the keys.
         let compact = |json| serde_json::from_slice(json).ok().map(|v: Value| v.to_string());

@@ -366,9 +366,10 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
                 .map(|m| json!(m))
                 .ok_or_else(|| problem(404, "not_found", format!("message {id} not found"), None))
         }),
-        (&Method::POST, ["chats", _, "deletions", "plan"]) => {
-            Ok(json!({"epochs": [0], "is_admin": true, "pending": false}))
-        }
+        (&Method::POST, ["chats", _, "deletions", "plan"]) => Ok(json!({
+            "epochs": [[0, 1]], "needs_ms": [], "messages": [], "objects": [],
+            "is_admin": true, "pending": false,
+        })),
         (&Method::PUT, ["chats", chat, "messages", id]) => {
             let at = parts
                 .headers

@@ -2,21 +2,25 @@
 
 use super::{Client, ClientError};
 use crate::accounts::Tip;
-use quorate_authz::deletion::{DeletionScope, Mandate};
+use quorate_authz::deletion::{DeletionScope, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::ChatChange;
 use quorate_core::types::{BlobId, ChatId, StatementHash};
 use quorate_protocol::api::timers::{GetChatTimer, MarkSeen, SeenTimer};
 use quorate_protocol::api::{
     CancelDeletion, Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage,
-    EpochRange, ListDeletions, ListPendingDeletions, PendingDeletion, PlanDeletion, PostDeletion,
+    ListDeletions, ListPendingDeletions, PendingDeletion, PlanDeletion, PostDeletion,
     PostStatement, RetryDeletion, StatementAcks, SubmitDeletion, Written,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
-use quorate_protocol::operation::{Operation, PAGE_ITEMS_MAX, PageLimit};
+use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
 
 /// How often a statement is signed again because its plan changed before it arrived.
-const RACES_MAX: usize = 4;
+///
+/// Each replacement of a key changes the plan, and a burst of deletions with `now` causes eight.
+const RACES_MAX: usize = 32;
+/// The highest id that every JSON parser reads exactly.
+const MESSAGE_ID_MAX: u64 = (1 << 53) - 1;
 
 /// New content for a message.
 #[derive(Clone, Debug)]
@@ -41,7 +45,7 @@ impl Client {
     /// Asks the home for the epochs of `target`, and signs a statement that names them.
     ///
     /// For a member who is not an admin, `anyone` becomes `own`. The statement is pending if the home
-    /// requires that.
+    /// requires that. Fails with [`ClientError::Closed`] if it needs dates that are not open.
     pub async fn sign_deletion(
         &self,
         chat: ChatId,
@@ -57,15 +61,19 @@ impl Client {
         may_be_pending: bool,
     ) -> Result<Envelope, ClientError> {
         let mut request = PlanDeletion { chat, body: target.clone() };
+        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
+        let malformed = |why: MandateRefusal| ClientError::Statement(why.to_string());
+        if target.hide_only {
+            return signer.deletion(chat, target, Vec::new(), None).map_err(malformed);
+        }
         let plan = self.call(&request).await?;
+        ClientError::unless_closed(&plan.needs_ms)?;
         if target.what == DeletionScope::Anyone && !plan.is_admin {
             request.body.what = DeletionScope::Own;
         } else {
             request.body.pending = plan.pending && may_be_pending;
         }
-        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
-        let signed = signer.deletion(chat, &request.body, plan.epochs);
-        signed.map_err(|why| ClientError::Statement(why.to_string()))
+        signer.deletion(chat, &request.body, plan.epochs, self.old_for(&[chat])).map_err(malformed)
     }
 
     /// Deletes `target`, which is hidden when this returns.
@@ -80,10 +88,8 @@ impl Client {
         let mut races = 0..RACES_MAX;
         loop {
             let statement = self.sign_deletion(chat, target).await?;
-            let epochs = self.epochs_to_replace(chat, &statement).await.map(|epochs| vec![epochs]);
             let body = PostDeletion { statement: (&statement).into(), now };
-            let submit = SubmitDeletion { chat, body };
-            let result = self.call_for(&submit, submit.access(), epochs).await;
+            let result = self.call(&SubmitDeletion { chat, body }).await;
             if !plan_changed(&result) || races.next().is_none() {
                 // Proofs are checked against this id, so it must not come from the home.
                 return Ok(Deletion { id: StatementHash(statement.hash()), ..result? });
@@ -91,20 +97,34 @@ impl Client {
         }
     }
 
-    /// Returns the epochs whose keys the home fetches with the grant of a deletion.
+    /// Hides all of this account's messages and files for everybody, also after it has left.
     ///
-    /// The home does not ask for them, because it must record a deletion under any grant.
-    async fn epochs_to_replace(&self, chat: ChatId, statement: &Envelope) -> Option<EpochRange> {
-        let mandate = Mandate::read(statement).ok()?;
-        match mandate.deletion().what {
-            DeletionScope::Chat => None,
-            // The profile moves to a new epoch, and this statement releases no key for that.
-            DeletionScope::Clear => {
-                let shown = self.chat(&chat.to_string(), false).await.ok();
-                let from = shown.and_then(|shown| shown.profile_epoch).unwrap_or(0);
-                Some(EpochRange { from, ..EpochRange::ALL })
+    /// This opens no key. The next deletion in each epoch destroys them. Repeat it after a failure.
+    pub async fn hide_own(&self, chat: ChatId) -> Result<Vec<Deletion>, ClientError> {
+        let own = |ids: &[u64]| DeletionTarget {
+            hide_only: true,
+            ..DeletionTarget::new(DeletionScope::Own, ids)
+        };
+        let mut next = Some(DeletionTarget { range: Some((1, MESSAGE_ID_MAX)), ..own(&[]) });
+        let (client, mut all) = (self.collector(), Vec::new());
+        while let Some(body) = next {
+            let plan = client.call(&PlanDeletion { chat, body }).await?;
+            if !plan.messages.is_empty() || !plan.objects.is_empty() {
+                let target = own(&plan.messages).with_objects(&plan.objects);
+                all.push(client.delete(chat, &target, false).await?);
             }
-            _ => EpochRange::spanning(mandate.deletion().epochs.iter().copied()),
+            next = plan.next;
+        }
+        Ok(all)
+    }
+
+    /// Lets the home replace the keys for which a deletion has no mandate. It deletes nothing more.
+    ///
+    /// Admins may, and so may that deletion's signer. Returns `None` if the home knows no such key.
+    pub async fn rekey(&self, chat: ChatId) -> Result<Option<Deletion>, ClientError> {
+        match self.delete(chat, &DeletionTarget::new(DeletionScope::Rekey, &[]), true).await {
+            Err(ClientError::Problem(p)) if p.code == ErrorCode::NotFound => Ok(None),
+            other => other.map(Some),
         }
     }
 

@@ -130,9 +130,14 @@ impl From<ClientError> for Failure {
             ClientError::Statement(_) => Self::usage(e, "delete fewer messages at once"),
             ClientError::Closed { first_ms, last_ms } => {
                 let options = options_for(*first_ms, *last_ms);
-                let next = format!(
+                let mut next = format!(
                     "to open it to the home, add `{options}`, or widen your dates that far"
                 );
+                if let days @ 32.. = last_ms.saturating_sub(*first_ms) / 86_400_000 {
+                    next += &format!(
+                        "; the home asks for over {days} days, so check that you mean them all"
+                    );
+                }
                 Self::new(Exit::Denied, ErrorCode::GrantDate, &e, next)
             }
             ClientError::Problem(p) => problem_failure(p),

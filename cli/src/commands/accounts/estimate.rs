@@ -7,6 +7,7 @@ use super::session::Session;
 use crate::commands::Context;
 use crate::output::{list, remark};
 use futures::StreamExt;
+use quorate_authz::budget::ACCOUNT_BUDGET;
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::HomeLimits;
@@ -117,7 +118,9 @@ async fn read_without_keys(client: &Client, chat: ChatId) {
 
 /// Returns the seconds until a custodian has released `keys` to `device`.
 fn wait_s(budget: &AccountAllowance, device: &DeviceId, keys: u64) -> u64 {
-    let (mut at_once, mut per_hour) = (budget.keys, budget.keys_per_hour);
+    // Old keys must leave a quarter of the budget.
+    let usable = budget.keys.saturating_sub(ACCOUNT_BUDGET.capacity / 4);
+    let (mut at_once, mut per_hour) = (usable, budget.keys_per_hour);
     for extra in &budget.extra {
         if extra.export_device.as_ref().is_none_or(|own| *own == device.to_string()) {
             at_once = at_once.saturating_add(extra.keys);

@@ -2,7 +2,7 @@
 
 use super::bans::{self, BansCommand};
 use super::content;
-use super::deletion::{WholeChatArgs, whole_chat};
+use super::deletion::{WholeChatArgs, hide_own, whole_chat};
 use super::members::{self, MembersCommand};
 use super::timers::{self, TimersCommand};
 use crate::commands::Context;
@@ -72,6 +72,16 @@ pub enum ChatCommand {
     Clear(WholeChatArgs),
     /// Delete the chat for everyone; its id can never be used again
     Delete(WholeChatArgs),
+    /// Hide all your messages and files for everyone, also after you have left
+    ///
+    /// This opens no key. The next deletion in each epoch destroys them.
+    HideOwn {
+        /// The chat; its full id if you have left
+        chat: ChatArg,
+        /// Confirm it: nobody can undo this
+        #[arg(long)]
+        yes: bool,
+    },
     #[command(flatten)]
     Members(MembersCommand),
     #[command(flatten)]
@@ -168,6 +178,7 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
         }
         ChatCommand::Clear(args) => whole_chat(DeletionScope::Clear, args, context).await,
         ChatCommand::Delete(args) => whole_chat(DeletionScope::Chat, args, context).await,
+        ChatCommand::HideOwn { chat, yes } => hide_own(&chat, yes, context).await,
         ChatCommand::Members(command) => members::run(command, context).await,
         ChatCommand::Bans(command) => bans::run(command, context).await,
         ChatCommand::Timers(command) => timers::run(command, context).await,

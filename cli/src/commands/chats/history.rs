@@ -5,7 +5,10 @@ use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_protocol::api::{MESSAGES_PER_CALL_MAX, Page};
+use quorate_client::options_for;
+use quorate_core::types::ChatId;
+use quorate_protocol::api::{Closed, MESSAGES_PER_CALL_MAX, Message, Page};
+use serde_json::json;
 
 #[derive(Debug, clap::Args)]
 pub struct HistoryArgs {
@@ -23,21 +26,29 @@ pub struct HistoryArgs {
     /// Mark the chat as read up to the last message that is shown
     #[arg(long)]
     mark_read: bool,
+    #[command(flatten)]
+    dates: DatesArgs,
 }
 
 pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
-    let (id, client) = context.chat_at_home(&args.chat).await?;
+    let id = context.chat(&args.chat).await?;
+    let client = args.dates.client(id, context).await?;
     let (chat, names) = (id.to_string(), context.names().await);
     let (mut left, mut skipped, mut last) = (args.limit, 0, 0);
+    let is_wanted = |message: &&Message| {
+        let date_ms = message.key_ms.unwrap_or(u64::MAX).min(message.sent_ms);
+        args.dates.until.is_none_or(|until| date_ms < until)
+    };
     let mut lines_of = |page: &Page| {
         let mut lines = Vec::new();
-        for message in &page.messages {
+        for message in page.messages.iter().filter(is_wanted) {
             let views =
                 message.views.map(|n| format!(" ({n} view{})", if n == 1 { "" } else { "s" }));
             let text = || names.line(message) + &views.unwrap_or_default();
             lines.push(context.output.format(message, text)?);
             last = message.id.max(last);
         }
+        remark_closed(id, page, context);
         skipped += page.skipped;
         Ok::<_, Failure>(lines)
     };
@@ -50,9 +61,9 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
     let (collector, mut newest_first) = (client.collector(), Vec::new());
     while let Some(end) = before.filter(|_| left > 0) {
         let page = client.page_before(&chat, end, left.min(MESSAGES_PER_CALL_MAX)).await?;
-        left = left.saturating_sub(page.messages.len());
+        left = left.saturating_sub(page.messages.iter().filter(is_wanted).count());
         // Earlier pages are from before the membership, too.
-        before = page.next.filter(|next| *next < end && page.skipped == 0);
+        before = page.next.or(page.next_open).filter(|next| *next < end && page.skipped == 0);
         for line in lines_of(&page)?.into_iter().rev() {
             collector.count_kept(line.len())?;
             newest_first.push(line);
@@ -61,8 +72,8 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
     newest_first.iter().rev().try_for_each(|line| context.output.line(line))?;
     while let Some(from) = next.filter(|_| left > 0) {
         let page = client.page(&chat, from, left.min(MESSAGES_PER_CALL_MAX)).await?;
-        left = left.saturating_sub(page.messages.len());
-        next = page.next.filter(|next| *next > from);
+        left = left.saturating_sub(page.messages.iter().filter(is_wanted).count());
+        next = page.next.or(page.next_open).filter(|next| *next > from);
         lines_of(&page)?.iter().try_for_each(|line| context.output.line(line))?;
     }
     if skipped > 0 {
@@ -73,7 +84,25 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
     }
     if args.mark_read {
         // Deleted messages after the last one would count as unread once another arrives.
-        client.mark_read(id, if args.limit > 0 { last.max(newest) } else { last }).await?;
+        let shows_newest = args.limit > 0 && args.dates.until.is_none();
+        client.mark_read(id, if shows_newest { last.max(newest) } else { last }).await?;
     }
     Ok(Exit::Ok)
+}
+
+/// Names the messages that a page lacks because of their dates, on standard error.
+pub(super) fn remark_closed(chat: ChatId, page: &Page, context: &Context) {
+    let edited = page.closed.iter().map(|closed| (closed, false));
+    for (&Closed { id, date_ms }, more) in edited.chain(page.beyond.iter().map(|end| (end, true))) {
+        let (others, options) =
+            (if more { " and those beyond it" } else { "" }, options_for(date_ms, date_ms));
+        let event =
+            json!({"event": "closed", "chat": chat, "id": id, "date_ms": date_ms, "more": more});
+        remark(match context.output.json {
+            true => event.to_string(),
+            false => format!(
+                "Left out old message {id}{others}. Use `{options}` with `quorate message history` to open its month to the home."
+            ),
+        });
+    }
 }

@@ -441,7 +441,8 @@ impl<'a> MemberEditor<'a> {
             } else {
                 time(i.expires_ms)
             };
-            [i.key, i.issuer, i.from_epoch.to_string(), i.uses.to_string(), expires]
+            let limit = if i.history { "with history" } else { "a week back at most" };
+            [i.key, i.issuer, format!("{}, {limit}", i.from_epoch), i.uses.to_string(), expires]
         });
         let header = ["key", "created by", "reads from epoch", "uses left", "expires"];
         self.context.done(&all, || table(header, rows))

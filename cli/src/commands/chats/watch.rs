@@ -1,5 +1,6 @@
 //! `quorate message watch`: prints messages as they arrive.
 
+use super::history::remark_closed;
 use crate::commands::Context;
 use crate::commands::names::Names;
 use crate::output::{remark, time, until_reader_leaves};
@@ -25,7 +26,7 @@ async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
     let shown = client.chat(&id, false).await?.messages;
     let mut events = client.watch(vec![chat]);
     let names = context.names().await;
-    let mut reader = Watcher { client, chat: id, shown, behind: false, names, context };
+    let mut reader = Watcher { client, chat, shown, behind: false, names, context };
     let mut last_restored_ms = None;
     loop {
         // The timeout for retrying a read must not cancel an attempt to open the stream.
@@ -43,7 +44,7 @@ async fn print_messages(chat: ChatId, context: &Context) -> CommandResult {
             Event::Opened { restored_ms, .. } => {
                 if last_restored_ms.replace(restored_ms).is_some_and(|ms| ms != restored_ms) {
                     remark(RESTORED);
-                    reader.shown = reader.client.chat(&reader.chat, false).await?.messages;
+                    reader.shown = reader.client.chat(&id, false).await?.messages;
                 }
                 // No event of this stream covers messages written before it was opened.
                 reader.catch_up().await?;
@@ -95,7 +96,7 @@ pub(super) fn describe(event: &Event) -> Option<String> {
 
 struct Watcher<'a> {
     client: Client,
-    chat: String,
+    chat: ChatId,
     /// The last message that was printed, or existed before.
     shown: u64,
     /// There may be more messages that could not be read.
@@ -108,7 +109,10 @@ impl Watcher<'_> {
     /// Prints new messages. It retries later if they cannot be read now.
     async fn catch_up(&mut self) -> Result<(), Failure> {
         loop {
-            let page = self.client.page(&self.chat, self.shown + 1, MESSAGES_PER_CALL_MAX).await;
+            let page = self
+                .client
+                .page(&self.chat.to_string(), self.shown + 1, MESSAGES_PER_CALL_MAX)
+                .await;
             let page = match page {
                 Ok(page) => page,
                 Err(e) => return self.retry_later(e),
@@ -116,9 +120,11 @@ impl Watcher<'_> {
             for message in &page.messages {
                 self.context.show(message, || self.names.line(message))?;
             }
+            remark_closed(self.chat, &page, self.context);
+            let next = page.next.or(page.next_open).filter(|next| *next > self.shown + 1);
             let last = page.messages.last().map_or(self.shown, |message| message.id);
-            self.shown = last.max(page.next.unwrap_or(0).saturating_sub(1));
-            if page.next.is_none() {
+            self.shown = last.max(next.unwrap_or(0).saturating_sub(1));
+            if next.is_none() {
                 self.behind = false;
                 return Ok(());
             }
@@ -130,7 +136,7 @@ impl Watcher<'_> {
         if !(1..=self.shown).contains(&id) {
             return Ok(());
         }
-        match self.client.message(&self.chat, id).await {
+        match self.client.message(&self.chat.to_string(), id).await {
             Ok(message) => self.context.show(&message, || self.names.line(&message))?,
             Err(e) => remark(format!("Message {id} was edited and cannot be read now: {e}")),
         }

@@ -2,6 +2,7 @@
 //!
 //! The sync stream says which chats have changed. This command then reads what is new in them.
 
+use super::history::remark_closed;
 use super::watch::{RESTORED, describe};
 use crate::commands::Context;
 use crate::commands::accounts::notices;
@@ -275,8 +276,10 @@ impl InboxWatcher<'_> {
             }
             let page = client.page(&row.chat.to_string(), progress.shown + 1, limit).await?;
             page.messages.iter().try_for_each(|message| self.print_message(row, message))?;
+            remark_closed(row.chat, &page, self.context);
             let last = page.messages.last().map_or(0, |message| message.id);
-            let passed = page.next.map_or(row.last, |next| next.saturating_sub(1));
+            let passed =
+                page.next.or(page.next_open).map_or(row.last, |next| next.saturating_sub(1));
             progress.shown = passed.max(last).max(progress.shown + 1);
         }
         Ok(())

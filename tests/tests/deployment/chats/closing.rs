@@ -25,7 +25,7 @@ fn act(world: &World, name: &str, args: &[&str]) -> Value {
     value(ran, 0)
 }
 
-/// Creates a chat with one key and one message.
+/// Creates a chat with two keys: one for its profile, and one for its only message.
 fn create(world: &World, name: &str, options: &[&str]) -> String {
     let chat = act(world, name, &[&["chat", "create", "title"], options].concat());
     let chat = chat["id"].as_str().unwrap();
@@ -207,12 +207,12 @@ fn an_account_is_exported_and_closed_by_its_owner_but_not_by_a_thief() {
     let world = &world;
     let releases = ListKeyReleases { account: anna.account, query: Default::default() };
     assert_eq!(outcome(world.wait(bo.client.call(&releases))), "device_unknown");
-    wait_for_shares(world, &CUSTODIANS, 4);
+    wait_for_shares(world, &CUSTODIANS, 8);
 
     attack_with_stolen_phone(world, &anna);
     assert_eq!(outcome(world.wait(anna.client.message(&group, 1))), "device_revoked");
     assert!(world.quorate_as("anna", &["device", "renew"]).err.contains("closed"));
-    wait_for_shares(world, &CUSTODIANS, 3);
+    wait_for_shares(world, &CUSTODIANS, 6);
     let succeeded = eventually(WAIT, || {
         let members = world.wait(bo.client.members(&group, None, 10))?.members;
         let role = |p: &Person| {
@@ -243,9 +243,9 @@ fn an_account_is_exported_and_closed_by_its_owner_but_not_by_a_thief() {
     assert_eq!(world.quorate_as("bo", &["account", "close"]).code, Some(2));
     act(world, "bo", &["account", "close", "--yes"]);
     assert_eq!(act(world, "bo", &["account", "close", "--yes"])["repeated"], true);
-    wait_for_shares(world, &CUSTODIANS, 2);
+    wait_for_shares(world, &CUSTODIANS, 4);
     act(world, "cem", &["chat", "leave", &with_cem]);
-    wait_for_shares(world, &CUSTODIANS, 1);
+    wait_for_shares(world, &CUSTODIANS, 2);
     act(world, "cem", &["message", "get", &group, "1"]);
     check_export_of_archive(world, "cem");
     // Imported chats are groups. They go with their last member, like the group of all three.
@@ -263,11 +263,11 @@ fn a_chat_loses_its_keys_when_its_last_member_leaves() {
     let [_anna, _bo] = ["anna", "bo"].map(|name| Person::log_in(world, name));
     let options: [&[&str]; 3] = [&[], &["--public"], &["--with", "bo"]];
     let chats = options.map(|options| create(world, "anna", options));
-    wait_for_shares(world, &CUSTODIANS, 3);
+    wait_for_shares(world, &CUSTODIANS, 6);
     for chat in &chats {
         act(world, "anna", &["chat", "leave", chat]);
     }
-    wait_for_shares(world, &CUSTODIANS, 1);
+    wait_for_shares(world, &CUSTODIANS, 2);
     act(world, "bo", &["message", "get", &chats[2], "1"]);
     let (key, kept) = (auditor(world), world.scratch().join("kept"));
     let ran =
@@ -289,7 +289,7 @@ fn an_absent_account_closes_by_the_clocks_of_a_majority() {
     let [chat, ..] = ["anna", "bo"].map(|name| create(&world, name, &["--kind", "own"]));
     act(&world, "anna", &["account", "inactivity", "6"]);
     act(&world, "bo", &["account", "inactivity", "12"]);
-    wait_for_shares(&world, &CUSTODIANS, 2);
+    wait_for_shares(&world, &CUSTODIANS, 4);
     let registry = LocalAuthorities::of(&world.d.layout).unwrap().registry;
     let closed_at = |world: &World, person: &Person| {
         let count = eventually(WAIT, || {
@@ -336,6 +336,6 @@ fn an_absent_account_closes_by_the_clocks_of_a_majority() {
     for cluster in ["ch", "is", "sg", HOME] {
         restart_ahead(&mut world, cluster, absence_ms(6) + DAY_MS);
     }
-    wait_for_shares(&world, &CUSTODIANS, 1);
+    wait_for_shares(&world, &CUSTODIANS, 2);
     assert_eq!([&anna, &bo, &cem].map(|person| closed_at(&world, person)), [3, 0, 0]);
 }

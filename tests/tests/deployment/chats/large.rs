@@ -57,7 +57,7 @@ fn fill_private_group(world: &World, size: usize, sample: &[Person]) {
     assert_eq!(read(world, &sample[0], &id), "not_member");
 
     let began = Instant::now();
-    world.wait(admin.add_members(chat, &accounts, 0)).unwrap();
+    world.wait(admin.add_members(chat, &accounts, 0, true)).unwrap();
     let rate = accounts.len() as f64 / began.elapsed().as_secs_f64();
     println!("added {} members at {rate:.0} a second", accounts.len());
     sample.iter().for_each(|person| assert_eq!(read(world, person, &id), OK));

@@ -11,6 +11,7 @@ mod large;
 mod moderation;
 mod names;
 pub(crate) mod objects;
+mod old_history;
 mod old_trust;
 mod online;
 pub(crate) mod rights;

@@ -217,22 +217,10 @@ fn finding_a_title_among_a_thousand_chats_releases_no_key_the_second_time() {
 }
 
 #[test]
-fn a_grant_with_a_key_ceiling_opens_no_history_and_is_not_renewed() {
+fn endless_pages_cannot_fill_the_memory() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = w.chat("diary");
-    for _ in 0..2 {
-        w.send(&chat, &["text".into()]);
-        // An epoch ends after a week.
-        skip(HOUR * 24 * 8);
-    }
-    let narrow = w
-        .client()
-        .with_key_ceiling(chat.parse().unwrap(), quorate_protocol::api::EpochRange::ALL, 1)
-        .unwrap();
-    let read = [1, 2].map(|id| w.wait(narrow.message(&chat, id)).is_ok());
-    assert_eq!(read, [true, false]);
-    assert_eq!(w.texts(&chat).len(), 2);
-
+    w.send(&chat, &["text".into()]);
     let limited = w.client().with_memory_limit(8 << 10);
     let pages = (0..20).take_while(|_| w.wait(limited.collector().page(&chat, 1, 1)).is_ok());
     assert!((1..20).contains(&pages.count()), "endless pages use up the memory limit");

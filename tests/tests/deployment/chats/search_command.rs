@@ -1,9 +1,8 @@
-//! `quorate search`: what it finds and prints, and which budget pays.
+//! `quorate search`: what it finds and prints, and which keys it takes.
 
 use crate::simulated;
 use crate::world::{CUSTODIANS, TESTER, World, topology};
-use quorate_authz::budget::SEARCH_BUDGET;
-use quorate_authz::grant::Claims;
+use quorate_authz::budget::ACCOUNT_BUDGET;
 use quorate_cli::local::attacks::home_node::HomeNode;
 use quorate_client::operation::Access;
 use quorate_custody::Held;
@@ -112,7 +111,7 @@ fn released(world: &World, reason: &str) -> usize {
 /// Asks each custodian for the same keys until it refuses, as a hostile home can.
 fn spend_search_budget(world: &World) {
     // A request names each key once, so more keys need fewer requests.
-    for _ in 0..29 {
+    for _ in 0..28 {
         world.chat("empty");
     }
     let stored = |kv: &dyn quorate_core::types::kv::KvRead| {
@@ -125,18 +124,19 @@ fn spend_search_budget(world: &World) {
     }));
     let chats = BTreeSet::from_iter(keys.iter().map(|key| key.chat));
     let claims = world.person().claims(&Access::search(Vec::from_iter(chats)));
-    let token = world.person().sign_token(Claims { ceiling: u32::MAX, ..claims }).unwrap();
+    let token = world.person().sign_token(claims).unwrap();
     let home = HomeNode::of(&world.d.layout).unwrap();
     let is_released = |name: &str| {
         let custodian = name.parse().unwrap();
         world.wait(home.release(&custodian, Reason::Search, token.expose(), keys.clone())).is_ok()
     };
     let began = Instant::now();
-    let expected = SEARCH_BUDGET.capacity as usize / keys.len();
+    // Searches must leave a quarter.
+    let expected = ACCOUNT_BUDGET.capacity as usize * 3 / 4 / keys.len();
     let rounds = (0..2 * expected).position(|_| !CUSTODIANS.map(&is_released).contains(&true));
     let rounds = rounds.expect("the budget ends");
     // The budget refills meanwhile, and each custodian can spend that in a different round.
-    let refilled = (began.elapsed().as_secs() + 1) * SEARCH_BUDGET.per_hour / 3_600;
+    let refilled = (began.elapsed().as_secs() + 1) * ACCOUNT_BUDGET.per_hour / 3_600;
     let extra = CUSTODIANS.len() * (refilled as usize + 1).div_ceil(keys.len());
     assert!((expected..=expected + extra).contains(&rounds), "{rounds} of {expected} rounds");
 }
@@ -153,7 +153,7 @@ fn a_search_reads_only_its_hits_and_reading_works_after_its_budget_is_spent() {
     assert!(found(&world, &["absent"]).is_empty());
     assert_eq!((released(&world, "search"), released(&world, "read")), (3, 0));
     assert!(world.quorate_ok(&["search", "needle"]).contains("«needle»"));
-    assert_eq!(released(&world, "read"), 1);
+    assert_eq!(released(&world, "read"), 2, "the hit and its title");
 
     simulated::skip(LEASES_END);
     spend_search_budget(&world);

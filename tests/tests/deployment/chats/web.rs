@@ -2,12 +2,11 @@
 
 use crate::lifecycle::guide::Shell;
 use crate::world::{HOME, World, message, node, topology};
-use quorate_authz::grant::Grant;
 use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement};
 use quorate_client::accounts::Keystore;
 use quorate_client::client::ClientError;
 use quorate_core::types::ChatId;
-use quorate_protocol::api::{EpochRange, EpochsQuery, GetAccountChain, ListEpochs};
+use quorate_protocol::api::{EpochsQuery, GetAccountChain, ListEpochs};
 use quorate_protocol::api::{PostStatement, Problem, SubmitAccountStatement};
 use quorate_protocol::operation::{Access, PageLimit};
 use quorate_tests::source::root;
@@ -33,7 +32,7 @@ fn browsers_and_other_languages_reach_a_home() {
         run(&format!("check_{check}"));
     }
     an_unsigned_statement_is_an_error(&world);
-    grants_name_only_the_epochs_that_calls_need(&world);
+    one_grant_opens_all_recent_epochs(&world);
 }
 
 fn problem<T: std::fmt::Debug>(result: Result<T, ClientError>) -> Problem {
@@ -64,42 +63,25 @@ fn an_unsigned_statement_is_an_error(world: &World) {
     assert_eq!((refused.status, refused.code.to_string()), (403, "statement_unsigned".into()));
 }
 
-fn grants_name_only_the_epochs_that_calls_need(world: &World) {
+fn one_grant_opens_all_recent_epochs(world: &World) {
     let (client, chat) = (world.client(), world.chat("long"));
     let id: ChatId = chat.parse().unwrap();
     // An epoch has 4,096 records, so this fills epochs 0 and 1, and begins epoch 2.
-    for _ in 0..32 {
+    for _ in 0..33 {
         let batch = (0..256).map(|_| message("x")).collect();
         world.wait(client.append(&chat, batch)).unwrap();
     }
-    let last_grant = || {
-        let token = world.person().token_for(&Access::read(vec![id]), None).unwrap();
-        let claims = Grant::parse(token.grant()).unwrap().claims().clone();
-        let [range] = claims.chats[..] else { panic!("{claims:?}") };
-        assert_eq!(range.chat, id);
-        (token, (range.from, range.to))
-    };
-
     let list = |before| ListEpochs { chat: id, query: EpochsQuery { before, limit: PageLimit(2) } };
     let newest = world.wait(client.call(&list(None))).unwrap();
     let oldest = world.wait(client.call(&list(newest.next))).unwrap();
     let all = [newest.epochs, oldest.epochs].concat();
     assert_eq!((Vec::from_iter(all.iter().map(|e| e.epoch)), oldest.next), (vec![2, 1, 0], None));
     assert!(all.iter().all(|epoch| epoch.holders.len() >= 2), "{all:?}");
-    assert_eq!(last_grant().1, (u32::MAX, None), "a call without a key names no epoch");
 
-    assert_eq!(world.wait(client.page_before(&chat, u64::MAX, 50)).unwrap().messages.len(), 50);
-    let (of_newest, named) = last_grant();
-    assert_eq!(named, (2, Some(2)));
-    world.wait(client.message(&chat, 1)).unwrap();
-    assert_eq!(last_grant().1, (0, Some(0)));
-    world.wait(client.message(&chat, 8_190)).unwrap();
-    assert_eq!(last_grant().0, of_newest, "a grant is reused");
-
-    // Whoever captures that grant opens the newest epoch, and no other.
-    let thief = client.with_token(of_newest.expose());
-    world.wait(thief.message(&chat, 8_192)).unwrap();
-    let refused = problem(world.wait(thief.page(&chat, all[1].first - 1, 2)));
-    assert_eq!(refused.code.to_string(), "grant_epoch");
-    assert_eq!(refused.epochs, Some(EpochRange { from: 0, to: 1 }));
+    // This client cannot sign another grant.
+    let token = world.person().token(&Access::read(vec![id])).unwrap();
+    let fixed = client.with_token(token.expose());
+    assert_eq!(world.wait(fixed.page_before(&chat, u64::MAX, 50)).unwrap().messages.len(), 50);
+    let across = world.wait(fixed.page(&chat, all[1].first - 1, 2)).unwrap().messages;
+    assert_eq!(Vec::from_iter(across.iter().map(|message| message.epoch)), [0, 1]);
 }

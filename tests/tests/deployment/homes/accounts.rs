@@ -28,7 +28,7 @@ async fn submit(client: &Client, of: &Device, statement: &Envelope) -> String {
     outcome(client.call(&SubmitAccountStatement { account: of.account, body }).await)
 }
 
-/// Creates a chat with one message.
+/// Creates a chat with two keys: one for its profile, and one for its only message.
 pub(super) fn create(world: &World, client: &Client) -> String {
     let request = NewChat::new(hex::encode(rand::random::<[u8; 16]>()), content("title"));
     let chat = world.wait(client.create_chat(&request)).unwrap().id;
@@ -130,18 +130,18 @@ fn closing_an_account_destroys_its_keys_at_every_home_also_at_one_that_was_down(
     let [ae, us] = HOMES.map(|home| client(&world, &anna, home));
     let [_, at_us] = [&ae, &us].map(|client| create(&world, client));
     let of_tester = create(&world, &world.client_of(SECOND_HOME));
-    wait_for_shares(&world, &CUSTODIANS, 3);
+    wait_for_shares(&world, &CUSTODIANS, 6);
 
     let h = Hostile::new(&world);
     let close = anna.next(&h, now_ms(), AccountChange::Close, &[&anna.key, &h.authority]);
     drop(h);
     world.d.kill(&node(SECOND_HOME, 1));
     assert_eq!(submit_now(&world, &ae, &anna, &close), OK);
-    wait_for_shares(&world, &CUSTODIANS, 2);
+    wait_for_shares(&world, &CUSTODIANS, 4);
 
     world.d.start_node(&node(SECOND_HOME, 1)).unwrap();
     world.wait_ready();
     assert_eq!(outcome(world.wait(us.message(&at_us, 1))), "device_revoked");
-    wait_for_shares(&world, &CUSTODIANS, 1);
+    wait_for_shares(&world, &CUSTODIANS, 2);
     world.wait(world.client_of(SECOND_HOME).message(&of_tester, 1)).unwrap();
 }

@@ -74,7 +74,7 @@ impl Front {
         client.read_exact(&mut body).await?;
         let grant = token_in(&head).map(|token| Grant::parse(split_token(token).0).unwrap());
         let chats = grant.iter().flat_map(|grant| &grant.claims().chats);
-        let named = String::from_iter(chats.map(|range| format!("\ngrant for {}", range.chat)));
+        let named = String::from_iter(chats.map(|chat| format!("\ngrant for {chat}")));
         self.seen.lock().unwrap().push(format!("{head}{}{named}", String::from_utf8_lossy(&body)));
         if let Some(body) = self.endless_page(&head).or_else(|| self.false_answer(&head)) {
             let head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length";

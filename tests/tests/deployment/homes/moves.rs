@@ -30,7 +30,7 @@ fn a_custodian_leaves_only_when_every_home_has_moved_its_keys() {
     let Some(mut world) = World::simulated(&topology("")) else { return };
     let clients = [HOME, SECOND_HOME].map(|home| world.client_of(home));
     let chats = clients.each_ref().map(|client| create(&world, client));
-    wait_for_shares(&world, &["sg"], 2);
+    wait_for_shares(&world, &["sg"], 4);
 
     let answer = world.join_custodian("nz");
     let revision = world.revise(&[answer.to_str().unwrap(), "--replace", "sg=nz"]);
@@ -43,7 +43,7 @@ fn a_custodian_leaves_only_when_every_home_has_moved_its_keys() {
     // One home moves while the other is down. The other's keys stay where they are.
     world.d.kill(&node(SECOND_HOME, 1));
     move_shares(&world, HOME);
-    wait_for_shares(&world, &["sg", "nz"], 1);
+    wait_for_shares(&world, &["sg", "nz"], 2);
     let leave = ["officer", "propose", "sg", "--reason", "agreed", "leave"];
     let refused = world.quorate(&leave);
     assert!(refused.err.contains("still holds shares of us;"), "{refused:?}");
@@ -52,7 +52,7 @@ fn a_custodian_leaves_only_when_every_home_has_moved_its_keys() {
     world.d.start_node(&node(SECOND_HOME, 1)).unwrap();
     world.wait_ready();
     let later = create(&world, &clients[1]);
-    wait_for_shares(&world, &["sg"], 2);
+    wait_for_shares(&world, &["sg"], 4);
     move_shares(&world, SECOND_HOME);
     wait_for_shares(&world, &["sg"], 0);
     succeeds(&world, &leave);

@@ -34,6 +34,11 @@ pub struct DeleteMessagesArgs {
     /// Also delete the files that their senders uploaded, even if other messages show them
     #[arg(long, conflicts_with = "for_me")]
     with_files: bool,
+    /// Hide your own messages for everyone, but open no key; the next deletion in their epoch destroys them
+    #[arg(long, conflicts_with_all = ["for_me", "with_files"])]
+    hide_only: bool,
+    #[command(flatten)]
+    dates: DatesArgs,
     #[command(flatten)]
     how: DeleteArgs,
 }
@@ -54,7 +59,7 @@ fn for_me(range: &IdRange) -> DeletionTarget {
 pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandResult {
     args.ids.iter().try_for_each(|range| check(&for_me(range)))?;
     let chat = context.chat_to_delete(&args.chat).await?;
-    let client = context.client_of(chat).await?;
+    let client = args.dates.client(chat, context).await?;
     let (singles, ranges): (Vec<IdRange>, Vec<IdRange>) =
         args.ids.iter().partition(|(a, b)| a == b);
     let mut found =
@@ -85,6 +90,9 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
     }
     let (mut targets, files) = (found.targets(DeletionScope::Anyone), Vec::from_iter(found.files));
+    if args.hide_only {
+        targets.iter_mut().for_each(|t| (t.what, t.hide_only) = (DeletionScope::Own, true));
+    }
     let mut kept = found.foreign_files;
     if args.with_files {
         let target = |ids| DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(ids);

@@ -105,12 +105,14 @@ pub enum DeletionCommand {
         #[arg(value_name = "ID")]
         ids: Vec<StatementHash>,
     },
-    /// Sign a deletion again, after a custodian has cancelled or refused it
+    /// Sign a deletion again, after a custodian has cancelled or refused it, or its device was revoked
     Retry {
         /// The chat
         chat: ChatArg,
-        /// The deletion
-        id: StatementHash,
+        /// The deletion [default: all that are stalled; for an admin, those of everybody]
+        id: Option<StatementHash>,
+        #[command(flatten)]
+        dates: DatesArgs,
         /// Sign it; without this flag, only show what it deletes
         #[arg(long)]
         yes: bool,
@@ -150,25 +152,40 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
         DeletionCommand::Cancel { chat, ids } => {
             pending::cancel(context.chat(&chat).await?, &ids, context).await
         }
-        DeletionCommand::Retry { chat, id, yes, until } => {
+        DeletionCommand::Retry { chat, id, dates, yes, until } => {
             let chat = context.chat_to_delete(&chat).await?;
-            let client = context.client_of(chat).await?;
-            let tracker = Tracker::new(&client, chat, until, context)?;
-            let original = original_statement(&client, chat, id).await?;
-            if !yes {
-                let subject = text::subject(&Deletion::new(&original, 0).target);
-                let (at, device) = (time(original.deletion().at_ms), original.deletion().device);
-                let what = format!("this deletes {subject}, as device {device} asked at {at}");
-                return Err(Failure::usage(
-                    what,
-                    "if you want that, repeat the command with --yes",
-                ));
-            }
-            client.retry_deletion(&original).await?;
-            tracker.follow(id).await
+            let client = dates.client(chat, context).await?;
+            retry(&Tracker::new(&client, chat, until, context)?, id, yes).await
         }
         DeletionCommand::Verify { file, level } => verify(&file, level, context),
     }
+}
+
+async fn retry(tracker: &Tracker<'_>, id: Option<StatementHash>, yes: bool) -> CommandResult {
+    let Tracker { client, chat, context, .. } = *tracker;
+    let confirm = |what: &str| match yes {
+        true => Ok(()),
+        false => Err(Failure::usage(what, "if you want that, repeat the command with --yes")),
+    };
+    let Some(id) = id else {
+        confirm("this destroys what stalled deletions have hidden")?;
+        return match client.rekey(chat).await? {
+            Some(rekey) => tracker.follow(rekey.id).await,
+            None => context.done(&json!({"stalled": false}), || {
+                "The home reports no stalled deletion that you can retry".into()
+            }),
+        };
+    };
+    let original = original_statement(client, chat, id).await?;
+    let subject = text::subject(&Deletion::new(&original, 0).target);
+    let (at, device) = (time(original.deletion().at_ms), original.deletion().device);
+    confirm(&format!("this deletes {subject}, as device {device} asked at {at}"))?;
+    let level = client.retry_deletion(&original).await?.level;
+    // That statement only destroys keys. One that has no successor yet must be opened first.
+    if level == DeletionLevel::Hidden && !original.deletion().what.ends_epochs() {
+        client.rekey(chat).await?;
+    }
+    tracker.follow(id).await
 }
 
 /// Gets a deletion's statement. Its id is its hash, so the home cannot substitute another.
@@ -287,6 +304,10 @@ fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> Com
     let needs_retry = |s: &ShareStatus| matches!(s, ShareStatus::Cancelled | ShareStatus::Refused);
     let next = if deletion.kept_by_others {
         "waiting does not change this deletion; to destroy the messages, delete their single ids without --for-me".to_owned()
+    } else if deletion.target.hide_only {
+        format!(
+            "this deletion destroys nothing; an admin does that with `quorate deletion retry {chat}`"
+        )
     } else if deletion.keys.iter().flat_map(|key| key.shares.values()).any(needs_retry) {
         format!("sign it again with `quorate deletion retry {chat} {}`", deletion.id)
     } else {
@@ -351,7 +372,7 @@ impl<'a> Tracker<'a> {
                     let end_ms = Some(now_ms() + left.as_millis() as u64);
                     let too_late = d.admins_until_ms.max(d.pending_until_ms) > end_ms
                         || d.level == DeletionLevel::Cancelled;
-                    if d.level >= self.level || d.kept_by_others || too_late {
+                    if d.level >= self.level || d.kept_by_others || d.target.hide_only || too_late {
                         return result;
                     }
                     format!("{}; {}", d.level, text::waits(d))
@@ -460,4 +481,18 @@ pub(crate) async fn whole_chat(
         forget_title(&client, chat);
     }
     delete(&client, chat, &[DeletionTarget::new(what, &[])], how, context).await
+}
+
+/// Runs `chat hide-own`.
+pub(crate) async fn hide_own(chat: &ChatArg, yes: bool, context: &Context) -> CommandResult {
+    let chat = context.chat_to_delete(chat).await?;
+    if !yes {
+        let what = format!("this hides all your messages and files in chat {chat} for ever");
+        return Err(Failure::usage(what, "run it again with --yes"));
+    }
+    let all = context.client_of(chat).await?.hide_own(chat).await?;
+    context.done(&json!({"deletions": all}), || match all.is_empty() {
+        true => "The home lists no message or file of yours in this chat".into(),
+        false => text::list(&all),
+    })
 }

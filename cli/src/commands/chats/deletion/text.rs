@@ -31,6 +31,7 @@ pub(super) fn subject(target: &DeletionTarget) -> String {
         DeletionScope::Me => format!("{named} for you"),
         DeletionScope::Former => format!("the former text of {named}"),
         DeletionScope::Clear => "all messages and files".into(),
+        DeletionScope::Rekey => "what earlier deletions had only hidden".into(),
         DeletionScope::Chat => "the chat".into(),
     }
 }
@@ -73,7 +74,8 @@ pub(super) fn describe(deletion: &Deletion) -> String {
         ),
     };
     let (id, subject, at) = (deletion.id, subject(&deletion.target), time(deletion.recorded_ms));
-    let verb = if deletion.level == DeletionLevel::Pending { "Hid" } else { "Deleted" };
+    let only_hides = deletion.level == DeletionLevel::Pending || deletion.target.hide_only;
+    let verb = if only_hides { "Hid" } else { "Deleted" };
     let mut text = format!(
         "{verb} {subject}\ndeletion:   {id}\nhidden:     since {at}\nunreadable: {unreadable}\npurged:     {purged}"
     );

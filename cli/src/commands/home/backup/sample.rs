@@ -4,12 +4,13 @@
 
 use super::target::{Result, Target, chunk_hash, decode};
 use crate::output::list;
-use quorate_client::client::Client;
+use quorate_client::client::{Client, ClientError};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
     BackupRequest, ChunkName, Manifest, PartRows, RestoreRequest, SampledRecord, SignedFile,
 };
 use quorate_protocol::binary::Binary;
+use quorate_protocol::code::ErrorCode;
 use std::collections::BTreeSet;
 
 #[derive(Default, serde::Serialize)]

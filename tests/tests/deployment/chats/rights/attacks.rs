@@ -115,7 +115,7 @@ impl Scene {
         let chat = created["id"].as_str().unwrap().parse().unwrap();
         let keys = [mallory, eve].map(|person| person.keystore.key().unwrap());
         let (key, at_ms) = (PublicKey(keys[0].public()), now_ms());
-        let invite = Invite { from_epoch: 0, expires_ms: at_ms + 1_000, uses: 1 };
+        let invite = Invite { from_epoch: 0, history: true, expires_ms: at_ms + 1_000, uses: 1 };
         let expires_ms = invite.expires_ms;
         for (person, change, expected) in [
             (mallory, ChatChange::Invite { key, invite }, OK),
@@ -151,7 +151,7 @@ impl Scene {
 
         let accounts = vec![AccountId([1; 32])];
         let tip = world.wait(mallory.tip(*chat));
-        let change = ChatChange::AddMany { accounts, from_epoch: NO_EPOCH - 1 };
+        let change = ChatChange::AddMany { accounts, from_epoch: NO_EPOCH - 1, history: true };
         let honest = mallory.signer.chat_statement(*chat, tip, change, None);
         let (key, deployment) = (mallory.keystore.key().unwrap(), mallory.signer.deployment());
         for (shift_ms, expected) in [(-50 * 60_000, "statement_bad_date"), (119_000, OK)] {

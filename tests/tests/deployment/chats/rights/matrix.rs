@@ -19,8 +19,8 @@ use quorate_protocol::api::sync::DeleteMark;
 use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen};
 use quorate_protocol::api::{
     DeletionTarget, Edit, EditMessage, GetChatTip, GetDeletion, GetDeletionProof, ListInvites,
-    PlanDeletion, PostDeletion, PostStatement, ResealProfile, RetryDeletion, SearchMessages,
-    SearchRequest, SubmitDeletion,
+    PlanDeletion, PostDeletion, PostStatement, RetryDeletion, SearchMessages, SearchRequest,
+    SubmitDeletion,
 };
 use serde_json::Value;
 use std::path::Path;
@@ -95,7 +95,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         "append" | "edit own" | "begin" | "put_chunk" | "complete" => {
             only_if(is_admin || kind != "channel", "read_only")
         }
-        "edit profile" | "reseal_profile" | "invites" => only_if(is_admin, "not_admin"),
+        "edit profile" | "invites" => only_if(is_admin, "not_admin"),
         "ban" if is_admin => {
             only_if(matches!(kind, "group" | "channel"), "statement_fixed_members")
         }
@@ -159,7 +159,7 @@ fn one_byte_upload() -> BeginUpload {
 }
 
 fn add(account: AccountId, role: Role) -> ChatChange {
-    ChatChange::Add { account, role, from_epoch: 0 }
+    ChatChange::Add { account, role, from_epoch: 0, history: true }
 }
 
 async fn send(person: &Person, chat: &str) -> u64 {
@@ -271,7 +271,6 @@ impl Scene {
             "bans" => outcome(client.bans(chat).await),
             "ban" => outcome(client.ban(chat, AccountId([7; 32])).await),
             "unban" => outcome(client.unban(chat, AccountId([7; 32])).await),
-            "reseal_profile" => outcome(client.call(&ResealProfile { chat }).await),
             "ttl" => outcome(client.call(&GetChatTimer { chat }).await),
             "removed" => {
                 outcome(client.call(&ListRemovedTexts { chat, query: Default::default() }).await)
@@ -280,7 +279,8 @@ impl Scene {
                 let target = DeletionTarget::new(DeletionScope::Anyone, &[])
                     .with_objects(&[self.object.parse().unwrap()]);
                 let statement =
-                    (&actor.person.signer.deletion(chat, &target, vec![0]).unwrap()).into();
+                    (&actor.person.signer.deletion(chat, &target, vec![(0, 1)], None).unwrap())
+                        .into();
                 outcome(client.call(&MarkSeen { chat, body: PostStatement { statement } }).await)
             }
             "page" => outcome(client.page(id, 1, 9).await),
@@ -387,7 +387,7 @@ impl Scene {
         let request = PlanDeletion { chat: self.chat, body: DeletionTarget::new(what, ids) };
         let plan = self.creator.client.call(&request).await.unwrap();
         let target = DeletionTarget { pending: plan.pending, ..request.body };
-        (&actor.person.signer.deletion(self.chat, &target, plan.epochs).unwrap()).into()
+        (&actor.person.signer.deletion(self.chat, &target, plan.epochs, None).unwrap()).into()
     }
 
     async fn delete_foreign(&self, actor: &Actor, what: DeletionScope) -> String {
@@ -410,9 +410,10 @@ impl Scene {
     async fn change_members(&mut self, case: &str, person: &Person) -> String {
         let (chat, creator) = (self.chat, &self.creator);
         let (new_account, new_key) = (AccountId(rand::random()), PublicKey(rand::random()));
-        let invite = Invite { from_epoch: 0, expires_ms: now_ms() + 3_600_000, uses: 1 };
+        let invite =
+            Invite { from_epoch: 0, history: true, expires_ms: now_ms() + 3_600_000, uses: 1 };
         let (added, invited) = (
-            ChatChange::AddMany { accounts: vec![new_account], from_epoch: 0 },
+            ChatChange::AddMany { accounts: vec![new_account], from_epoch: 0, history: true },
             ChatChange::Invite { key: new_key, invite },
         );
         match case {
