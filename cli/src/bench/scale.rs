@@ -216,7 +216,7 @@ impl ScaleBench {
                 Case::Open => drop(client.chat(chat, true).await?),
                 Case::OpenCold => {
                     let drilled = client.drill(chat, &PostDrill::default()).await?;
-                    if !drilled.keys.iter().all(|key| key.opened) {
+                    if drilled.keys.is_empty() || !drilled.keys.iter().all(|key| key.opened) {
                         return Err(failed(format!("no quorum released the key of chat {chat}")));
                     }
                 }

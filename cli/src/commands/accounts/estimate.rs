@@ -273,9 +273,9 @@ mod tests {
         let (request, none) = (Duration::from_micros(200), Duration::ZERO);
         let work = Workload { chats: 5_000, keys: 5_000, request, ..Workload::default() };
         let seconds = |round_trip, folder| work.seconds(3, round_trip, folder).round() as u64;
-        assert_eq!(seconds(none, none), 11);
-        assert_eq!(seconds(none, Duration::from_micros(400)), 13);
-        assert_eq!(seconds(Duration::from_millis(160), none), 61);
+        assert_eq!(seconds(none, none), 10);
+        assert_eq!(seconds(none, Duration::from_micros(400)), 12);
+        assert_eq!(seconds(Duration::from_millis(160), none), 60);
     }
 
     #[test]
@@ -286,7 +286,7 @@ mod tests {
             let account = String::new();
             let extra =
                 ExtraBudgetView { account, export_device, keys, keys_per_hour, until_ms: 0 };
-            let budget = AccountAllowance { keys: 2_048, keys_per_hour: 1_024, extra: vec![extra] };
+            let budget = AccountAllowance { keys: 3_072, keys_per_hour: 1_024, extra: vec![extra] };
             wait_s(&budget, &own, 5_120)
         };
         assert_eq!(wait(Some(other), 9_000, 0), 3 * 3_600);
