@@ -26,7 +26,7 @@ while true; do
     shares=$(metric quorate_custodian_shares)
     ((shares < wanted)) || break
     echo "$shares of $wanted shares" >&2
-    quorate_rate share-stores --custodian ch --clients 4 --batch 256 --time "$seconds" >/dev/null
+    quorate_rate share-stores --custodian ch --clients 4 --batch 128 --time "$seconds" >/dev/null
 done
 
 for _ in 1 2 3 4 5; do record idle releases; done

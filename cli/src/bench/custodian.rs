@@ -19,7 +19,7 @@ use quorate_core::types::{
 use quorate_deployment::layout::Layout;
 use quorate_protocol::operation::Access;
 use quorate_protocol::peer::{
-    CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, Reason, SealSession, SealedItem,
+    CustodianRequest, KeyRef, Reason, SHARES_PER_REQUEST_MAX, SealSession, SealedItem,
     StatementRequest, StoreOutcome, StoreRequest, to_custodian,
 };
 use quorate_protocol::request::Request;
@@ -64,8 +64,8 @@ impl CustodianBench {
             let what = format!("{} has no layout.toml, so no home certificate", dir.display());
             return Err(Failure::usage(what, "measure this in a local deployment (`quorate dev`)"));
         }
-        if batch > KEYS_PER_REQUEST_MAX {
-            let what = format!("a request names at most {KEYS_PER_REQUEST_MAX} keys");
+        if batch > SHARES_PER_REQUEST_MAX {
+            let what = format!("a request names at most {SHARES_PER_REQUEST_MAX} keys");
             return Err(Failure::usage(what, "give a smaller --batch"));
         }
         let layout = Layout::load(dir).map_err(failed)?;

@@ -18,7 +18,7 @@ use quorate_home::opening::{CommittedSession, Effect, EpochTarget, UncommittedSe
 use quorate_home::{Command, read};
 use quorate_home_node::shard::{Clock, Shard};
 use quorate_node::server::Node;
-use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, StoreRequest, to_custodian};
+use quorate_protocol::peer::{SHARES_PER_REQUEST_MAX, StoreRequest, to_custodian};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub async fn fill(dir: &Path, client: Client, load: Load, keys: usize) -> Result
     let home = HomeNode::of(&layout).map_err(failed)?;
     let (chats, sessions) = (made.chats(), sessions(&home, &shard).await?);
     let progress = Progress::of("fill", "keys", keys as u64, false);
-    let rounds = chats.chunks(KEYS_PER_REQUEST_MAX).map(async |chats| {
+    let rounds = chats.chunks(SHARES_PER_REQUEST_MAX).map(async |chats| {
         for _ in 1..keys.div_ceil(load.chats) {
             open_epochs(&home, &shard, &sessions, chats).await?;
             progress.advance(chats.len() as u64, 0);

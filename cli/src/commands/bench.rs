@@ -38,7 +38,7 @@ pub struct BenchArgs {
     /// Bytes of a large object
     #[arg(long, default_value_t = 64 << 20, value_parser = up_to(OBJECT_BYTES_MAX))]
     object_size: usize,
-    /// Messages per write, or keys per share store or release (at most 256)
+    /// Messages per write (at most 256), or keys per share store or release (at most 128)
     #[arg(long, default_value_t = 1, value_parser = up_to(MESSAGES_PER_CALL_MAX))]
     batch: usize,
     /// Messages per page

@@ -187,7 +187,7 @@ impl World {
             Command::ChatStatement(Chained::by_client(founded)),
         ];
         let all: Vec<usize> = (0..KEYS).collect();
-        for some in all.chunks(quorate_protocol::peer::KEYS_PER_REQUEST_MAX) {
+        for some in all.chunks(quorate_protocol::peer::SHARES_PER_REQUEST_MAX) {
             let items = some.iter().map(|n| item(chat, *n, policy().id()));
             commands.push(Command::StoreShares(StoreShares {
                 home: ae(),

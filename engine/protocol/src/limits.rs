@@ -2,6 +2,8 @@
 
 /// Most keys in one request. This keeps a `Release` log entry below 60 KiB.
 pub const KEYS_PER_REQUEST_MAX: usize = 256;
+/// Most keys in one store or move. Their log entries also have the terms of each key.
+pub const SHARES_PER_REQUEST_MAX: usize = 128;
 /// Most statements of a chain in one reply. Their bytes usually end it earlier.
 pub const STATEMENTS_PER_REPLY_MAX: usize = 4_096;
 /// The feed of freezes must fit into one peer message. Beyond this, freeze everything.

@@ -10,11 +10,11 @@ use crate::backup::{
 };
 use crate::code::StatementCode;
 use crate::erasure::{EraseOutcome, EraseRequest};
-pub use crate::limits::KEYS_PER_REQUEST_MAX;
 use crate::limits::{
     ADDRESS_BYTES_MAX, APPROVED_MAX, CHANGES_PER_FEED_MAX, COSIGNED_BYTES_MAX, FREEZES_MAX,
     STATEMENTS_PER_REPLY_MAX, VOTERS_MAX,
 };
+pub use crate::limits::{KEYS_PER_REQUEST_MAX, SHARES_PER_REQUEST_MAX};
 use crate::order_chats::{ORDER_CHATS_MAX, SealedChats};
 use crate::program::StartedRow;
 use crate::releases::KeyReleases;
@@ -86,7 +86,7 @@ crate::requests! {
     SealingKey => SealingKey(SealingKeyStatement),
     /// Stores shares. The reply has one outcome per item, in order.
     Store(request: StoreRequest)
-        => Store(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] Vec<StoreOutcome>),
+        => Store(#[serde(with = "AtMost::<SHARES_PER_REQUEST_MAX>")] Vec<StoreOutcome>),
     Release(request: ReleaseRequest)
     | OrderRelease(request: OrderReleaseRequest)
     | MandateRelease(request: MandateReleaseRequest) => Release(ReleaseReply),
@@ -256,7 +256,7 @@ pub struct StoreRequest {
     pub home: HomeId,
     pub deployment: DeploymentId,
     pub session: SealSession,
-    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
+    #[serde(with = "AtMost::<SHARES_PER_REQUEST_MAX>")]
     pub items: Vec<SealedItem>,
 }
 

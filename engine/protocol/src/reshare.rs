@@ -19,6 +19,7 @@
 //! ```
 
 use crate::limits::KEYS_PER_REQUEST_MAX;
+use crate::limits::SHARES_PER_REQUEST_MAX;
 use quorate_core::crypto::seal::ENCAPSULATED_LEN;
 use quorate_core::crypto::sign::{self, SIGNATURE_LEN, SigningKey};
 use quorate_core::crypto::{aead, labels};
@@ -56,8 +57,8 @@ pub struct Batch {
     pub to: Vec<u8>,
     /// Larger than that of any earlier attempt to store these keys, or 0 for a repair.
     pub generation: Generation,
-    /// 1 to 256, each key id once.
-    #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")]
+    /// 1 to 128, each key id once.
+    #[serde(with = "AtMost::<SHARES_PER_REQUEST_MAX>")]
     pub keys: Vec<MovedKey>,
 }
 

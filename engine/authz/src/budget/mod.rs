@@ -42,9 +42,9 @@ pub const LOGGED_DELETION_BUDGET: Budget = Budget {
     per_hour: 2 << 20,
     id: 0x66,
 };
-/// Steps of one home's moves. Up to 256 keys take three, so this allows 22 million keys an hour.
+/// Steps of one home's moves. Up to 128 keys take three, so this allows 22 million keys an hour.
 pub const MOVE_BUDGET: Budget =
-    Budget { name: "moves", unit: "entries", capacity: 1 << 16, per_hour: 1 << 18, id: 0x80 };
+    Budget { name: "moves", unit: "entries", capacity: 1 << 16, per_hour: 1 << 19, id: 0x80 };
 /// Shredded keys.
 pub const SHRED_BUDGET: Budget =
     Budget { name: "shred", unit: "keys", capacity: 4096, per_hour: 4096, id: 2 };

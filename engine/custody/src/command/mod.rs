@@ -29,7 +29,7 @@ use quorate_protocol::api::audit::AUDIT_NOTE_BYTES_MAX;
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DUE_KEYS_MAX, HandedStatement};
 use quorate_protocol::erasure::EraseCause;
 use quorate_protocol::limits::{COSIGNED_BYTES_MAX, PROGRAM_VERSION_BYTES_MAX};
-use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX, KeyRef};
+use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX, KeyRef, SHARES_PER_REQUEST_MAX};
 use quorate_protocol::takeover::{ClusterId, SignedTakeover};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
@@ -340,6 +340,7 @@ impl Command {
     pub fn within_limits(&self) -> Result<(), String> {
         match self {
             Command::StoreShares(c) => {
+                at_most("items", c.items.len(), SHARES_PER_REQUEST_MAX)?;
                 c.items.iter().filter_map(|i| i.exemption.as_ref()).try_for_each(enveloped)?;
                 wrapped(c.items.iter().map(|i| &i.wrapped))
             }
@@ -459,7 +460,7 @@ fn wrapped<'a>(mut shares: impl ExactSizeIterator<Item = &'a Wrapped>) -> Result
 
 fn moved(c: &Move) -> Result<(), String> {
     let keys: BTreeSet<_> = c.batch.keys.iter().map(|key| key.key_id).collect();
-    count("keys", keys.len())?;
+    at_most("keys", keys.len(), SHARES_PER_REQUEST_MAX)?;
     match &c.step {
         _ if keys.len() != c.batch.keys.len() => Err("a key occurs twice".into()),
         MoveStep::Deal(to) => fewer("receivers", to.len(), CUSTODIANS_MAX + 1),

@@ -22,7 +22,7 @@ use crate::command::Move;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::budget::{self, BucketRow, ExtraBudgets, Spender};
 use quorate_authz::chain::ChainId;
-use quorate_authz::envelope::{ENVELOPE_BYTES_MAX, Envelope};
+use quorate_authz::envelope::ENVELOPE_BYTES_MAX;
 use quorate_authz::identity::{AccountHistory, AuthorityRecord};
 use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
 use quorate_authz::officers::{ErasureScope, KeyHash, ProposalId, ProposalState, Roster};

@@ -244,14 +244,14 @@ fn shares_expire_at_the_time_fixed_when_dealt() {
 #[test]
 fn a_sweep_is_bounded_and_says_that_more_is_due() {
     let mut b = Bench::ready();
-    for n in 0..2u8 {
+    for n in 0..3u8 {
         let items = (0..=255u8).map(|i| {
             let mut it = item(1, i, i);
             it.key_id.0[1] = n;
             it.expires_ms = Some(T0 + 1);
             it
         });
-        b.effect(store(1, items.take(if n == 0 { 256 } else { 1 }).collect()));
+        b.effect(store(1, items.take(if n < 2 { 128 } else { 1 }).collect()));
     }
     b.clock += 1;
     let swept = |destroyed, more| Effect::Expired { destroyed, more };

@@ -199,7 +199,10 @@ fn the_largest_entries_fit() {
     let wide = |n: u8| {
         (0..=255u8).map(move |i| KeyRef { chat: ChatId([i; 32]), key_id: KeyId([i ^ n; 16]) })
     };
-    let items = wide(0).map(|k| StoreItem { chat: k.chat, key_id: k.key_id, ..item(0, 0, 3) });
+    let date_ms = Some(quorate_log::TIME_MS_MAX);
+    let terms = KeyTerms { date_ms, round: u64::MAX, pending_round: u64::MAX };
+    let longest = StoreItem { terms, expires_ms: Some(u64::MAX), ..item(0, 0, 3) };
+    let items = wide(0).map(|k| StoreItem { chat: k.chat, key_id: k.key_id, ..longest.clone() });
     let nasty = Operator { name: "\u{1}".repeat(OPERATOR_NAME_BYTES_MAX), certificate: [0xff; 32] };
     let reason = "\u{1}".repeat(REASON_BYTES_MAX);
     let long = home(&format!("a{}", "-".repeat(31)));
@@ -210,7 +213,7 @@ fn the_largest_entries_fit() {
             home: long.clone(),
             ca: [0xff; 32],
             version: 1,
-            items: items.collect(),
+            items: items.take(SHARES_PER_REQUEST_MAX).collect(),
         }),
         Command::Release(Release {
             request: RequestId([0xff; 16]),

@@ -386,7 +386,7 @@ async fn a_repeated_request_meets_the_freeze() {
 #[tokio::test]
 async fn an_account_has_its_budget() {
     let mut s = Stage::set().await;
-    let all: Vec<u8> = (5..=255).collect();
+    let all: Vec<u8> = (128..=255).collect();
     stored(&s.c, s.home.store(&all, None)).await;
     let mut left = ACCOUNT_BUDGET.capacity;
     while left > 0 {

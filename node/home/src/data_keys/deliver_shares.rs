@@ -5,7 +5,7 @@ use crate::data_keys::seal_sessions::SealSessions;
 use parking_lot::Mutex;
 use quorate_core::types::{CustodianId, SessionId};
 use quorate_protocol::peer::{
-    KEYS_PER_REQUEST_MAX, SealSession, SealedItem, StoreOutcome, StoreRequest, to_custodian,
+    SHARES_PER_REQUEST_MAX, SealSession, SealedItem, StoreOutcome, StoreRequest, to_custodian,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ async fn deliver(
         };
         let count = tokio::select! {
             () = cx.stop.cancelled() => return,
-            count = queue.recv_many(&mut batch, KEYS_PER_REQUEST_MAX) => count,
+            count = queue.recv_many(&mut batch, SHARES_PER_REQUEST_MAX) => count,
         };
         if count == 0 {
             return;

@@ -14,7 +14,7 @@ use quorate_home::command::{DeletionStep, ModerationStep};
 use quorate_home::rows::QuotaSetting;
 use quorate_home::{Command, Reply};
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome};
-use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX, KeyRef};
+use quorate_protocol::peer::{FreezeScope, KeyRef, SHARES_PER_REQUEST_MAX};
 use quorate_protocol::reshare::GENERATIONS_MAX;
 use rand::RngExt;
 
@@ -95,7 +95,7 @@ pub fn send_huge_answers(w: &mut World) {
 
 /// Each key has a chat of its own and the longest numbers. The home's storage pays for them.
 pub fn send_full_batches(w: &mut World) {
-    let shares = Vec::from_iter((0..KEYS_PER_REQUEST_MAX).map(|_| {
+    let shares = Vec::from_iter((0..SHARES_PER_REQUEST_MAX).map(|_| {
         let chat = ChatId(w.rng.random());
         custody::StoreItem { expires_ms: Some(u64::MAX), ..w.share(chat, 1 << 30) }
     }));
@@ -114,7 +114,7 @@ pub fn send_full_batches(w: &mut World) {
     }));
     let keys = shares.iter().map(|s| KeyRef { chat: s.chat, key_id: s.key_id }).collect();
     w.at_custodian(custody::Command::Abandon(custody::Abandon { home, ca, keys }));
-    w.allowance = KEYS_PER_REQUEST_MAX as i64 * 1_024;
+    w.allowance = SHARES_PER_REQUEST_MAX as i64 * 1_024;
 }
 
 /// Adds to lists that officers keep. A full list may refuse, but only by a rule of its own.

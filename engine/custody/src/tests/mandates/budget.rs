@@ -66,7 +66,7 @@ fn fill(b: &mut Bench, epochs: Range<EpochNo>, successor: u8, expires_ms: Option
         expires_ms,
         ..item(1, 1, 1)
     };
-    for items in Vec::from_iter(epochs.map(item)).chunks(256) {
+    for items in Vec::from_iter(epochs.map(item)).chunks(SHARES_PER_REQUEST_MAX) {
         b.effect(store(1, items.to_vec()));
     }
 }

@@ -448,11 +448,11 @@ fn an_attestation_lists_the_remaining_keys_and_no_older_one_arrives_later() {
     // Neither another home's keys count, nor a request without a cause.
     b.effect(register_home("zz", "Other LLC", CA));
     // These are more than a search of the epoch reads.
-    for batch in 0..65 {
-        let items = (0..256).map(|n| of(EPOCH, T0 - 9 - batch * 256 - n)).collect();
+    for batch in 0..129 {
+        let items = (0..128).map(|n| of(EPOCH, T0 - 9 - batch * 128 - n)).collect();
         let junk = StoreShares { home: home("zz"), ca: CA, version: 1, items };
         let stored = b.effect(Command::StoreShares(junk));
-        assert_eq!(stored, Effect::Stored(vec![StoreOutcome::Stored; 256]));
+        assert_eq!(stored, Effect::Stored(vec![StoreOutcome::Stored; 128]));
     }
     b.effect(Command::Erase(Erase { cause: EraseCause::Expiry, ..erase(&good(), 9, None) }));
     assert_eq!(remaining(&b).of_epoch, [made(T0 - 3)]);

@@ -206,8 +206,9 @@ fn the_largest_batch_fits_into_a_log_entry_and_the_budget_ends() {
     let mut s = Scene::new();
     let (epoch, expires_ms, first) =
         (KeyEpoch::Admin(quorate_core::types::EPOCHS_MAX - 1), Some(WallMs::MAX), s.batch.keys[0]);
-    s.batch.keys = (0..=255)
-        .map(|k| MovedKey { chat: chat(k), key_id: key(k), epoch, expires_ms, ..first })
+    let terms = KeyTerms { date_ms: Some(u64::MAX), round: u64::MAX, pending_round: u64::MAX };
+    s.batch.keys = (0..SHARES_PER_REQUEST_MAX as u8)
+        .map(|k| MovedKey { chat: chat(k), key_id: key(k), epoch, terms, expires_ms, ..first })
         .collect();
     let share = MovedShare {
         transcript: Some([0; 32]),
@@ -215,7 +216,7 @@ fn the_largest_batch_fits_into_a_log_entry_and_the_budget_ends() {
         wrapped: Wrapped(vec![0; 72]),
         stored_ms: WallMs::MAX,
     };
-    let step = MoveStep::Store { version: 1, shares: vec![share; 256] };
+    let step = MoveStep::Store { version: 1, shares: vec![share; SHARES_PER_REQUEST_MAX] };
     let command = Command::Move(Box::new(Move { ca: CA, batch: s.batch.clone(), step }));
     let x = &mut s.at('x').bench;
     MOVE_BUDGET

@@ -9,7 +9,8 @@ use quorate_home::command::{DeletionStep, EpochAck};
 use quorate_home::read::OutboxItem;
 use quorate_home::{Command, read};
 use quorate_protocol::peer::{
-    AbandonOutcome, AbandonRequest, KEYS_PER_REQUEST_MAX, KeyRef, StoreOutcome, to_custodian,
+    AbandonOutcome, AbandonRequest, KEYS_PER_REQUEST_MAX, KeyRef, SHARES_PER_REQUEST_MAX,
+    StoreOutcome, to_custodian,
 };
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ pub struct Shares(pub Arc<DataKeys>);
 impl Queue for Shares {
     type Item = OutboxItem;
     type Cursor = Option<(SessionId, KeyId)>;
-    const PAGE: usize = KEYS_PER_REQUEST_MAX;
+    const PAGE: usize = SHARES_PER_REQUEST_MAX;
 
     fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Page<OutboxItem>> {
         let page = to.shard.view(|kv| read::outbox(kv, &to.custodian, *after, Self::PAGE))?;

@@ -22,7 +22,7 @@ use quorate_home::{BATCH_ITEMS_MAX, Command, read};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
 use quorate_platform::join_few;
 use quorate_protocol::api::moves::MoveState;
-use quorate_protocol::peer::KEYS_PER_REQUEST_MAX;
+use quorate_protocol::peer::SHARES_PER_REQUEST_MAX;
 use quorate_protocol::reshare::MovedKey;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -143,7 +143,7 @@ impl<'a> Walk<'a> {
     async fn next_batch(&self) -> (Vec<Candidate>, Vec<u8>) {
         let (cx, mut turn) = (self.mover.cx, self.turn.lock().await);
         let ((cursor, due), shards) = (&mut *turn, cx.shard_count());
-        let size = ((self.keys_per_second / shards) as usize).clamp(1, KEYS_PER_REQUEST_MAX);
+        let size = ((self.keys_per_second / shards) as usize).clamp(1, SHARES_PER_REQUEST_MAX);
         sleep_ms(due.saturating_sub(cx.clock.mono())).await;
         let backoff_ms = *self.backoff_ms.lock();
         sleep_ms(backoff_ms).await;

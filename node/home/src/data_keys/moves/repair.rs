@@ -15,7 +15,7 @@ use quorate_home::moves::repair::{is_owed, missing_shares, outcome_of};
 use quorate_home::moves::state::live_split;
 use quorate_home::rows::EpochRow;
 use quorate_protocol::peer::{
-    DealRequest, KEYS_PER_REQUEST_MAX, KeyRef, StoreOutcome, reshare_step,
+    DealRequest, KeyRef, SHARES_PER_REQUEST_MAX, StoreOutcome, reshare_step,
 };
 use quorate_protocol::reshare::{Batch, Delivery, KeyRefusal, MoveRefusal, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +41,7 @@ impl MissingShares {
 impl Queue for MissingShares {
     type Item = MovedKey;
     type Cursor = Option<KeyId>;
-    const PAGE: usize = KEYS_PER_REQUEST_MAX;
+    const PAGE: usize = SHARES_PER_REQUEST_MAX;
 
     /// Each attempt may be an entry in the custodians' logs.
     fn repeat_ms(&self) -> (u64, u64) {
