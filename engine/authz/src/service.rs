@@ -160,8 +160,8 @@ pub fn decide_service(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grant::{ChatRange, Claims, Grant, GrantAction};
-    use quorate_core::types::{DeviceId, GrantId, Secret};
+    use crate::grant::{Claims, Grant, GrantAction};
+    use quorate_core::types::{DeviceId, Secret};
 
     const NOW_S: u64 = 1_700_000_100;
     const DEPLOYMENT: DeploymentId = DeploymentId([2; 16]);
@@ -279,11 +279,10 @@ mod tests {
             deployment: DEPLOYMENT,
             home: ae(),
             actions: vec![GrantAction::Write],
-            chats: vec![ChatRange { chat: ChatId([3; 32]), from: 0, to: None }],
-            ceiling: 1,
+            chats: vec![ChatId([3; 32])],
+            old: None,
             not_before_s: NOW_S,
             expires_s: NOW_S + 1,
-            id: GrantId([4; 16]),
             secret_hash: Default::default(),
             secret_public: Default::default(),
         };

@@ -109,9 +109,9 @@ fn expected() -> Value {
     let chat = chat_id(&e);
     out.last_mut().unwrap()["chat"] = json!(chat);
     let other = AccountId([0x44; 32]);
-    let invite = Invite { from_epoch: 5, expires_ms, uses: 3 };
+    let invite = Invite { from_epoch: 5, history: true, expires_ms, uses: 3 };
     let changes = [
-        ChatChange::Add { account: other, role: Role::Admin, from_epoch: 5 },
+        ChatChange::Add { account: other, role: Role::Admin, from_epoch: 5, history: true },
         ChatChange::Remove { account: other },
         ChatChange::SetRole { account: other, role: Role::Member },
         ChatChange::Leave,

@@ -17,19 +17,24 @@
 )]
 
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
-use quorate_core::crypto::seal::{Receiver, RecipientKey, Sender, ShareBinding, deal_info};
+use quorate_core::crypto::seal::{
+    Receiver, RecipientKey, Sender, ShareBinding, StoreBinding, deal_info,
+};
 use quorate_core::crypto::subkeys::{Subkeys, key_check_holds};
 use quorate_core::crypto::wrap;
 use quorate_core::sharing;
 use quorate_core::types::{
-    ChatId, CustodianId, DataKey, DeploymentId, KeyId, KeyPurpose, PolicyId, Secret, Share,
-    Structure, WrappingKey,
+    ChatId, CustodianId, DataKey, DeploymentId, KeyEpoch, KeyId, KeyPurpose, KeyTerms, PolicyId,
+    Secret, Share, Structure, WrappingKey,
 };
 use rand::SeedableRng;
 use rand_chacha::ChaCha20Rng;
 use std::hint::black_box;
 use std::process::Command;
 use std::time::{Duration, Instant};
+
+const STORE: StoreBinding =
+    StoreBinding { epoch: KeyEpoch::Content(0), terms: KeyTerms::first(Some(1)), expires_ms: None };
 
 /// Rounds per contender; the median of them is printed.
 const ROUNDS: usize = 15;
@@ -174,7 +179,7 @@ fn share_sealing(measure: bool) {
     let (sender, encapsulated) = Sender::new(&public, &info, &mut rng).expect("a valid key");
     let receiver = Receiver::new(&recipient, &encapsulated, &info).expect("valid");
     let share = Share(Secret::generate(&mut rng));
-    let sealed = sender.seal(&b, None, [5; 24], &share);
+    let sealed = sender.seal(&b, &STORE, [5; 24], &share);
     let key = WrappingKey::generate(&mut rng);
     let wrapped = wrap::wrap(&key, 1, &b, [6; 24], &share);
     let data_key = DataKey::generate(&mut rng);
@@ -184,10 +189,10 @@ fn share_sealing(measure: bool) {
         measure,
         vec![
             contender("seal one share in a session", || {
-                black_box(sender.seal(&b, None, [5; 24], black_box(&share)));
+                black_box(sender.seal(&b, &STORE, [5; 24], black_box(&share)));
             }),
             contender("open one share in a session", || {
-                black_box(receiver.open(&b, None, black_box(&sealed)).expect("valid"));
+                black_box(receiver.open(&b, &STORE, black_box(&sealed)).expect("valid"));
             }),
             contender("new session: X-Wing encapsulation", || {
                 black_box(Sender::new(black_box(&public), &info, &mut rng).expect("valid"));

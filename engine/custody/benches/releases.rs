@@ -16,7 +16,7 @@
 
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{
-    ChatRange, Claims, Grant, GrantAction, GrantHash, GrantSecret, KnownGrants, NoGrantCache,
+    Claims, Grant, GrantAction, GrantHash, GrantSecret, KnownGrants, NoGrantCache,
 };
 use quorate_authz::identity::{
     AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, account_id, device_id,
@@ -32,7 +32,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::{
-    AuthorityId, ChatId, CustodianId, DeploymentId, GrantId, HomeId, KeyEpoch, KeyId, Nonce,
+    AuthorityId, ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, KeyTerms, Nonce,
     PolicyId, PublicKey, RequestId, Secret, Structure,
 };
 use quorate_custody::{
@@ -209,11 +209,10 @@ impl World {
             deployment: DEPLOYMENT,
             home: ae(),
             actions: vec![GrantAction::Read],
-            chats: vec![ChatRange { chat, from: 0, to: None }],
-            ceiling: u32::MAX,
+            chats: vec![chat],
+            old: None,
             not_before_s: T0 / 1000,
             expires_s: T0 / 1000 + 900,
-            id: GrantId([3; 16]),
             secret_hash: grant_secret().hash(),
             secret_public: grant_secret().public(),
         };
@@ -250,6 +249,7 @@ fn item(chat: ChatId, n: usize, policy: PolicyId) -> StoreItem {
         wrapped: Wrapped(vec![2; 72]),
         expires_ms: None,
         exemption: None,
+        terms: KeyTerms::first(None),
     }
 }
 

@@ -186,6 +186,7 @@ fn entry_json_is_frozen() {
     entry.keys = vec![KeyLine {
         stored_ms: None,
         epoch: None,
+        terms: None,
         due_ms: None,
         successor: None,
         key: KeyId([4; 16]),

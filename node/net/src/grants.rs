@@ -99,28 +99,24 @@ impl KnownGrants for GrantCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_authz::grant::{ChatRange, Claims, GrantAction, GrantRefusal};
+    use quorate_authz::grant::{Claims, GrantAction, GrantRefusal};
     use quorate_core::crypto::sign::SigningKey;
-    use quorate_core::types::{AccountId, ChatId, DeploymentId, DeviceId, GrantId, HomeId, Secret};
+    use quorate_core::types::{AccountId, ChatId, DeploymentId, DeviceId, HomeId, Secret};
 
     fn key(n: u8) -> SigningKey {
         SigningKey::from_seed(&Secret::from_slice(&[n; 32]).unwrap())
     }
 
     fn grant(id: u32, chats: u8) -> Arc<Grant> {
-        let mut jti = [0; 16];
-        jti[..4].copy_from_slice(&id.to_be_bytes());
-        let range = |n| ChatRange { chat: ChatId([n; 32]), from: 0, to: None };
         let claims = Claims {
             account: AccountId([1; 32]),
             deployment: DeploymentId([2; 16]),
             home: HomeId::new("ae").unwrap(),
             actions: vec![GrantAction::Read],
-            chats: (0..chats).map(range).collect(),
-            ceiling: 1,
-            not_before_s: 1_700_000_000,
-            expires_s: 1_700_000_900,
-            id: GrantId(jti),
+            chats: (0..chats).map(|n| ChatId([n; 32])).collect(),
+            old: None,
+            not_before_s: 1_700_000_000 + u64::from(id),
+            expires_s: 1_700_000_900 + u64::from(id),
             secret_hash: Default::default(),
             secret_public: Default::default(),
         };

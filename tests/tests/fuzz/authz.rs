@@ -99,9 +99,9 @@ fn chats() -> Vec<Vec<u8>> {
     };
     let role = Role::Admin;
     let (key, from_epoch) = (KEY, 9);
-    let invite = Invite { from_epoch, expires_ms: T, uses: 2 };
+    let invite = Invite { from_epoch, history: true, expires_ms: T, uses: 2 };
     let changes = [
-        ChatChange::Add { account, role, from_epoch },
+        ChatChange::Add { account, role, from_epoch, history: true },
         ChatChange::Remove { account },
         ChatChange::AddBot { account, from_epoch: 0 },
         ChatChange::SetRole { account, role },

@@ -118,6 +118,7 @@ pub(crate) fn custodian_request() -> Target {
         sealed: rng.bytes(72),
         expires_ms: n.is_multiple_of(2).then_some(1 << 41),
         exemption: None,
+        terms: KeyTerms::first(Some(1_800_000_000_000)),
     };
     let deployment = DeploymentId([1; 16]);
     let requests = [
@@ -264,7 +265,7 @@ pub(crate) fn custodian_reply() -> Target {
             position: 12,
             device: DeviceStanding::Live { public: [5; 32] },
             chats: vec![
-                MemberStanding::Member { role: Role::Admin, from_epoch: 2 },
+                MemberStanding::Member { role: Role::Admin, from_epoch: 2, since_ms: 0 },
                 MemberStanding::Forked,
             ],
         }),
@@ -336,10 +337,11 @@ fn deletion(what: DeletionScope, messages: Vec<MessageId>) -> RecordDeletion {
         range: None,
         pending: false,
         objects: Vec::new(),
-        epochs: vec![0],
+        epochs: vec![(0, 1)],
         at_ms: 1_800_000_000_000,
         nonce: Nonce([1; 16]),
         retry: false,
+        old: None,
     };
     let statement =
         deletion.sign(&SigningKey::from_seed(&Secret::take(&mut [8; 32]))).expect("well-formed");
@@ -447,6 +449,7 @@ fn script() -> Vec<Command> {
         leaves: ["br", "ch", "is"].map(|c| leaf(&mut rng, c)).into(),
         expires_ms: None,
         exemption: None,
+        terms: KeyTerms::first(Some(1_800_000_000_000)),
     };
     let (chat, new) = (key.chat, KeyRef { key_id: KeyId([3; 16]), ..key });
     let (by, account) = (genesis.account, AccountId([7; 32]));

@@ -5,7 +5,7 @@ use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
+use quorate_authz::grant::{Claims, Grant, GrantAction};
 use quorate_authz::identity::{
     AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, account_id, device_id,
 };
@@ -29,6 +29,8 @@ use quorate_protocol::peer::{FreezeScope, KeyRef, Reason};
 
 const IDENTITY: [u8; 32] = [1; 32];
 const START_MS: u64 = 1_800_000_000_000;
+/// The date of key 3, just after the dates of the valid grant.
+const OLD_S: u64 = 100;
 const DEPLOYMENT: DeploymentId = DeploymentId([8; 16]);
 const EPOCH: EpochNo = 3;
 /// Hash of the home's CA.
@@ -102,11 +104,10 @@ impl Member {
             deployment: DEPLOYMENT,
             home: HomeId::new("ae").expect("a valid name"),
             actions: vec![GrantAction::Read],
-            chats: vec![ChatRange { chat: self.chat, from: 0, to: Some(EPOCH) }],
-            ceiling: 3,
+            chats: vec![self.chat],
+            old: Some(Dates { from: 1, to: OLD_S }),
             not_before_s: START_MS / 1000,
             expires_s: START_MS / 1000 + 900,
-            id: GrantId([7; 16]),
             secret_hash: Default::default(),
             secret_public: Default::default(),
         }
@@ -149,10 +150,11 @@ fn mandate(member: &Member) -> MandateRelease {
         objects: Vec::new(),
         what: DeletionScope::Anyone,
         messages: vec![1, 2],
-        epochs: vec![EPOCH],
+        epochs: vec![(EPOCH, 1)],
         at_ms: START_MS,
         nonce: Nonce([3; 16]),
         retry: false,
+        old: None,
     };
     MandateRelease {
         statement: deletion.sign(&member.device).expect("a good statement"),
@@ -213,6 +215,7 @@ fn script() -> Vec<Vec<u8>> {
         wrapped: Wrapped(rng.bytes(72)),
         expires_ms: (n == 2).then_some(START_MS + 1000),
         exemption: None,
+        terms: KeyTerms::first(Some(if n == 3 { OLD_S * 1000 } else { START_MS })),
     };
     let reason = || "why".to_owned();
     let attest = |node| Command::AttestKey(AttestKey { kind, version, fingerprint, node });
@@ -427,7 +430,7 @@ pub(crate) fn custody_command() -> Target {
 }
 
 /// Fuzzes releases as a hostile home would. Only keys that the valid grant covers may be released,
-/// within its ceiling and with a log entry. The valid grant must still work afterwards.
+/// and only with a log entry. The valid grant must still work afterwards.
 pub(crate) fn release_command() -> Target {
     let operator = Operator { name: "officer".into(), certificate: [3; 32] };
     let member = member(&operator);
@@ -479,7 +482,6 @@ pub(crate) fn release_command() -> Target {
         asked.signature_holds = parsed.as_ref().is_ok_and(|g| g.verify(&public).is_ok());
         let mut kv = held.clone();
         let mut rng = FuzzRng::new(0, "release", bytes.len() as u64);
-        let mut total = 0;
         for (i, request) in [1, 2].into_iter().enumerate() {
             asked.request = RequestId([request; 16]);
             let commands = vec![Command::Release(asked.clone())];
@@ -497,24 +499,18 @@ pub(crate) fn release_command() -> Target {
                 assert_eq!((said.deployment, &said.home), (DEPLOYMENT, &asked.home));
                 let now_s = (START_MS + 100) / 1000;
                 assert!((said.not_before_s..said.expires_s).contains(&now_s));
-                let range = said.chats.iter().find(|c| c.chat == g.chat);
-                let range = range.expect("nothing of a chat that is not granted");
-                let epoch = EPOCH + u32::from(g.key_id == KeyId([3; 16]));
-                assert!(range.from <= epoch && range.to.is_none_or(|to| epoch <= to));
+                assert!(said.chats.contains(&g.chat), "nothing of a chat that is not granted");
+                let is_named = said.old.is_some_and(|old| (old.from..old.to).contains(&OLD_S));
+                assert!(is_named || g.key_id != KeyId([3; 16]), "an old key without its date");
                 assert_eq!(g.chat, member.chat);
-                total += 1;
             }
         }
-        let ceiling = parsed.as_ref().map_or(0, |g| g.claims().ceiling);
-        assert!(total <= ceiling, "{total} keys, {ceiling} allowed");
         let commands = vec![Command::Release(good.clone())];
         let proposal = Proposal::new(START_MS + 100, commands, rng.inner()).encode();
         let done = apply(&mut kv, 200, &proposal).expect("committed").remove(0);
         let release = done.granted().expect("a release");
-        // The mutated request may have reused the valid grant's id or exhausted its ceiling.
         let answer = &release.value().results[0];
-        let named = parsed.is_ok_and(|g| g.claims().id == member.claims().id);
-        assert!(answer.is_ok() || named, "{answer:?}");
+        assert!(answer.is_ok(), "{answer:?}");
         true
     };
     Target {

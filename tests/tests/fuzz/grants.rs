@@ -4,7 +4,7 @@ use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
+use quorate_authz::grant::{Claims, Grant, GrantAction};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::*;
 
@@ -13,18 +13,15 @@ use quorate_core::types::*;
 pub(crate) fn grant() -> Target {
     let mut rng = FuzzRng::new(0, "grant", 0);
     let key = SigningKey::generate(rng.inner());
-    let chats =
-        [(1, None), (2, Some(9))].map(|(n, to)| ChatRange { chat: ChatId([n; 32]), from: 3, to });
     let claims = Claims {
         account: AccountId([1; 32]),
         deployment: DeploymentId([2; 16]),
         home: HomeId::new("ae").expect("a valid name"),
         actions: vec![GrantAction::Read, GrantAction::Write],
-        chats: chats.to_vec(),
-        ceiling: 100,
+        chats: vec![ChatId([1; 32]), ChatId([2; 32])],
+        old: Some(Dates { from: 3, to: 9 }),
         not_before_s: 1_800_000_000,
         expires_s: 1_800_000_900,
-        id: GrantId([3; 16]),
         secret_hash: Default::default(),
         secret_public: Default::default(),
     };

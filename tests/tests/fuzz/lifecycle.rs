@@ -4,7 +4,9 @@ use super::codec::{name, policy, round_trips, target};
 use super::run::Target;
 use quorate_core::sharing::reshare::Checksum;
 use quorate_core::types::codec::{decode, encode};
-use quorate_core::types::{BlobId, ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId};
+use quorate_core::types::{
+    BlobId, ChatId, CustodianId, DeploymentId, HomeId, KeyEpoch, KeyId, KeyTerms,
+};
 use quorate_protocol::backup::{
     BACKUP_VERSION, ChunkInfo, ChunkName, IndexPage, Manifest, PartInfo, SignedFile,
 };
@@ -33,6 +35,7 @@ fn messages() -> (Vec<ReshareRequest>, Vec<ReshareReply>) {
         epoch: KeyEpoch::Content(4),
         key_id: KEY,
         expires_ms: Some(9),
+        terms: KeyTerms::first(Some(8)),
         origin: [5; 16],
         generation: 0,
     };

@@ -8,10 +8,14 @@ use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey,
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::seal::{
     ENCAPSULATED_LEN, PUBLIC_LEN, Receiver, RecipientKey, RecipientPublic, Sender, ShareBinding,
+    StoreBinding,
 };
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::crypto::{sign, vault, wrap};
 use quorate_core::types::*;
+
+const STORE: StoreBinding =
+    StoreBinding { epoch: KeyEpoch::Content(0), terms: KeyTerms::first(Some(1)), expires_ms: None };
 
 fn binding() -> ShareBinding {
     ShareBinding {
@@ -64,7 +68,7 @@ pub(crate) fn sealed_bytes() -> Target {
     let record_key = RecordKey::derive(&keys, item, &[7; 24]);
     let originals = vec![
         message::seal(&keys, &record, [7; 24], b"a record"),
-        sender.seal(&b, None, [8; 24], &share),
+        sender.seal(&b, &STORE, [8; 24], &share),
         wrap::wrap(&wrapping, 1, &b, [9; 24], &share).to_vec(),
         vault::lock(&root, "wrapping/1/ch", [10; 24], &share.0),
         manifest.seal(&blob_key, &id, [11; 24]),
@@ -76,7 +80,7 @@ pub(crate) fn sealed_bytes() -> Target {
     let check = move |bytes: &[u8]| {
         let opened = [
             message::open(&keys, &record, bytes).is_ok(),
-            receiver.open(&b, None, bytes).is_ok(),
+            receiver.open(&b, &STORE, bytes).is_ok(),
             wrap::unwrap(&wrapping, 1, &b, bytes).is_ok(),
             vault::unlock(&root, "wrapping/1/ch", bytes).is_ok(),
             Manifest::open(&blob_key, &id, bytes).is_ok(),
@@ -115,7 +119,7 @@ pub(crate) fn recipient_keys() -> Target {
     let (sender, encapsulated) =
         Sender::new(&recipient.public(), b"i", rng.inner()).expect("a key");
     let share = Share::generate(rng.inner());
-    let sealed = sender.seal(&binding(), None, [1; 24], &share);
+    let sealed = sender.seal(&binding(), &STORE, [1; 24], &share);
     let corpus = vec![recipient.public().0, encapsulated.clone()];
     let check = move |bytes: &[u8]| {
         let mut accepted = false;
@@ -131,7 +135,7 @@ pub(crate) fn recipient_keys() -> Target {
         match Receiver::new(&recipient, bytes, b"i") {
             Ok(receiver) => {
                 assert_eq!(bytes.len(), ENCAPSULATED_LEN);
-                let opens = receiver.open(&binding(), None, &sealed).is_ok();
+                let opens = receiver.open(&binding(), &STORE, &sealed).is_ok();
                 assert_eq!(opens, bytes == encapsulated);
                 accepted |= opens;
             }

@@ -3,10 +3,11 @@
 mod vectors;
 
 use super::*;
+use crate::membership::NO_EPOCH;
 use crate::standing::Role;
 use proptest::prelude::*;
 use quorate_core::types::KeyEpoch::{Admin, Content};
-use quorate_core::types::Secret;
+use quorate_core::types::{EpochNo, PROFILE_EPOCH, RECENT_MS, Secret};
 use serde_json::{Value, json};
 
 const T: u64 = 1_800_000_000;
@@ -29,14 +30,10 @@ fn claims() -> Claims {
         deployment: DeploymentId([0xde; 16]),
         home: HomeId::new("ae").unwrap(),
         actions: vec![GrantAction::Read],
-        chats: vec![
-            ChatRange { chat: ChatId([1; 32]), from: 3, to: Some(4) },
-            ChatRange { chat: ChatId([2; 32]), from: 7, to: None },
-        ],
-        ceiling: 8,
+        chats: vec![ChatId([1; 32]), ChatId([2; 32])],
+        old: Some(Dates { from: 1_500_000_000, to: 1_600_000_000 }),
         not_before_s: T,
         expires_s: T + 900,
-        id: GrantId([0x1d; 16]),
         secret_hash: secret().hash(),
         secret_public: secret().public(),
     }
@@ -89,9 +86,8 @@ fn hostile() -> Vec<(&'static str, String, GrantRefusal)> {
     let parts: Vec<&str> = good.split('.').collect();
     let h = header().to_string();
     let p = payload().to_string();
-    let (chat, chat_2) = (ChatId([1; 32]), ChatId([2; 32]));
-    let range = |n: u8| json!({"chat": ChatId([n; 32]), "from": 0});
-    let many: Vec<Value> = (0..65).map(range).collect();
+    let chat = ChatId([1; 32]);
+    let many = Vec::from_iter((0..65).map(|n| ChatId([n; 32])));
     let twice = |text: &str, field: &str, more: &str| {
         text.replacen(&format!("\"{field}\":"), &format!("\"{field}\":{more},\"{field}\":"), 1)
     };
@@ -160,7 +156,7 @@ fn hostile() -> Vec<(&'static str, String, GrantRefusal)> {
         ("exp twice", forged(&h, &twice(&p, "exp", "1")), R::Payload),
         ("a claim nobody knows", with("sub", "1"), R::Payload),
         ("aud in place of home", forged(&h, &p.replace("\"home\"", "\"aud\"")), R::Payload),
-        ("a claim missing", forged(&h, &p.replace("\"ceiling\":8,", "")), R::Payload),
+        ("a claim missing", forged(&h, &p.replace("\"home\":\"ae\",", "")), R::Payload),
         (
             "no secret_sha256",
             forged(&h, &p.replace(&format!(",\"secret_sha256\":\"{}\"", secret().hash()), "")),
@@ -177,8 +173,13 @@ fn hostile() -> Vec<(&'static str, String, GrantRefusal)> {
         ("exp beyond 64 bits", with("exp", "18446744073709551616"), R::Payload),
         ("exp of a thousand digits", with("exp", &"9".repeat(1000)), R::Payload),
         ("exp as text", with("exp", "\"1800000900\""), R::Payload),
-        ("ceiling beyond 32 bits", with("ceiling", "4294967296"), R::Payload),
-        ("ceiling 0", with("ceiling", "0"), R::Ceiling),
+        ("old backwards", with("old", r#"{"from":2,"to":1}"#), R::Old),
+        ("old empty", with("old", r#"{"from":1,"to":1}"#), R::Old),
+        ("old up to 2^53", with("old", r#"{"from":1,"to":9007199254740992}"#), R::Old),
+        ("old null", with("old", "null"), R::Payload),
+        ("old without to", with("old", r#"{"from":1}"#), R::Payload),
+        ("old as a list", with("old", "[1,2]"), R::Payload),
+        ("an unknown field in old", with("old", r#"{"from":1,"to":2,"all":true}"#), R::Payload),
         ("exp and nbf equal", with("exp", &T.to_string()), R::Lifetime),
         ("exp before nbf", with("exp", "0"), R::Lifetime),
         ("901 seconds", with("exp", &(T + 901).to_string()), R::Lifetime),
@@ -191,24 +192,8 @@ fn hostile() -> Vec<(&'static str, String, GrantRefusal)> {
         ("iss in capitals", with("iss", &format!("\"{}\"", "AC".repeat(32))), R::Payload),
         ("a home's name in capitals", with("home", "\"AE\""), R::Payload),
         ("65 chats", with("chats", &json!(many).to_string()), R::Chats),
-        ("a chat twice", with("chats", &json!([range(1), range(1)]).to_string()), R::Chats),
-        (
-            "a range backwards",
-            with("chats", &json!([{"chat": chat, "from": 2, "to": 1}]).to_string()),
-            R::Chats,
-        ),
-        (
-            "a range to null",
-            with("chats", &json!([{"chat": chat, "from": 2, "to": null}]).to_string()),
-            R::Payload,
-        ),
-        ("a range without from", with("chats", &json!([{"chat": chat}]).to_string()), R::Payload),
-        ("a range as a list", with("chats", &json!([[chat, 0, 9]]).to_string()), R::Payload),
-        (
-            "a field nobody knows in a range",
-            with("chats", &json!([{"chat": chat_2, "from": 0, "all": true}]).to_string()),
-            R::Payload,
-        ),
+        ("a chat twice", with("chats", &json!([chat, chat]).to_string()), R::Chats),
+        ("a chat in capitals", with("chats", &json!(["AC".repeat(32)]).to_string()), R::Payload),
         (
             "nested a thousand deep",
             with("chats", &format!("{}{}", "[".repeat(1000), "]".repeat(1000))),
@@ -262,7 +247,7 @@ fn a_grant_is_read_as_it_was_written() {
 
 #[test]
 fn a_signature_of_another_grant_does_not_hold() {
-    let other = Claims { ceiling: 9, ..claims() };
+    let other = Claims { old: None, ..claims() };
     let other = Grant::sign(device(1), &key(1), other).unwrap();
     let (signed, _) =
         grant().compact().rsplit_once('.').map(|(a, b)| (a.to_owned(), b.to_owned())).unwrap();
@@ -279,17 +264,8 @@ fn what_would_be_refused_is_not_signed() {
         Grant::sign(device(1), &key(1), c).map(|_| ())
     };
     assert_eq!(broken(|c| c.actions.clear()), Err(GrantRefusal::Actions));
-    assert_eq!(broken(|c| c.ceiling = 0), Err(GrantRefusal::Ceiling));
+    assert_eq!(broken(|c| c.old = Some(Dates { from: 1, to: 1 })), Err(GrantRefusal::Old));
     assert_eq!(broken(|c| c.expires_s += 1), Err(GrantRefusal::Lifetime));
-    // 48 of the longest ranges fit, 64 do not.
-    let range =
-        |n: usize| ChatRange { chat: ChatId([n as u8; 32]), from: u32::MAX, to: Some(u32::MAX) };
-    let of = |n: usize| {
-        let chats = (0..n).map(range).collect();
-        Grant::sign(device(1), &key(1), Claims { chats, ..claims() }).map(|_| ())
-    };
-    assert_eq!(of(48), Ok(()));
-    assert_eq!(of(GRANT_CHATS_MAX), Err(GrantRefusal::TooLong));
 }
 
 fn shown<'a>(deployment: &'a DeploymentId, home: &'a HomeId) -> GrantContext<'a> {
@@ -304,7 +280,7 @@ fn shown<'a>(deployment: &'a DeploymentId, home: &'a HomeId) -> GrantContext<'a>
 }
 
 fn member(from_epoch: EpochNo) -> MemberStanding {
-    MemberStanding::Member { role: Role::Member, from_epoch }
+    MemberStanding::Member { role: Role::Member, from_epoch, since_ms: 0 }
 }
 
 #[test]
@@ -312,7 +288,7 @@ fn every_reason_of_a_decision_is_its_own() {
     use GrantRefusal as R;
     let (g, c) = (grant(), claims());
     let good = shown(&c.deployment, &c.home);
-    let whole = |s: GrantContext<'_>| decide(&g, &s, member(0), &ChatId([1; 32]), Content(3));
+    let whole = |s: GrantContext<'_>| decide_grant(&g, &s);
     assert_eq!(whole(good), Ok(()));
     assert_eq!(whole(GrantContext { now_ms: (T + 900) * 1000 - 1, ..good }), Ok(()));
     let (d, h) = (DeploymentId([9; 16]), HomeId::new("zz").unwrap());
@@ -330,27 +306,39 @@ fn every_reason_of_a_decision_is_its_own() {
     ] {
         assert_eq!(whole(s), Err(why));
     }
-    let (one, two) = (ChatId([1; 32]), ChatId([2; 32]));
-    let admin = MemberStanding::Member { role: Role::Admin, from_epoch: 4 };
-    for (m, chat, epoch, want) in [
-        (member(0), ChatId([3; 32]), Content(3), Err(R::ChatNotGranted)),
-        (member(0), one, Content(2), Err(R::EpochBeforeRange)),
-        (member(0), one, Content(3), Ok(())),
-        (member(0), one, Content(4), Ok(())),
-        (member(0), one, Content(5), Err(R::EpochAfterRange)),
-        (member(0), two, Content(6), Err(R::EpochBeforeRange)),
-        (member(0), two, Content(EpochNo::MAX), Ok(())),
-        (member(0), one, Admin(3), Err(R::ActionNotGranted)),
-        (admin, one, Admin(3), Err(R::EpochBeforeMembership)),
-        (admin, one, Admin(4), Ok(())),
-        (admin, one, Admin(5), Err(R::EpochAfterRange)),
-        (MemberStanding::UnknownChat, one, Content(3), Err(R::ChatUnknown)),
-        (MemberStanding::Forked, one, Content(3), Err(R::ChatForked)),
-        (MemberStanding::NotMember, one, Content(3), Err(R::NotMember)),
-        (member(4), one, Content(3), Err(R::EpochBeforeMembership)),
-        (member(4), one, Content(4), Ok(())),
+}
+
+#[test]
+fn a_key_opens_within_the_grants_dates_and_the_members_history() {
+    use GrantRefusal as R;
+    use KeyAge::{Old, Recent, Undated};
+    let (now_ms, since_ms) = (T * 1000, 1_550_000_000_000);
+    let [recent, closed, named] = [now_ms, now_ms - RECENT_MS, since_ms].map(Some);
+    let admin = MemberStanding::Member { role: Role::Admin, from_epoch: 4, since_ms };
+    let subscriber = MemberStanding::Subscriber { from_epoch: 0, since_ms };
+    for (m, epoch, date_ms, want) in [
+        (member(4), Content(4), recent, Ok(Recent)),
+        (member(4), Content(3), recent, Err(R::EpochBeforeMembership)),
+        (member(0), Content(0), named, Ok(Old)),
+        (member(0), Content(PROFILE_EPOCH - 1), closed, Err(R::DateNotGranted)),
+        (member(0), Admin(3), recent, Err(R::ActionNotGranted)),
+        (admin, Admin(3), recent, Err(R::EpochBeforeMembership)),
+        (admin, Admin(4), named, Ok(Old)),
+        (admin, Admin(4), closed, Err(R::DateNotGranted)),
+        (admin, Content(4), Some(since_ms - 1), Err(R::EpochBeforeMembership)),
+        (admin, Content(PROFILE_EPOCH), None, Ok(Undated)),
+        (member(NO_EPOCH), Content(PROFILE_EPOCH), None, Err(R::EpochBeforeMembership)),
+        (subscriber, Content(4), named, Ok(Old)),
+        (subscriber, Content(4), Some(since_ms - 1), Err(R::EpochBeforeMembership)),
+        (subscriber, Admin(4), recent, Err(R::NotMember)),
+        (MemberStanding::UnknownChat, Content(3), recent, Err(R::ChatUnknown)),
+        (MemberStanding::Forked, Content(3), recent, Err(R::ChatForked)),
+        (MemberStanding::NotMember, Content(3), recent, Err(R::NotMember)),
     ] {
-        assert_eq!(decide(&g, &good, m, &chat, epoch), want, "{m:?} {chat} {epoch}");
+        let key = KeyFacts { chat: ChatId([1; 32]), epoch, terms: KeyTerms::first(date_ms) };
+        assert_eq!(decide_key(&grant(), m, &key, now_ms), want, "{m:?} {key:?}");
+        let other = KeyFacts { chat: ChatId([3; 32]), ..key };
+        assert_eq!(decide_key(&grant(), m, &other, now_ms), Err(R::ChatNotGranted));
     }
 }
 
@@ -389,23 +377,16 @@ proptest! {
 
     #[test]
     fn valid_claims_come_back(
-        from in any::<u32>(), more in prop::option::of(any::<u32>()), chats in 0usize..=GRANT_CHATS_MAX,
-        nbf in 0..u64::MAX - 900, life in 1u64..=900, ceiling in 1..=u32::MAX, write in any::<bool>(),
+        from in prop::option::of(0..Dates::ALL.to), chats in 0..=GRANT_CHATS_MAX as u8,
+        nbf in 0..u64::MAX - 900, life in 1u64..=900, write in any::<bool>(),
     ) {
-        let range = |n: usize| ChatRange {
-            chat: ChatId([n as u8; 32]), from, to: more.map(|m| from.saturating_add(m)),
-        };
         let c = Claims {
-            chats: (0..chats).map(range).collect(), not_before_s: nbf, expires_s: nbf + life, ceiling,
+            chats: (0..chats).map(|n| ChatId([n; 32])).collect(), not_before_s: nbf, expires_s: nbf + life,
+            old: from.map(|from| Dates { from, ..Dates::ALL }),
             actions: vec![if write { GrantAction::Write } else { GrantAction::Read }], ..claims()
         };
-        match Grant::sign(device(1), &key(1), c.clone()) {
-            Ok(g) => {
-                let read = Grant::parse(g.compact());
-                prop_assert_eq!(read, Ok(g.clone()));
-                prop_assert_eq!(g.claims(), &c);
-            }
-            Err(why) => prop_assert!(why == GrantRefusal::TooLong && chats > 40),
-        }
+        let g = Grant::sign(device(1), &key(1), c.clone()).unwrap();
+        prop_assert_eq!(Grant::parse(g.compact()), Ok(g.clone()));
+        prop_assert_eq!(g.claims(), &c);
     }
 }

@@ -170,7 +170,7 @@ impl ChatWorld {
 }
 
 fn add(n: u32, role: Role) -> ChatChange {
-    ChatChange::Add { account: account(n), role, from_epoch: 4 }
+    ChatChange::Add { account: account(n), role, from_epoch: 4, history: true }
 }
 fn remove(n: u32) -> ChatChange {
     ChatChange::Remove { account: account(n) }
@@ -179,7 +179,10 @@ fn role(n: u32, role: Role) -> ChatChange {
     ChatChange::SetRole { account: account(n), role }
 }
 fn invite(n: u32, uses: u32, expires_ms: u64) -> ChatChange {
-    ChatChange::Invite { key: public(n), invite: Invite { from_epoch: 4, expires_ms, uses } }
+    ChatChange::Invite {
+        key: public(n),
+        invite: Invite { from_epoch: 4, history: true, expires_ms, uses },
+    }
 }
 fn join(by: Option<u32>, from_epoch: u32) -> ChatChange {
     ChatChange::Join { invite: by.map(public), from_epoch }
@@ -296,9 +299,10 @@ fn an_admin_grants_no_epoch_from_before_their_membership() {
     assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
     assert_eq!(w.act(2, ChatChange::SetPublic { public: true }), "ok");
     for (from_epoch, expected) in [(3, "epoch_not_held"), (4, "ok")] {
-        let added = ChatChange::Add { account: account(3), role: Role::Member, from_epoch };
+        let added =
+            ChatChange::Add { account: account(3), role: Role::Member, from_epoch, history: true };
         assert_eq!(w.act(2, added), expected);
-        let invite = Invite { from_epoch, expires_ms: T0 + DAY, uses: 1 };
+        let invite = Invite { from_epoch, history: true, expires_ms: T0 + DAY, uses: 1 };
         assert_eq!(w.act(2, ChatChange::Invite { key: public(90), invite }), expected);
         assert_eq!(w.act(4, join(None, from_epoch)), expected);
     }
@@ -432,6 +436,7 @@ fn add_many_skips_members_and_refuses_bad_lists() {
     let many = |list: &[u32], from_epoch| ChatChange::AddMany {
         accounts: list.iter().copied().map(account).collect(),
         from_epoch,
+        history: true,
     };
     let mut w = ChatWorld::new(false);
     assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
@@ -467,6 +472,44 @@ fn subscribers_read_only_while_anyone_could_join() {
     ] {
         assert_eq!((w.act(who, change), w.summary.subscribers_from), ("ok", expected));
     }
+}
+
+#[test]
+fn without_history_a_member_reads_from_a_week_before_joining_whatever_epoch_it_names() {
+    for history in [false, true] {
+        let mut w = ChatWorld::new(false);
+        let invite = Invite { from_epoch: 0, history, expires_ms: T0 + 90 * DAY, uses: 1 };
+        assert_eq!(w.act(1, ChatChange::Invite { key: public(90), invite }), "ok");
+        w.now += 89 * DAY;
+        assert_eq!(w.act_signed(2, join(Some(90), 0), &[2, 90]), "ok");
+        let one =
+            ChatChange::Add { account: account(3), role: Role::Admin, from_epoch: 0, history };
+        let many = ChatChange::AddMany { accounts: vec![account(4)], from_epoch: 0, history };
+        assert_eq!([w.act(1, one), w.act(1, many)], ["ok"; 2]);
+        let since_ms = if history { 0 } else { w.now - WITHOUT_HISTORY_MS };
+        assert_eq!([2, 3, 4].map(|n| w.rows.members[&account(n)].since_ms), [since_ms; 3]);
+    }
+}
+
+#[test]
+fn nobody_gives_more_history_than_they_have() {
+    let (mut w, since_ms) = (ChatWorld::new(false), T0 - WITHOUT_HISTORY_MS);
+    let admin =
+        ChatChange::Add { account: account(2), role: Role::Admin, from_epoch: 0, history: false };
+    assert_eq!(w.act(1, admin), "ok");
+    w.now += DAY;
+    for change in [
+        add(3, Role::Member),
+        ChatChange::AddMany { accounts: vec![account(4)], from_epoch: 0, history: true },
+        invite(90, 1, T0 + 2 * DAY),
+        ChatChange::SetPublic { public: true },
+        ChatChange::AllowSubscribers,
+    ] {
+        assert_eq!(w.act(2, change), "ok");
+    }
+    assert_eq!([w.act_signed(5, join(Some(90), 4), &[5, 90]), w.act(6, join(None, 0))], ["ok"; 2]);
+    assert_eq!([3, 4, 5, 6].map(|n| w.rows.members[&account(n)].since_ms), [since_ms; 4]);
+    assert_eq!(w.summary.outsider_standing().history(), Some((0, since_ms)));
 }
 
 #[test]

@@ -138,8 +138,12 @@ impl World {
         signed(SIGN_MEMBERSHIP, &ChatPayload::Statement(s), &[by])
     }
     pub(super) fn add(&self, chat: ChatId) -> Envelope {
-        let change =
-            ChatChange::Add { account: self.accounts[1], role: Role::Member, from_epoch: 3 };
+        let change = ChatChange::Add {
+            account: self.accounts[1],
+            role: Role::Member,
+            from_epoch: 3,
+            history: true,
+        };
         self.next(chat, change)
     }
     pub(super) fn account_next(&self, change: AccountChange, by: &[u8]) -> Envelope {
@@ -203,7 +207,7 @@ fn statements_become_rows_and_entries_that_name_nobody() {
     let salts: BTreeSet<_> = disclosed_fields.iter().map(|o| o.salt.0).collect();
     assert_eq!(salts.len(), disclosed_fields.len());
 
-    let member = MemberStanding::Member { role: Role::Member, from_epoch: 3 };
+    let member = MemberStanding::Member { role: Role::Member, from_epoch: 3, since_ms: 0 };
     assert_eq!(w.stands(chat), member);
     assert_eq!(w.b.effect(of_chat(add, Source::Client)), Effect::Unchanged);
     let remove = w.next(chat, ChatChange::Remove { account: w.accounts[1] });
@@ -322,7 +326,7 @@ fn custodians_refuse_the_invite_of_a_revoked_device() {
     for revoked in [false, true] {
         let mut w = World::new();
         let chat = w.chat();
-        let invite = Invite { from_epoch: 0, expires_ms: T0 + DAY, uses: 1 };
+        let invite = Invite { from_epoch: 0, history: true, expires_ms: T0 + DAY, uses: 1 };
         let invite = w.next(chat, ChatChange::Invite { key: public(7), invite });
         w.b.effect(of_chat(invite, Source::Client));
         if revoked {
@@ -597,7 +601,9 @@ fn a_settlement_restores_no_more_devices_than_its_entry_can_name() {
         let discard = [StatementHash(theirs.hash())].into();
         w.b.effects(vec![of_account(ours, Source::Client), of_account(theirs, Source::Peer)]);
         let record = DeviceRecord { public: public(9), expires_ms: T0, added_ms: T0 };
-        let revoked = serde_json::to_value(RevokedDevice { record, revoked_ms: T0 }).unwrap();
+        let revoked =
+            serde_json::to_value(RevokedDevice { record, revoked_ms: T0, by_closing: false })
+                .unwrap();
         edit_history(&mut w, |json| {
             for n in 0..devices {
                 json["state"]["revoked"][format!("{n:064x}")] = revoked.clone();
@@ -615,8 +621,10 @@ fn one_command_expires_the_entries_of_a_limited_number_of_accounts() {
     let chat = w.chat();
     for batch in 0..34 {
         let accounts = (0..128).map(|n| AccountId(std::array::from_fn(|i| [batch, n][i % 2])));
-        let added =
-            w.next(chat, ChatChange::AddMany { accounts: accounts.collect(), from_epoch: 0 });
+        let added = w.next(
+            chat,
+            ChatChange::AddMany { accounts: accounts.collect(), from_epoch: 0, history: true },
+        );
         w.b.effect(of_chat(added, Source::Client));
     }
     w.b.clock += 365 * DAY;
@@ -649,7 +657,7 @@ fn an_account_closes_only_when_it_is_due_and_all_its_groups_get_an_admin() {
     for role in [Role::Member, Role::Admin] {
         assert_eq!(due(&w), [first]);
         assert_eq!(w.b.effect(close(first)), Effect::Done);
-        assert_eq!(w.stands(group), MemberStanding::Member { role, from_epoch: 3 });
+        assert_eq!(w.stands(group), MemberStanding::Member { role, from_epoch: 3, since_ms: 0 });
     }
     w.b.clock += absence_ms(18) - DAY;
     assert!(due(&w).is_empty() && refused(&w.b.effect(close(second)), "the account's owner"));
@@ -697,6 +705,7 @@ fn the_statement_budget_stops_growth_but_no_removal_and_no_catching_up() {
     let many = || ChatChange::AddMany {
         accounts: Vec::from_iter((0..128).map(|n| AccountId([n; 32]))),
         from_epoch: 0,
+        history: true,
     };
     let accepts = |w: &mut World, change, source| {
         let effect = w.b.effect(of_chat(w.next(chat, change), source));

@@ -178,6 +178,7 @@ fn the_leader_wraps_the_same_share_and_leaves_what_does_not_open() {
             generation: 0,
             newer: Vec::new(),
             dealt_into: [].into(),
+            terms: TERMS,
         };
         (key(k), binding, row)
     };

@@ -1,7 +1,7 @@
 //! Every reason to refuse a grant, decided in `apply`, with a log entry of its own.
 
 use super::*;
-use quorate_authz::budget::{ACCOUNT_BUDGET, SEARCH_BUDGET, change_budget, overall_budget};
+use quorate_authz::budget::{ACCOUNT_BUDGET, change_budget, overall_budget};
 use quorate_authz::service::SERVICE_TYP;
 use quorate_core::types::kv::Kv;
 use quorate_log::{DisclosedKind, KeyOutcome};
@@ -69,8 +69,8 @@ fn each_bad_form_has_its_own_reason_and_entry() {
         ("a claim nobody knows", with("{", r#"{"sub":1,"#), R::Payload),
         ("exp as 1e3", with(r#""exp":"#, r#""exp":1e3,"x":"#), R::Payload),
         ("no action", with(r#"["write"]"#, "[]"), R::Actions),
-        ("a range backwards", with(r#""from":0"#, r#""from":2,"to":1"#), R::Chats),
-        ("ceiling 0", with(r#""ceiling":1000"#, r#""ceiling":0"#), R::Ceiling),
+        ("a chat twice", with(r#""chats":["#, &format!(r#""chats":["{}","#, chat(1))), R::Chats),
+        ("old backwards", with("{", r#"{"old":{"from":2,"to":1},"#), R::Old),
         ("stretched", with(r#""exp":1"#, r#""exp":2"#), R::Lifetime),
         ("no signature", format!("{cut}."), R::SignatureForm),
     ] {
@@ -133,9 +133,7 @@ fn each_grant_that_does_not_hold_has_its_own_reason_and_entry() {
             true,
             R::Expired,
         ),
-        ("another chat", |c| c.chats[0].chat = chat(2), None, true, R::ChatNotGranted),
-        ("epochs before", |c| c.chats[0].from = EPOCH + 1, None, true, R::EpochBeforeRange),
-        ("epochs after", |c| c.chats[0].to = Some(EPOCH - 1), None, true, R::EpochAfterRange),
+        ("another chat", |c| c.chats[0] = chat(2), None, true, R::ChatNotGranted),
         ("an unknown chat", none, Some((said_member(&chat(1)), b"unknown")), true, R::ChatUnknown),
         ("a forked chat", none, Some((said_member(&chat(1)), b"forked")), true, R::ChatForked),
         ("removed", none, Some((said_member(&chat(1)), b"removed")), true, R::NotMember),
@@ -184,46 +182,13 @@ fn another_home_cannot_show_a_grant() {
 }
 
 #[test]
-fn the_ceiling_counts_keys_once_a_request_and_never_forgets_before_the_end() {
+fn a_grants_row_is_removed_after_its_end() {
     let mut b = stored();
-    let grant = sign(Claims { ceiling: 2, ..good() });
-    let ask =
-        |request, keys: &[KeyRef]| Command::Release(under(&grant, request, true, keys.to_vec()));
-    let (one, two) = (key_ref(1, 1), key_ref(1, 2));
-    let spent = Err(Refusal::Grant(GrantRefusal::CeilingSpent));
-    assert_eq!(results(&b.effect(ask(1, &[one]))), [Ok(1)]);
-    // A retry is evaluated again but not charged again.
-    for _ in 0..3 {
-        assert_eq!(results(&b.effect(ask(1, &[one]))), [Ok(1)]);
+    for request in 1..4 {
+        assert_eq!(results(&b.effect(release(request, vec![key_ref(1, 1)]))), [Ok(1)]);
+        assert_eq!(row_count(&b.kv, tables::GRANT), 1);
+        b.clock += 900_000;
     }
-    // A refused request is charged only when it is retried after the thaw.
-    b.effect(freeze(FreezeScope::All));
-    let frozen = Err(Refusal::Frozen);
-    assert_eq!(results(&b.effect(ask(2, &[two, one]))), [frozen, frozen]);
-    assert_eq!(results(&b.effect(ask(1, &[one]))), [frozen]);
-    b.effect(thaw(FreezeScope::All));
-    assert_eq!(results(&b.effect(ask(2, &[two, one]))), [Ok(2), spent]);
-    assert_eq!(b.last_entry().keys[1].outcome, KeyOutcome::Grant(GrantRefusal::CeilingSpent));
-    assert_eq!(results(&b.effect(ask(3, &[one]))), [spent]);
-    assert_eq!(results(&b.effect(ask(1, &[one]))), [Ok(1)], "paid for");
-    // A different grant with the same id does not reset the count.
-    let other = sign(Claims { ceiling: 3, ..good() });
-    refused_again(&mut b, &other);
-    // The row is deleted after expiry; the time check then refuses the grant.
-    let rows = |b: &Bench| row_count(&b.kv, tables::GRANT) + row_count(&b.kv, tables::GRANT_AGE);
-    assert_eq!(rows(&b), 2);
-    b.clock += 900_000;
-    assert_eq!(results(&b.effect(release(5, vec![one]))), [Ok(1)]);
-    assert_eq!(rows(&b), 2, "the old one is gone, the new one stands");
-    let late = Err(Refusal::Grant(GrantRefusal::Expired));
-    assert_eq!(results(&b.effect(ask(1, &[one]))), [late]);
-}
-
-fn refused_again(b: &mut Bench, other: &str) {
-    let c = under(other, 4, true, vec![key_ref(1, 1)]);
-    let why = Err(Refusal::Grant(GrantRefusal::IdReused));
-    assert_eq!(results(&b.effect(Command::Release(c))), [why]);
-    assert_eq!(b.last_entry().keys[0].outcome, KeyOutcome::Grant(GrantRefusal::IdReused));
 }
 
 #[test]
@@ -231,7 +196,7 @@ fn a_stolen_device_runs_dry_and_is_told_when_to_come_back() {
     let mut b = stored();
     let one = vec![key_ref(1, 1)];
     for n in 0..ACCOUNT_BUDGET.capacity / 256 {
-        let grant = sign(Claims { id: GrantId([n as u8; 16]), ..good() });
+        let grant = sign(good());
         let all = under(&grant, n as u8, true, vec![key_ref(1, 1); 256]);
         assert_eq!(results(&b.effect(Command::Release(all))), [Ok(1); 256]);
     }
@@ -244,27 +209,20 @@ fn a_stolen_device_runs_dry_and_is_told_when_to_come_back() {
 }
 
 #[test]
-fn only_a_grant_for_searches_opens_the_search_budget() {
-    use GrantAction::{Read, Search};
-    let mut b = stored();
-    let mut n = 0;
-    // Returns how many keys are released before the account's budget ends, and the logged reason.
-    let mut drain = |actions: &[GrantAction], reason| {
-        let mut released = 0;
-        loop {
-            n += 1;
-            let grant = sign(Claims { id: GrantId([n; 16]), actions: actions.to_vec(), ..good() });
-            let all = Release { reason, ..under(&grant, n, true, vec![key_ref(1, 1); 256]) };
-            if let Err(why) = results(&b.effect(Command::Release(all)))[255] {
-                assert!(matches!(why, Refusal::AccountBudget { .. }), "{why:?}");
-                return (released, b.last_entry().reason.unwrap());
-            }
-            released += 256;
-        }
-    };
-    assert_eq!(drain(&[Search], Reason::Search), (SEARCH_BUDGET.capacity, "search".into()));
-    assert_eq!(drain(&[Search, Read], Reason::Search), (ACCOUNT_BUDGET.capacity, "read".into()));
-    assert_eq!(drain(&[Read], Reason::Read), (0, "read".into()));
+fn old_keys_and_searches_leave_a_quarter_of_the_budget_to_reads() {
+    let quarter = ACCOUNT_BUDGET.capacity / 4;
+    for (date_ms, reason) in [(0, Reason::Read), (T0, Reason::Search)] {
+        let mut b = stored();
+        b.effect(store(
+            1,
+            vec![StoreItem { terms: KeyTerms::first(Some(date_ms)), ..item(1, 4, 4) }],
+        ));
+        let grant = sign(Claims { old: Some(Dates::ALL), ..good() });
+        let ask = Release { reason, ..under(&grant, 200, true, vec![key_ref(1, 4); 256]) };
+        let answers = b.effects(vec![Command::Release(ask); 16]);
+        assert_eq!(answers.iter().flat_map(results).flatten().count() as u64, 3 * quarter);
+        assert_eq!(drain(&mut b, Reason::Read).0, quarter);
+    }
 }
 
 #[test]
@@ -323,7 +281,7 @@ fn what_a_node_remembers_of_grants_changes_nothing_that_it_decides() {
     let mut nodes = [stored(), stored()];
     nodes[1].machine = machine("ch", [2; 32]).with_known_grants(memory.clone());
     let text = sign(good());
-    let other = sign(Claims { ceiling: 1, ..good() });
+    let other = sign(Claims { chats: Vec::new(), ..good() });
     let again = |n: u8, grant: &str, holds| under(grant, n, holds, vec![key_ref(1, n % 2 + 1)]);
     let mut decided = [vec![], vec![]];
     for (b, decided) in nodes.iter_mut().zip(&mut decided) {
@@ -344,7 +302,7 @@ fn what_a_node_remembers_of_grants_changes_nothing_that_it_decides() {
     assert_eq!(decided[0], decided[1]);
     assert!(nodes[0].kv == nodes[1].kv);
     use GrantRefusal as R;
-    let refusals = [R::Signature, R::IdReused, R::NotBase64url, R::DeviceRevoked, R::Expired];
+    let refusals = [R::Signature, R::ChatNotGranted, R::NotBase64url, R::DeviceRevoked, R::Expired];
     for (effect, why) in decided[1][2..].iter().zip(refusals) {
         assert_eq!(results(effect), [Err(Refusal::Grant(why))]);
     }
@@ -387,7 +345,7 @@ fn drain(b: &mut Bench, reason: Reason) -> (u64, Refusal) {
         let n = b.last_entry().index as u8;
         let actions = vec![GrantAction::Read, GrantAction::Write];
         let fresh = claims(&home("ae"), &[key_ref(1, 1)], b.clock);
-        let grant = sign(Claims { id: GrantId([n; 16]), actions, ..fresh });
+        let grant = sign(Claims { actions, ..fresh });
         let all = Release { reason, ..under(&grant, n, true, vec![key_ref(1, 1); 256]) };
         for result in results(&b.effect(Command::Release(all))) {
             match result {
@@ -435,7 +393,7 @@ fn officers_set_the_overall_budget_and_a_withdrawal_never_raises_it() {
     b.effect(withdraw());
     assert!(matches!(drain(&mut b, Reason::Read), (1_024, Refusal::HomeNodeBudget { .. })));
     assert_eq!(b.effect(set(u32::MAX)), Effect::Done);
-    assert!(matches!(drain(&mut b, Reason::Read), (1_024, Refusal::AccountBudget { .. })));
+    assert!(matches!(drain(&mut b, Reason::Read), (3_072, Refusal::AccountBudget { .. })));
     b.effect(by_quorum_because(Action::WithdrawBudget { account: None }, "again"));
     assert_eq!(overall_budget(&b.kv), Ok(None));
 }

@@ -203,9 +203,9 @@ fn a_home_neither_sees_nor_drains_the_budget_of_an_account_at_another() {
         let budget = account_allowance(&b.kv, (&person(), &home(name)), T0).unwrap();
         (budget.keys, budget.extra[0].keys)
     };
-    // A repeated request is free for the grant, but the account's budget pays each time.
+    // The account's budget also pays for a repeated request.
     let drain = |b: &mut Bench, name: &str, key: KeyRef| {
-        let all = (0..11).flat_map(|_| results(&b.effect(release_as(name, 1, 1, vec![key; 256]))));
+        let all = (0..19).flat_map(|_| results(&b.effect(release_as(name, 1, 1, vec![key; 256]))));
         all.filter(Result::is_ok).count() as u64
     };
     let full = ACCOUNT_BUDGET.capacity;

@@ -20,6 +20,7 @@ mod periods;
 mod possession;
 mod shares;
 mod state;
+mod terms;
 mod time;
 mod waiting;
 mod witness;
@@ -27,8 +28,8 @@ mod witness;
 use super::*;
 use crate::state::rows;
 use quorate_authz::grant::{
-    ChatRange, Claims, GRANT_CHATS_MAX, Grant, GrantAction, GrantHash, GrantRefusal, GrantSecret,
-    KnownGrants, NoGrantCache,
+    Claims, GRANT_CHATS_MAX, Grant, GrantAction, GrantHash, GrantRefusal, GrantSecret, KnownGrants,
+    NoGrantCache,
 };
 use quorate_authz::officers::{Action, ShredKey, Statement, ThawScope, testkit as kit};
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
@@ -50,6 +51,8 @@ const HOUR: u64 = 60 * 60 * 1000;
 const T0: u64 = 1_700_000_000_000;
 const DEPLOYMENT: DeploymentId = DeploymentId([1; 16]);
 const EPOCH: EpochNo = 5;
+/// Without a date, so that tests of other rules can move the clock.
+const TERMS: KeyTerms = KeyTerms::first(None);
 /// Hash of the home's CA.
 const CA: [u8; 32] = [0xca; 32];
 /// Table of test overrides for devices and members.
@@ -115,13 +118,16 @@ impl Standings for Said {
         chat: &ChatId,
         _: &AccountId,
     ) -> Result<MemberStanding, KvError> {
-        let member = |from_epoch| MemberStanding::Member { role: Role::Member, from_epoch };
+        let member =
+            |from_epoch| MemberStanding::Member { role: Role::Member, from_epoch, since_ms: 0 };
         Ok(match kv.get(&said_member(chat))?.as_deref() {
             None => member(0),
             Some(b"unknown") => MemberStanding::UnknownChat,
             Some(b"forked") => MemberStanding::Forked,
             Some(b"later") => member(EPOCH + 1),
-            Some(b"admin") => MemberStanding::Member { role: Role::Admin, from_epoch: 0 },
+            Some(b"admin") => {
+                MemberStanding::Member { role: Role::Admin, from_epoch: 0, since_ms: 0 }
+            }
             Some(_) => MemberStanding::NotMember,
         })
     }
@@ -131,21 +137,15 @@ impl Standings for Said {
 fn claims(h: &HomeId, keys: &[KeyRef], time_ms: u64) -> Claims {
     let not_before_s = time_ms / 900_000 * 900;
     let chats: BTreeSet<_> = keys.iter().map(|k| k.chat).collect();
-    let range = |chat| ChatRange { chat, from: 0, to: None };
-    let mut id = [0; 16];
-    id.copy_from_slice(
-        &blake3::hash(format!("{h}{not_before_s}{chats:?}").as_bytes()).as_bytes()[..16],
-    );
     Claims {
         account: person(),
         deployment: DEPLOYMENT,
         home: h.clone(),
         actions: vec![GrantAction::Write],
-        chats: chats.into_iter().take(GRANT_CHATS_MAX).map(range).collect(),
-        ceiling: 1000,
+        chats: chats.into_iter().take(GRANT_CHATS_MAX).collect(),
+        old: None,
         not_before_s,
         expires_s: not_before_s + 900,
-        id: GrantId(id),
         secret_hash: grant_secret().hash(),
         secret_public: grant_secret().public(),
     }
@@ -363,6 +363,7 @@ fn item(c: u8, k: u8, share: u8) -> StoreItem {
         wrapped: Wrapped(vec![share; 72]),
         expires_ms: None,
         exemption: None,
+        terms: TERMS,
     }
 }
 fn store(version: u32, items: Vec<StoreItem>) -> Command {

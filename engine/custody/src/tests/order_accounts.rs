@@ -70,7 +70,7 @@ fn a_chat_is_in_scope_when_the_dates_touch_the_time_between_first_coming_and_las
         for t in 0..END {
             let before = t > 0 && is_in(t - 1);
             if is_in(t) != before {
-                memberships::moved(&mut kv, (&who, &chat(1)), is_in(t), (t, t)).unwrap();
+                memberships::moved(&mut kv, (&who, &chat(1)), is_in(t), (t, t), None).unwrap();
                 first = first.or(Some(t));
                 last = (!is_in(t)).then_some(t);
             }
@@ -94,8 +94,8 @@ fn a_chat_is_in_scope_when_the_dates_touch_the_time_between_first_coming_and_las
 fn who_dates_a_leave_back_is_in_scope_until_it_was_taken_in() {
     let who = AccountId([7; 32]);
     let mut kv = MemKv::default();
-    memberships::moved(&mut kv, (&who, &chat(1)), true, (10, 12)).unwrap();
-    memberships::moved(&mut kv, (&who, &chat(1)), false, (20, 90)).unwrap();
+    memberships::moved(&mut kv, (&who, &chat(1)), true, (10, 12), None).unwrap();
+    memberships::moved(&mut kv, (&who, &chat(1)), false, (20, 90), None).unwrap();
     let found = |from, to| {
         let found = chats_of(&kv, &scope(&[who], from, to)).unwrap().unwrap();
         !found.is_empty()
@@ -149,7 +149,7 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
     let both = super::order(&w.b.kv, &id).unwrap().unwrap();
     assert_eq!(both.order().unwrap().scope.accounts, [his].into());
     assert!(!order_chats(&w.b.kv, &id).unwrap().contains(&chat(9)));
-    memberships::moved(&mut w.b.kv, (&his, &chat(9)), true, (from, from)).unwrap();
+    memberships::moved(&mut w.b.kv, (&his, &chat(9)), true, (from, from), None).unwrap();
     let asked = w.b.effect(order_release(2, id, vec![other]));
     assert_eq!(results(&asked), [no]);
 
@@ -179,8 +179,9 @@ fn accounts_of_too_many_chats_are_refused_and_named() {
     };
     let join = |w: &mut World, range: std::ops::Range<usize>, at| {
         for n in range {
-            memberships::moved(&mut w.b.kv, (&who, &other(n)), true, (at, at)).unwrap();
-            memberships::moved(&mut w.b.kv, (&who, &other(n)), false, (at + 1, at + 1)).unwrap();
+            memberships::moved(&mut w.b.kv, (&who, &other(n)), true, (at, at), None).unwrap();
+            memberships::moved(&mut w.b.kv, (&who, &other(n)), false, (at + 1, at + 1), None)
+                .unwrap();
         }
     };
     join(&mut w, 0..ORDER_CHATS_MAX, T0);
@@ -209,9 +210,9 @@ fn accounts_of_too_many_chats_are_refused_and_named() {
 fn a_membership_keeps_its_bytes() {
     let who = AccountId([7; 32]);
     let mut kv = MemKv::default();
-    memberships::moved(&mut kv, (&who, &chat(1)), true, (1_000, 1_000)).unwrap();
-    memberships::moved(&mut kv, (&who, &chat(2)), true, (1_000, 1_000)).unwrap();
-    memberships::moved(&mut kv, (&who, &chat(1)), false, (2_000, 2_000)).unwrap();
+    memberships::moved(&mut kv, (&who, &chat(1)), true, (1_000, 1_000), None).unwrap();
+    memberships::moved(&mut kv, (&who, &chat(2)), true, (1_000, 1_000), None).unwrap();
+    memberships::moved(&mut kv, (&who, &chat(1)), false, (2_000, 2_000), None).unwrap();
     let row = |c: u8| {
         let key = [&[0x3a], who.0.as_slice(), &chat(c).0].concat();
         hex::encode(&kv.0[&key])

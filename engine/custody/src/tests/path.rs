@@ -3,7 +3,8 @@
 use super::*;
 use quorate_authz::{AuthorisedPeer, ClaimedPeer, HomePeer, authorise_peer};
 use quorate_core::crypto::seal::{
-    Place, Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
+    Place, Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, StoreBinding, deal_info,
+    release_info,
 };
 use quorate_core::sharing::commitment;
 
@@ -47,6 +48,7 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
     };
     let policy = policy().id();
     let shares: Vec<Share> = (0..3).map(|_| Share::generate(&mut rng)).collect();
+    let bound = StoreBinding { epoch: KeyEpoch::Content(EPOCH), terms: TERMS, expires_ms: None };
     let sealed = |n: usize, k: u8| {
         let binding = ShareBinding {
             deployment: place.deployment,
@@ -63,9 +65,10 @@ fn a_share_goes_through_a_custodian_and_comes_back() {
             key_id: key(k),
             policy,
             commitment: commitment(&key(k), &place.custodian, &shares[n]),
-            sealed: sender.seal(&binding, None, [n as u8; 24], &shares[n]),
+            sealed: sender.seal(&binding, &bound, [n as u8; 24], &shares[n]),
             expires_ms: None,
             exemption: None,
+            terms: TERMS,
         }
     };
     let mut lying = sealed(1, 2);

@@ -88,7 +88,7 @@ fn a_wrong_time_stops_releases_and_destruction_but_no_restriction() {
     ] {
         let mut w = world();
         let (group, account) = (w.chat(), w.accounts[1]);
-        let add = ChatChange::AddMany { accounts: [account].into(), from_epoch: 0 };
+        let add = ChatChange::AddMany { accounts: [account].into(), from_epoch: 0, history: true };
         let add = of_chat(w.next(group, add), Source::Client);
         w.b.effect(add.clone());
         w.b.clock = log_ms;

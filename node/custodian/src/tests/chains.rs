@@ -281,6 +281,7 @@ fn delivery(from: &Policy, to: &Custodian) -> Delivery {
         epoch: KeyEpoch::Content(0),
         key_id: key(1),
         expires_ms: None,
+        terms: KeyTerms::first(None),
         origin: [0; 16],
         generation: 0,
     }];

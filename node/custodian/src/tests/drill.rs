@@ -52,8 +52,6 @@ async fn a_drill_changes_nothing_at_a_custodian() {
         R::KeepDeletions(vec![quorate_protocol::backup::HandedStatement {
             statement: statement.clone(),
             keys: Vec::new(),
-            removed_ms: None,
-            spared: Vec::new(),
         }]),
         R::Register(RegisterRequest { home: home.clone(), deployment, tip: None }),
         R::Lookup(LookupRequest {

@@ -345,15 +345,7 @@ async fn large_commands_do_not_fail_the_others_in_their_proposal() {
         let signature = Signature { key: String::new(), signature: "0".repeat(signature_bytes) };
         let statement =
             Envelope { payload: " ".repeat(PAYLOAD_BYTES_MAX), signatures: vec![signature] };
-        let statements = vec![
-            HandedStatement {
-                statement,
-                keys: Vec::new(),
-                removed_ms: None,
-                spared: Vec::new()
-            };
-            count
-        ];
+        let statements = vec![HandedStatement { statement, keys: Vec::new() }; count];
         let home = HomeId::new("ae").unwrap();
         c.proposer.submit(Command::KeepDeletions(KeepDeletions { home, statements }))
     };

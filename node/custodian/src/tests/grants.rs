@@ -49,7 +49,7 @@ impl Stage {
         for (chat, keys) in
             [(chat(), &[SHARE, SECOND][..]), (forked(), &[OF_FORKED]), (unknown(), &[OF_UNKNOWN])]
         {
-            let outcomes = stored(&c, home.store_in(chat, keys, None)).await;
+            let outcomes = stored(&c, home.store_in(chat, keys, Some(T0), None)).await;
             assert!(outcomes.iter().all(|o| *o == StoreOutcome::Stored));
         }
         Self { bench, c, home, counted, _recorder, requests: 100, seen: BTreeSet::new() }
@@ -166,18 +166,13 @@ async fn every_refusal_has_its_reason_its_entry_and_its_count() {
     })
     .await;
     s.refuses_claims("another chat's", G::ChatNotGranted, |c| {
-        c.chats[0].chat = forked();
+        c.chats[0] = forked();
     })
     .await;
     s.refuses_claims("of no chat", G::ChatNotGranted, |c| c.chats.clear()).await;
-    s.refuses_claims("of later epochs", G::EpochBeforeRange, |c| {
-        c.chats[0].from = EPOCH + 1;
-    })
-    .await;
-    s.refuses_claims("of earlier epochs", G::EpochAfterRange, |c| {
-        c.chats[0].to = Some(EPOCH - 1);
-    })
-    .await;
+    stored(&s.c, s.home.store_in(chat(), &[9], Some(T0 - RECENT_MS), None)).await;
+    let request = s.request(&sign(1, s.good()), chat(), &[9]);
+    s.refuses("an old key", G::DateNotGranted, request).await;
 
     let mut request = {
         let mut claims = s.good();
@@ -192,7 +187,6 @@ async fn every_refusal_has_its_reason_its_entry_and_its_count() {
     let request = s.request(forged.compact(), chat(), &[SHARE]);
     s.refuses("forged", G::Signature, request).await;
     let (good, mut longer) = (s.good(), s.good());
-    longer.id = good.id;
     longer.expires_s -= 1;
     let (good, longer) = (sign(1, good), sign(1, longer));
     let stretched = [longer.rsplit_once('.').unwrap().0, good.rsplit_once('.').unwrap().1];
@@ -213,7 +207,7 @@ async fn every_refusal_has_its_reason_its_entry_and_its_count() {
 
     people(&mut s).await;
     chats(&mut s).await;
-    ceiling(&mut s).await;
+    repetitions(&mut s).await;
 
     // Every refusal must be covered, except for oversized grants, which are never parsed.
     let lacking: Vec<_> = GrantRefusal::ALL.iter().filter(|why| !s.seen.contains(why)).collect();
@@ -243,8 +237,8 @@ async fn forms(s: &mut Stage) {
         ("a key of its own", header("{", r#"{"jwk":{},"#), G::Header),
         ("an unknown claim", with("{", r#"{"sub":1,"#), G::Payload),
         ("no action", with(r#"["write"]"#, "[]"), G::Actions),
-        ("a range backwards", with(r#""from":0"#, r#""from":2,"to":1"#), G::Chats),
-        ("ceiling 0", with(r#""ceiling":1000"#, r#""ceiling":0"#), G::Ceiling),
+        ("a chat twice", with(r#""chats":["#, &format!(r#""chats":["{}","#, chat())), G::Chats),
+        ("old backwards", with("{", r#"{"old":{"from":2,"to":1},"#), G::Old),
         ("an hour and more", with(r#""exp":1"#, r#""exp":2"#), G::Lifetime),
         ("no signature", format!("{cut}."), G::SignatureForm),
     ] {
@@ -313,7 +307,7 @@ async fn chats(s: &mut Stage) {
     use GrantRefusal as G;
     let granted = |s: &Stage, chat| {
         let mut claims = s.good();
-        claims.chats[0].chat = chat;
+        claims.chats[0] = chat;
         sign(1, claims)
     };
     let grant = granted(s, unknown());
@@ -340,21 +334,13 @@ async fn chats(s: &mut Stage) {
     s.refuses("a forked chat", G::ChatForked, request).await;
 }
 
-async fn ceiling(s: &mut Stage) {
-    use GrantRefusal as G;
-    let narrow = Claims { ceiling: 1, ..s.good() };
-    let grant = sign(1, narrow.clone());
+async fn repetitions(s: &mut Stage) {
+    let grant = sign(1, s.good());
     let first = s.request(&grant, chat(), &[SHARE]);
-    // A retry is evaluated again but not charged again.
     for _ in 0..3 {
         let reply = s.ask(first.clone()).await;
         assert!(matches!(reply.shares[0], ShareResult::Share { .. }));
     }
-    let request = s.request(&grant, chat(), &[SECOND]);
-    s.refuses("over the ceiling", G::CeilingSpent, request).await;
-    let wider = Claims { ceiling: 2, ..narrow };
-    let request = s.request(&sign(1, wider), chat(), &[SECOND]);
-    s.refuses("another under its name", G::IdReused, request).await;
     let mut moved = first;
     moved.keys[0].key_id = key(SECOND);
     let reply = s.ask(moved).await;

@@ -22,14 +22,15 @@ use super::*;
 use crate::testkit::{Nobody, OneLog, SharedLog, operator, signed_by_quorum};
 use futures::future::BoxFuture;
 use people::{account_of, chat_at, introduce, public, signer};
-use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction, GrantHash, GrantSecret};
+use quorate_authz::grant::{Claims, Grant, GrantAction, GrantHash, GrantSecret};
 use quorate_authz::identity::{account_id, device_id};
 use quorate_authz::membership::chat_id;
 use quorate_authz::officers::{
     Action, ApprovedCustodian, KeyHash, ShredKey, ThawScope, testkit as kit,
 };
 use quorate_core::crypto::seal::{
-    Place, Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, deal_info, release_info,
+    Place, Receiver, RecipientKey, ReleaseBinding, Sender, ShareBinding, StoreBinding, deal_info,
+    release_info,
 };
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::crypto::vault::KeyKind;
@@ -347,11 +348,10 @@ fn claims(account: AccountId, chat: ChatId, now_ms: u64) -> Claims {
         deployment: place().deployment,
         home: HomeId::new("ae").unwrap(),
         actions: vec![GrantAction::Write],
-        chats: vec![ChatRange { chat, from: 0, to: None }],
-        ceiling: 1_000,
+        chats: vec![chat],
+        old: None,
         not_before_s,
         expires_s: not_before_s + 900,
-        id: GrantId(rand::random()),
         secret_hash: grant_secret().hash(),
         secret_public: grant_secret().public(),
     }
@@ -420,10 +420,18 @@ impl Home {
     }
 
     fn store(&self, keys: &[u8], expires_ms: Option<u64>) -> CustodianRequest {
-        self.store_in(self.chat, keys, expires_ms)
+        self.store_in(self.chat, keys, None, expires_ms)
     }
 
-    fn store_in(&self, chat: ChatId, keys: &[u8], expires_ms: Option<u64>) -> CustodianRequest {
+    fn store_in(
+        &self,
+        chat: ChatId,
+        keys: &[u8],
+        date_ms: Option<u64>,
+        expires_ms: Option<u64>,
+    ) -> CustodianRequest {
+        let terms = KeyTerms::first(date_ms);
+        let bound = StoreBinding { epoch: KeyEpoch::Content(EPOCH), terms, expires_ms };
         let seal = |k: &u8| {
             let (key_id, mut nonce) = (key(*k), [0; 24]);
             rand::Rng::fill_bytes(&mut system_rng(), &mut nonce);
@@ -435,9 +443,15 @@ impl Home {
                 key_id,
                 policy: self.policy,
                 commitment: commitment(&key_id, &place().custodian, &share),
-                sealed: self.sender.seal(&binding(chat, key_id, self.policy), None, nonce, &share),
+                sealed: self.sender.seal(
+                    &binding(chat, key_id, self.policy),
+                    &bound,
+                    nonce,
+                    &share,
+                ),
                 expires_ms,
                 exemption: None,
+                terms,
             }
         };
         CustodianRequest::Store(StoreRequest {

@@ -135,7 +135,7 @@ pub(super) fn of_chat(
 
 /// The account of `device` may read from `from_epoch` on.
 pub(super) fn adds(device: u8, from_epoch: EpochNo) -> ChatChange {
-    ChatChange::Add { account: account_of(device), role: Role::Member, from_epoch }
+    ChatChange::Add { account: account_of(device), role: Role::Member, from_epoch, history: true }
 }
 
 /// Statement 1 of the first account's chat: the account of `device` comes in.

@@ -5,7 +5,7 @@ use quorate_authz::deletion::DeletionScope::{self, Anyone, Clear, Former, Me, Ow
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{DELETION_MESSAGES_MAX, Deletion, Mandate};
 use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX};
-use quorate_authz::grant::{ChatRange, Claims, GRANT_CHATS_MAX, Grant, GrantAction};
+use quorate_authz::grant::{Claims, GRANT_CHATS_MAX, Grant, GrantAction};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
     self, ADD_MANY_MAX, ChatChange, ChatGenesis, ChatKind, ChatPayload, INVITES_MAX, Invite,
@@ -14,9 +14,7 @@ use quorate_authz::officers::testkit::D;
 use quorate_authz::standing::Role;
 use quorate_core::crypto::blob::{CHUNKS_MAX, Layout, WRAPPED_KEY_LEN};
 use quorate_core::crypto::labels::{SIGN_CANCELLATION, SIGN_DELETION, SIGN_MEMBERSHIP};
-use quorate_core::types::{
-    AccountId, BlobId, ChatId, GrantId, Nonce, PublicKey, RequestId, StatementHash,
-};
+use quorate_core::types::{AccountId, BlobId, ChatId, Nonce, PublicKey, RequestId, StatementHash};
 use quorate_home::command::{
     ChatStatement, DeletionStep, EditMessage, ModerationStep, NewRecord, RecordDeletion,
     WriteMessages,
@@ -89,7 +87,11 @@ impl World {
             return self.new_chat(ChatKind::Dialogue { with: account });
         }
         let chat = self.new_chat(ChatKind::Group);
-        self.change(chat, 0, ChatChange::Add { account, role: Role::Admin, from_epoch: 0 });
+        self.change(
+            chat,
+            0,
+            ChatChange::Add { account, role: Role::Admin, from_epoch: 0, history: true },
+        );
         chat
     }
 
@@ -172,6 +174,7 @@ impl World {
             at_ms: self.now_ms,
             nonce: Nonce(self.rng.random()),
             retry: false,
+            old: None,
         };
         select(&mut d);
         let plan = self.read(|kv| plan::plan(kv, &(&d).into())).unwrap_or_default();
@@ -213,7 +216,7 @@ impl World {
     pub fn invite(&mut self, chat: ChatId, by: u64) -> PublicKey {
         let (key, invite) = (
             PublicKey(self.rng.random()),
-            Invite { from_epoch: 0, expires_ms: self.now_ms + DAY_MS, uses: 1 },
+            Invite { from_epoch: 0, history: true, expires_ms: self.now_ms + DAY_MS, uses: 1 },
         );
         self.change(chat, by, ChatChange::Invite { key, invite });
         key
@@ -300,7 +303,11 @@ pub fn clear_many_epochs(w: &mut World) {
 pub fn add_and_remove(w: &mut World) {
     let (chat, account) = (w.new_chat(ChatKind::Group), w.account(2));
     for from_epoch in (1 << 20..(1 << 20) + w.often(200) as u32).rev() {
-        w.change(chat, 0, ChatChange::Add { account, role: Role::Member, from_epoch });
+        w.change(
+            chat,
+            0,
+            ChatChange::Add { account, role: Role::Member, from_epoch, history: true },
+        );
         w.change(chat, 0, ChatChange::Remove { account });
     }
 }
@@ -308,14 +315,22 @@ pub fn add_and_remove(w: &mut World) {
 pub fn give_and_take_rights(w: &mut World) {
     let (chat, by, admin) = (w.new_chat(ChatKind::Group), w.account(0), w.account(1));
     let accounts = Vec::from_iter((0..ADD_MANY_MAX).map(|_| AccountId(w.rng.random())));
-    w.change(chat, 0, ChatChange::AddMany { accounts: accounts.clone(), from_epoch: 0 });
+    w.change(
+        chat,
+        0,
+        ChatChange::AddMany { accounts: accounts.clone(), from_epoch: 0, history: true },
+    );
     for account in accounts {
         w.at_home(Command::Moderation(ModerationStep::Block { by, account }));
         w.at_home(Command::Moderation(ModerationStep::Ban { chat, by, account }));
         w.change(chat, 0, ChatChange::Remove { account });
     }
     // Its removal ends all these invites at once.
-    w.change(chat, 0, ChatChange::Add { account: admin, role: Role::Admin, from_epoch: 0 });
+    w.change(
+        chat,
+        0,
+        ChatChange::Add { account: admin, role: Role::Admin, from_epoch: 0, history: true },
+    );
     (0..INVITES_MAX).for_each(|_| _ = w.invite(chat, 1));
     w.change(chat, 0, ChatChange::Remove { account: admin });
 }
@@ -366,17 +381,15 @@ pub fn read_with_long_grants(w: &mut World) {
     for count in [1, KEYS_PER_REQUEST_MAX].repeat(w.often(10) as usize) {
         let mut keys = vec![held];
         keys.resize_with(KEYS_PER_REQUEST_MAX, || KeyRef { chat: ChatId(w.rng.random()), ..held });
-        let ranges = keys.iter().map(|key| ChatRange { chat: key.chat, from: 0, to: None });
         let claims = Claims {
             account: w.account(0),
             deployment: D,
             home: home(),
             actions: vec![GrantAction::Read],
-            chats: ranges.take(GRANT_CHATS_MAX).collect(),
-            ceiling: 1,
+            chats: keys.iter().map(|key| key.chat).take(GRANT_CHATS_MAX).collect(),
+            old: None,
             not_before_s: w.now_ms / 1000,
             expires_s: w.now_ms / 1000 + 60,
-            id: GrantId(w.rng.random()),
             secret_hash: Default::default(),
             secret_public: Default::default(),
         };

@@ -162,7 +162,11 @@ pub fn remove_with_everything_full(w: &mut World) {
         ([0, 1, 2].map(|n| w.account(n)), w.new_chat(ChatKind::Group));
     let (own, recovered) = (w.new_chat(ChatKind::Own), w.new_account(200, Some(201)));
     for account in [admin, member] {
-        w.change(group, 0, ChatChange::Add { account, role: Role::Admin, from_epoch: 0 });
+        w.change(
+            group,
+            0,
+            ChatChange::Add { account, role: Role::Admin, from_epoch: 0, history: true },
+        );
     }
     w.change(group, 0, ChatChange::SetPublic { public: true });
     let invite = w.invite(group, 0);

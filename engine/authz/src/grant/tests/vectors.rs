@@ -10,7 +10,8 @@ fn vectors() -> Value {
         let g = Grant::sign(device(1), &key(1), c).unwrap();
         json!({"name": name, "compact": g.compact(), "payload": g.claims(), "hash": hex::encode(g.hash().0)})
     };
-    let write = Claims { actions: vec![GrantAction::Read, GrantAction::Write], ..claims() };
+    let write =
+        Claims { actions: vec![GrantAction::Read, GrantAction::Write], old: None, ..claims() };
     let mut rows = vec![accepted("read", claims()), accepted("write", write)];
     let wanted = [
         "alg none",
@@ -25,9 +26,9 @@ fn vectors() -> Value {
         "a claim nobody knows",
         "no secret_sha256",
         "901 seconds",
-        "ceiling 0",
+        "old null",
         "a chat twice",
-        "a range backwards",
+        "old backwards",
         "no signature",
     ];
     let refused = hostile();

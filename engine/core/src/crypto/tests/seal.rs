@@ -5,6 +5,12 @@ use proptest::prelude::*;
 use rand::SeedableRng;
 use rand_chacha::ChaCha20Rng;
 
+const STORE: StoreBinding = StoreBinding {
+    epoch: KeyEpoch::Content(5),
+    terms: KeyTerms { date_ms: Some(1_000), round: 3, pending_round: 2 },
+    expires_ms: None,
+};
+
 /// Bindings for the tests of this module and of `wrap`.
 pub(crate) mod testing {
     use super::*;
@@ -83,7 +89,7 @@ proptest! {
     ) {
         let (sender, receiver, encapsulated, key) = pair(b"info", seed.into());
         let release = ReleaseBinding { authority, node, lease_key: key.public().hash() };
-        for r in [None, &release] {
+        for r in [&STORE as &dyn Transit, &release] {
             let sealed = sender.seal(&b, r, [7; 24], &share(1));
             prop_assert_eq!(sealed.len(), SEALED_LEN);
             prop_assert_eq!(*receiver.open(&b, r, &sealed).unwrap().expose(), [1; 32]);
@@ -101,10 +107,11 @@ proptest! {
         others[0].authority[bit as usize % 32] ^= 1;
         others[1].node ^= 1 << (bit % 64);
         others[2].lease_key[bit as usize % 32] ^= 1;
-        for other in others.iter().map(Some).chain([None]) {
+        for other in &others {
             prop_assert!(receiver.open(&b, other, &sealed).is_err());
         }
-        prop_assert!(receiver.open(&b, &release, &sender.seal(&b, None, [7; 24], &share(1))).is_err());
+        prop_assert!(receiver.open(&b, &STORE, &sealed).is_err());
+        prop_assert!(receiver.open(&b, &release, &sender.seal(&b, &STORE, [7; 24], &share(1))).is_err());
         // Opening fails with a different key or encapsulation.
         let stranger = RecipientKey::generate(&mut rng(u64::from(seed) + 99));
         prop_assert!(Receiver::new(&stranger, &encapsulated, b"info").unwrap().open(&b, &release, &sealed).is_err());
@@ -119,10 +126,10 @@ proptest! {
     fn shares_open_in_any_order_and_again(bindings in prop::collection::vec(binding(), 1..8), turn in any::<prop::sample::Index>()) {
         let (sender, receiver, _, _) = pair(b"info", 5);
         let mut sealed: Vec<_> = bindings.iter().enumerate()
-            .map(|(i, b)| (i, sender.seal(b, None, [i as u8; 24], &share(i as u8)))).collect();
+            .map(|(i, b)| (i, sender.seal(b, &STORE, [i as u8; 24], &share(i as u8)))).collect();
         sealed.rotate_left(turn.index(bindings.len()));
         for (i, s) in sealed.iter().chain(&sealed) {
-            prop_assert_eq!(*receiver.open(&bindings[*i], None, s).unwrap().expose(), [*i as u8; 32]);
+            prop_assert_eq!(*receiver.open(&bindings[*i], &STORE, s).unwrap().expose(), [*i as u8; 32]);
         }
     }
 
@@ -163,10 +170,10 @@ fn every_field_of_the_info_counts() {
     let key = RecipientKey::generate(&mut rng(1));
     for (i, info) in infos.iter().enumerate() {
         let (sender, encapsulated) = Sender::new(&key.public(), info, &mut rng(2)).unwrap();
-        let sealed = sender.seal(&fixed(), None, [0; 24], &share(3));
+        let sealed = sender.seal(&fixed(), &STORE, [0; 24], &share(3));
         for (j, other) in infos.iter().enumerate() {
             let opened =
-                Receiver::new(&key, &encapsulated, other).unwrap().open(&fixed(), None, &sealed);
+                Receiver::new(&key, &encapsulated, other).unwrap().open(&fixed(), &STORE, &sealed);
             assert_eq!(opened.is_ok(), i == j, "{i} {j}");
         }
     }
@@ -179,9 +186,9 @@ fn a_seed_gives_the_pair_again() {
     assert_eq!(key.public(), again.public());
     assert_eq!(key.public().0.len(), PUBLIC_LEN);
     let (sender, encapsulated) = Sender::new(&key.public(), b"i", &mut rng(2)).unwrap();
-    let sealed = sender.seal(&fixed(), None, [0; 24], &share(3));
+    let sealed = sender.seal(&fixed(), &STORE, [0; 24], &share(3));
     let receiver = Receiver::new(&again, &encapsulated, b"i").unwrap();
-    assert_eq!(receiver.open(&fixed(), None, &sealed).unwrap().expose(), &[3; 32]);
+    assert_eq!(receiver.open(&fixed(), &STORE, &sealed).unwrap().expose(), &[3; 32]);
 }
 
 #[test]
@@ -203,7 +210,7 @@ fn frozen_vector() {
         "0c42295b440af0e429aeb7de60bbea3dab9e3b51e8ccd2e0133f16526f5d6823"
     );
     assert_eq!(
-        hex::encode(sender.seal(&b, None, [0x55; 24], &share(0x77))),
+        hex::encode(sender.seal(&b, &STORE, [0x55; 24], &share(0x77))),
         "5555555555555555555555555555555555555555555555550062f884ebbc94981d872098a7863ad07a8b3a8b432cc493672e36d352640d883a40615278b75b46ff9b948d3696fa23"
     );
     let r = ReleaseBinding { authority: [0xbb; 32], node: 2, lease_key: [0xcc; 32] };

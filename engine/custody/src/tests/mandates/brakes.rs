@@ -4,7 +4,6 @@ use super::erasure::{DELAYED, erase, is_held, kept, survives};
 use super::*;
 use crate::tests::officers::DAY;
 use crate::tests::waiting::{cosign, watched};
-use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::officers::ErasureScope;
 use quorate_protocol::api::erasures::ErasureState;
 use quorate_protocol::erasure::KeptReason;

@@ -3,7 +3,6 @@
 use super::*;
 use crate::tests::chains::World;
 use crate::tests::officers::DAY;
-use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::membership::ChatKind;
 use quorate_authz::officers::{ErasureBudget, ErasureScope};
 use quorate_protocol::api::erasures::ErasureState;
@@ -26,7 +25,7 @@ impl Standings for Everybody {
     }
 
     fn member(&self, _: &dyn KvRead, _: &ChatId, _: &AccountId) -> Result<MemberStanding, KvError> {
-        Ok(MemberStanding::Member { role: Role::Admin, from_epoch: 0 })
+        Ok(MemberStanding::Member { role: Role::Admin, from_epoch: 0, since_ms: 0 })
     }
 }
 
@@ -82,7 +81,12 @@ fn ask_to_erase(
 ) -> Vec<KeptReason> {
     let mut kept = Vec::new();
     for epochs in Vec::from_iter(epochs).chunks(256) {
-        let d = Deletion { account: AccountId([by; 32]), epochs: epochs.to_vec(), at_ms, ..good() };
+        let d = Deletion {
+            account: AccountId([by; 32]),
+            epochs: epochs.iter().map(|epoch| (*epoch, 1)).collect(),
+            at_ms,
+            ..good()
+        };
         let key = |&epoch: &EpochNo| EraseKey {
             epoch: KeyEpoch::Content(epoch),
             key_id: key_of(epoch, old),

@@ -8,7 +8,6 @@ use crate::tests::waiting::{cosign, watched};
 use crate::tests::witness::beside;
 use quorate_authz::budget::LOGGED_DELETION_BUDGET;
 use quorate_authz::chain::Source;
-use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::ChatChange;
 use quorate_authz::officers::{HOLD_MS, OrderScope};
@@ -229,18 +228,19 @@ fn a_share_is_purged_when_no_node_has_a_key_version_of_its_time() {
 }
 
 #[test]
-fn a_statement_destroys_no_key_that_was_made_after_its_day() {
+fn a_statement_destroys_no_key_of_a_later_round_that_was_made_after_its_day() {
     let mut b = Bench::ready();
     b.kv.put(&said_member(&chat(1)), b"admin").unwrap();
     let clear = Deletion { what: DeletionScope::Clear, messages: Vec::new(), ..good() };
     let too_new = Some(KeptReason::Statement(MandateRefusal::HorizonOver));
+    let successor = |k| StoreItem { terms: KeyTerms { round: 2, ..TERMS }, ..item(1, k, k) };
     b.clock += 2 * DAY;
-    b.effect(store(1, (2..=4).map(|k| item(1, k, k)).collect()));
+    b.effect(store(1, (2..=4).map(successor).collect()));
     for d in [&clear, &good()] {
         assert_eq!(kept(&mut b, erase(d, 2, Some(3))), too_new);
     }
     // Control: by its id, key 0 is older than the statement. Only its share is late.
-    b.effect(store(1, vec![item(1, 0, 1)]));
+    b.effect(store(1, vec![successor(0)]));
     assert_eq!(kept(&mut b, erase(&good(), 0, Some(2))), None);
     assert_eq!(kept(&mut b, erase(&good(), 3, Some(2))), None, "a successor that was given up");
     assert_eq!(kept(&mut b, erase(&good(), 2, Some(4))), too_new, "the successor in use");
@@ -251,10 +251,10 @@ fn a_statement_destroys_no_key_that_was_made_after_its_day() {
     let (home, cluster) = (home("ae"), quorate_log::HexBytes([1; 32]));
     let takeover = Takeover { home, number: 1, cluster, is_confirmed: true };
     b.effect(Command::Takeover(Box::new(takeover.sign(&DEPLOYMENT, &device_key()))));
-    b.effect(store(1, vec![item(1, 5, 5)]));
+    b.effect(store(1, vec![successor(5)]));
     assert_eq!(kept(&mut b, erase(&good(), 2, Some(5))), None, "the lost cluster's successor");
     assert_eq!(kept(&mut b, erase(&good(), 5, Some(4))), too_new, "the restored cluster's");
-    let mut of_later_epoch = erase(&Deletion { epochs: vec![EPOCH + 1], ..clear }, 7, None);
+    let mut of_later_epoch = erase(&Deletion { epochs: vec![(EPOCH + 1, 0)], ..clear }, 7, None);
     of_later_epoch.keys[0].epoch = Content(EPOCH + 1);
     assert_eq!(kept(&mut b, of_later_epoch), too_new);
 }
@@ -269,8 +269,6 @@ pub(super) fn hand_over(
     let handed = |statement: &&Envelope| quorate_protocol::backup::HandedStatement {
         statement: (*statement).clone(),
         keys: keys.iter().map(|n| key(*n)).collect(),
-        removed_ms: None,
-        spared: Vec::new(),
     };
     let statements = statements.iter().map(handed).collect();
     let command = Command::KeepDeletions(KeepDeletions { home: home(by), statements });
@@ -342,8 +340,6 @@ fn a_home_that_has_filled_its_part_of_the_log_must_repeat_a_deletion_later() {
     let handed = quorate_protocol::backup::HandedStatement {
         statement: statement.clone(),
         keys: vec![key(1); 256],
-        removed_ms: None,
-        spared: Vec::new(),
     };
     let command =
         Command::KeepDeletions(KeepDeletions { home: home("ae"), statements: vec![handed] });
@@ -366,8 +362,7 @@ fn a_home_pays_for_a_kept_statement_only_until_it_expires() {
     use quorate_protocol::backup::HandedStatement;
     let (mut b, statement) = (stored(), sign(&good()));
     let payload_bytes = statement.payload.len() as u64;
-    let statements =
-        vec![HandedStatement { statement, keys: Vec::new(), removed_ms: None, spared: Vec::new() }];
+    let statements = vec![HandedStatement { statement, keys: Vec::new() }];
     let command = Command::KeepDeletions(KeepDeletions { home: home("ae"), statements });
     assert_eq!(through(&mut b, "ae", command), Effect::DeletionsKept(vec![true]));
     let before = (counted(&b, "ae"), size(&b));
@@ -476,38 +471,19 @@ fn an_attestation_lists_the_remaining_keys_and_no_older_one_arrives_later() {
 }
 
 #[test]
-fn a_mandate_opens_only_keys_up_to_the_earliest_reported_removal() {
-    use quorate_protocol::backup::HandedStatement;
-    for (reports, made_ms, opens) in [
-        (&[][..], T0, true),
-        (&[], T0 + 1, false),
-        // The device's clock was behind, and then ahead.
-        (&[Some(T0 + 5)], T0 + 5, true),
-        (&[Some(T0 - 5)], T0 - 4, false),
-        // A pending deletion reports no time at first.
-        (&[None, Some(T0 + 5), None], T0 + 5, true),
-        // A thief reports, too.
-        (&[Some(T0 + 5), Some(T0 + 9)], T0 + 6, false),
-        (&[Some(u64::MAX), Some(T0 + 5)], T0 + 6, false),
-    ] {
-        let (mut b, statement) = (stored(), sign(&good()));
-        for &removed_ms in reports {
-            let handed = HandedStatement {
-                statement: statement.clone(),
-                keys: Vec::new(),
-                removed_ms,
-                spared: Vec::new(),
-            };
-            let kept = KeepDeletions { home: home("ae"), statements: vec![handed] };
-            crate::tests::homes::through(&mut b, "ae", Command::KeepDeletions(kept));
-        }
-        b.clock += HOUR;
-        let key_id = KeyId::generate(made_ms, &mut b.rng);
-        b.effect(store(1, vec![StoreItem { key_id, ..item(1, 7, 7) }]));
-        let answer = ask(&mut b, under(&statement, 1, 1, vec![KeyRef { chat: chat(1), key_id }]));
-        let expected = if opens { Ok(()) } else { no(MandateRefusal::KeyTooNew) };
-        assert_eq!(answer[0].map(drop), expected, "{reports:?} {made_ms}");
-    }
+fn a_mandate_opens_and_destroys_the_key_of_its_round_however_late_and_never_opens_the_next() {
+    let (mut b, statement) = (Bench::ready(), sign(&good()));
+    let of_round = |k: u8| StoreItem {
+        terms: KeyTerms { date_ms: Some(T0), round: k.into(), pending_round: 1 },
+        ..item(1, k, k)
+    };
+    b.clock += 3 * DAY;
+    b.effect(store(1, vec![of_round(1), of_round(2)]));
+    let both = |n| under(&statement, n, n, vec![key_ref(1, 2), key_ref(1, 1)]);
+    let too_new = no(MandateRefusal::KeyTooNew);
+    assert_eq!(ask(&mut b, both(1)), [too_new, Ok(1)]);
+    assert_eq!(kept(&mut b, erase(&good(), 1, Some(2))), None);
+    assert_eq!(ask(&mut b, both(2)), [too_new, Err(Refusal::Tombstoned)]);
 }
 
 #[test]
@@ -522,22 +498,4 @@ fn a_home_gets_only_the_statements_from_before_its_takeover() {
     assert_eq!(listed(&b), None);
     tables::TAKEOVER_TIME.put(&mut b.kv, home("ae"), &T0).unwrap();
     assert_eq!(listed(&b), Some(vec![early]));
-}
-
-#[test]
-fn a_mandate_does_not_open_a_key_that_any_report_spares() {
-    use quorate_protocol::backup::HandedStatement;
-    let (mut b, statement) = (stored(), sign(&good()));
-    for spared in [vec![], vec![key(2)], vec![key(9)]] {
-        let handed = HandedStatement {
-            statement: statement.clone(),
-            keys: Vec::new(),
-            removed_ms: Some(T0),
-            spared,
-        };
-        let kept = KeepDeletions { home: home("ae"), statements: vec![handed] };
-        crate::tests::homes::through(&mut b, "ae", Command::KeepDeletions(kept));
-    }
-    let answer = ask(&mut b, under(&statement, 1, 1, vec![key_ref(1, 2), key_ref(1, 1)]));
-    assert_eq!(answer, [no(MandateRefusal::KeyTooNew), Ok(1)]);
 }

@@ -94,8 +94,8 @@ impl Deployment {
             Act::Send => self.spend(QUOTA, account, MESSAGE_BYTES),
             Act::SendFile => self.spend(QUOTA, account, FILE_BYTES),
             Act::ChangeChat => self.spend(STATEMENT_BUDGET, account, STATEMENT_BYTES),
-            Act::Read => self.release(1, false),
-            Act::Search => self.release(KEYS_PER_USER_AND_WEEK * (week + 1), true),
+            Act::Read => self.release(1, KeyAge::Recent),
+            Act::Search => self.release(KEYS_PER_USER_AND_WEEK * (week + 1), KeyAge::Old),
             Act::Edit => self.replace_key(chat, week, signer),
             Act::EndDraft => self.replace_key(ChatId(self.account.0), week, signer),
             Act::DeleteAnyMessage => self.replace_key(chat, any_week, signer),
@@ -109,10 +109,10 @@ impl Deployment {
         spent.map_err(|_| budget.name.into())
     }
 
-    fn release(&mut self, keys: u64, is_search: bool) -> Served {
-        let open = if is_search { ReleaseBudget::open_for_search } else { ReleaseBudget::open };
-        let mut budget = open(&self.kv, self.now_ms, &self.account, &home("ae"), 1).unwrap();
-        (0..keys).try_for_each(|_| budget.take()).map_err(|spent| spent.of.name)?;
+    fn release(&mut self, keys: u64, age: KeyAge) -> Served {
+        let mut budget =
+            ReleaseBudget::open(&self.kv, self.now_ms, &self.account, &home("ae"), 1).unwrap();
+        (0..keys).try_for_each(|_| budget.take(age)).map_err(|spent| spent.of.name)?;
         budget.save(&mut self.kv).unwrap();
         let of_others = keys * (self.weight - 1);
         self.spend(HOME_NODE_BUDGET, Spender::HomeNode(home("ae"), 1), of_others)?;
@@ -121,7 +121,7 @@ impl Deployment {
 
     /// The home fetches the old key, and the next reader the new one.
     fn replace_key(&mut self, chat: ChatId, week: u64, payer: Payer) -> Served {
-        self.release(2, false)?;
+        self.release(2, KeyAge::Recent)?;
         self.erase(chat, week, payer)
     }
 
@@ -146,6 +146,7 @@ impl Deployment {
             transcript: None,
             newer: Vec::new(),
             dealt_into: [].into(),
+            terms: TERMS,
         };
         match Charge::check(&self.kv, &share, payer, (self.now_ms, self.now_ms)).unwrap() {
             Affordable::Yes(None) => {}

@@ -10,7 +10,7 @@ mod timers;
 
 use super::*;
 use quorate_authz::budget::ACCOUNT_BUDGET;
-use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS, MandateRefusal};
+use quorate_authz::deletion::{Deletion, DeletionScope, ERASURE_LIFE_MS, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels::SIGN_DELETION;
 use quorate_log::{DisclosedKind, EntryKind};
@@ -27,10 +27,11 @@ fn good() -> Deletion {
         pending: false,
         objects: Vec::new(),
         messages: vec![7],
-        epochs: vec![EPOCH],
+        epochs: vec![(EPOCH, 1)],
         at_ms: T0,
         nonce: Nonce([1; 16]),
         retry: false,
+        old: None,
     }
 }
 
@@ -77,7 +78,7 @@ fn refused(b: &mut Bench, c: MandateRelease, why: MandateRefusal, what: &str) {
     assert_eq!(outcome, format!("mandate_{}", why.code()), "{what}");
     let Held::Share(row) = share(&b.kv, &asked).unwrap() else { panic!("held") };
     assert!(!row.released, "{what}");
-    let rows = row_count(&b.kv, tables::MANDATE) + row_count(&b.kv, tables::MANDATE_AGE);
+    let rows = row_count(&b.kv, tables::MANDATE);
     assert_eq!(rows, 0, "{what}: nothing is counted");
 }
 
@@ -95,11 +96,11 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
         ("an invented device", |d| d.device = DeviceId([1; 32]), None, M::DeviceUnknown),
         ("an expired device", none, Some((said_device(&phone()), b"expired")), M::DeviceExpired),
         ("a revoked device", none, Some((said_device(&phone()), b"revoked")), M::DeviceRevoked),
-        ("of tomorrow", |d| d.at_ms += MANDATE_LIFE_MS, None, M::NotYetValid),
+        ("of tomorrow", |d| d.at_ms += 24 * HOUR, None, M::NotYetValid),
         ("pending", |d| (d.what, d.pending) = (DeletionScope::Anyone, true), None, M::NotYetValid),
-        ("of yesterday", |d| d.at_ms -= MANDATE_LIFE_MS, None, M::HorizonOver),
+        ("60 days old", |d| d.at_ms -= ERASURE_LIFE_MS, None, M::HorizonOver),
         ("another chat", |d| d.chat = chat(2), None, M::ChatNotNamed),
-        ("other epochs", |d| d.epochs = vec![EPOCH - 1, EPOCH + 1], None, M::EpochNotNamed),
+        ("other epochs", |d| d.epochs = vec![(EPOCH + 1, 1)], None, M::EpochNotNamed),
         ("a retry", |d| d.retry = true, None, M::EpochNotNamed),
         ("an unknown chat", none, answer(b"unknown"), M::ChatUnknown),
         ("a forked chat", none, answer(b"forked"), M::ChatForked),
@@ -118,7 +119,7 @@ fn each_mandate_that_does_not_hold_has_its_own_reason_and_entry() {
     }
     let other = SigningKey::from_seed(&Secret::from_slice(&[9; 32]).unwrap());
     let mut stretched = sign(&good());
-    stretched.payload = stretched.payload.replace("[5]", "[5,6]");
+    stretched.payload = stretched.payload.replace("[5,1]", "[5,2]");
     let both = Envelope::sign(SIGN_DELETION, &DEPLOYMENT, &good(), &[&device_key(), &other]);
     for (what, statement) in [
         ("forged", good().sign(&other).unwrap()),
@@ -185,9 +186,9 @@ fn rules_that_hold_for_every_release_hold_under_a_mandate() {
 }
 
 #[test]
-fn an_epoch_goes_out_to_eight_lease_keys_and_to_none_twice() {
+fn an_epoch_goes_out_to_eight_lease_keys_a_day_and_to_none_twice() {
     let mut b = stored();
-    let statement = sign(&Deletion { epochs: vec![EPOCH, EPOCH + 1], ..good() });
+    let statement = sign(&Deletion { epochs: vec![(EPOCH, 1), (EPOCH + 1, 1)], ..good() });
     let used = no(MandateRefusal::LeaseKeyUsed);
     let spent = no(MandateRefusal::ReleasesSpent);
     for n in 1..=8 {
@@ -213,6 +214,11 @@ fn an_epoch_goes_out_to_eight_lease_keys_and_to_none_twice() {
     // Of two keys with the same epoch number, only the first is released.
     let keys = vec![key_ref(1, 1), key_ref(1, 2)];
     assert_eq!(ask(&mut b, under(&again, 24, 24, keys)), [Ok(1), used]);
+    // A thief who uses up the releases delays the deletion only until the next day.
+    b.clock = T0.next_multiple_of(24 * HOUR) - 1;
+    assert_eq!(ask_for(&mut b, 25, 25, 1), [spent]);
+    b.clock += 1;
+    assert_eq!(ask_for(&mut b, 26, 26, 1), [Ok(1)]);
 }
 
 #[test]
@@ -227,18 +233,17 @@ fn a_mandate_ends_with_the_horizon_with_its_device_and_with_the_membership() {
     b.kv.put(&said_member(&chat(1)), b"removed").unwrap();
     assert_eq!(ask(&mut b, one(3)), [no(MandateRefusal::NotMember)]);
     b.kv.delete(&said_member(&chat(1))).unwrap();
-    b.clock = T0 + MANDATE_LIFE_MS - 1;
+    b.clock = T0 + ERASURE_LIFE_MS - 1;
     assert_eq!(ask(&mut b, one(4)), [Ok(1)]);
     b.clock += 1;
     assert_eq!(ask(&mut b, one(5)), [no(MandateRefusal::HorizonOver)]);
     // Later mandates sweep the expired row; the time check then refuses the mandate.
-    let rows =
-        |b: &Bench| row_count(&b.kv, tables::MANDATE) + row_count(&b.kv, tables::MANDATE_AGE);
-    assert_eq!(rows(&b), 2);
-    b.clock += 1;
+    let rows = |b: &Bench| row_count(&b.kv, tables::MANDATE);
+    assert_eq!(rows(&b), 1);
+    b.clock += 24 * HOUR;
     let later = sign(&Deletion { at_ms: b.clock, ..good() });
     assert_eq!(ask(&mut b, under(&later, 6, 6, vec![key_ref(1, 1)])), [Ok(1)]);
-    assert_eq!(rows(&b), 2, "the old one is gone, the new one stands");
+    assert_eq!(rows(&b), 1, "the old one is gone, the new one stands");
     assert_eq!(ask(&mut b, one(7)), [no(MandateRefusal::HorizonOver)]);
 }
 
@@ -249,7 +254,7 @@ fn its_row_is_as_documented() {
     for lease in [2, 1] {
         ask(&mut b, under(&statement, lease, lease, vec![key_ref(1, 1)]));
     }
-    let id = StatementHash(statement.hash());
+    let id = (T0.next_multiple_of(24 * HOUR), statement.hash());
     let row = b.kv.get(&tables::MANDATE.key(id)).unwrap().unwrap();
     let page = include_str!("../../../../../docs/format.md");
     let row = hex::encode(row);

@@ -34,7 +34,12 @@ impl Scene {
     }
 
     fn join(&mut self, role: Role, from_epoch: EpochNo) {
-        self.change(ChatChange::Add { account: self.w.accounts[1], role, from_epoch });
+        self.change(ChatChange::Add {
+            account: self.w.accounts[1],
+            role,
+            from_epoch,
+            history: true,
+        });
     }
 
     fn leave(&mut self) {
@@ -44,7 +49,10 @@ impl Scene {
     /// Stores a key, and returns its number.
     fn new_key(&mut self) -> u8 {
         self.keys += 1;
-        self.w.b.effect(store(1, vec![StoreItem { chat: self.chat, ..item(1, self.keys, 1) }]));
+        let terms = KeyTerms::first(Some(T0));
+        self.w
+            .b
+            .effect(store(1, vec![StoreItem { chat: self.chat, terms, ..item(1, self.keys, 1) }]));
         self.keys
     }
 
@@ -56,7 +64,7 @@ impl Scene {
             device: device_id(&public(by)),
             what,
             messages: if what.ends_epochs() { vec![] } else { vec![7] },
-            epochs: if what == Chat { vec![] } else { vec![EPOCH] },
+            epochs: if what == Chat { vec![] } else { vec![(EPOCH, 1)] },
             at_ms: self.w.b.clock,
             ..good()
         };
@@ -101,6 +109,19 @@ impl Scene {
             at_ms: self.w.b.clock,
         };
         self.hand_over(&cancellation.sign(&signer(key)))
+    }
+
+    /// Asks for key `k` under a mandate.
+    fn open(&mut self, statement: &Envelope, k: u8) -> Result<u8, Refusal> {
+        let (n, keys) = (self.w.b.index as u8, vec![KeyRef { chat: self.chat, key_id: key(k) }]);
+        ask(&mut self.w.b, under(statement, n, n, keys))[0]
+    }
+
+    /// Changes the first account.
+    fn change_account(&mut self, change: AccountChange) {
+        let statement = self.w.account_next(change, &[1, 100]);
+        let effect = self.w.b.effect(of_account(statement, Source::Client));
+        assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
     }
 
     /// Has the second account delete now.
@@ -388,4 +409,78 @@ fn leaving_last_destroys_keys_no_sooner_than_deleting_the_chat() {
             assert_eq!(ask(&mut s), expected, "{case}");
         }
     }
+}
+
+#[test]
+fn a_mandate_outlasts_expiry_leaving_and_closing_only_if_it_arrived_before() {
+    use MandateRefusal::{DeviceExpired, DeviceRevoked, NotMember, RoleMissing};
+    type Event = fn(&mut Scene);
+    let revoke: Event =
+        |s| s.change_account(AccountChange::Revoke { device: device_id(&public(1)) });
+    let demote: Event =
+        |s| s.change(ChatChange::SetRole { account: s.w.accounts[1], role: Role::Member });
+    let cases: [(u8, Event, MandateRefusal, bool); 6] = [
+        (1, |s| s.w.b.clock += 31 * DAY, DeviceExpired, true),
+        (1, |s| s.change(ChatChange::Leave), NotMember, true),
+        (1, |s| s.change_account(AccountChange::Close), DeviceRevoked, true),
+        (1, revoke, DeviceRevoked, false),
+        (2, Scene::leave, NotMember, false),
+        (2, demote, RoleMissing, false),
+    ];
+    for (n, (by, event, why, outlasts)) in cases.into_iter().enumerate() {
+        let mut s = Scene::new(ChatKind::Group);
+        s.join(Role::Admin, 0);
+        let (old, backdated) = (s.new_key(), s.sign(by, Anyone));
+        s.w.b.clock += 1;
+        let in_time = s.sign(by, Anyone);
+        assert!(s.hand_over(&in_time));
+        event(&mut s);
+        assert!(s.hand_over(&backdated) && s.hand_over(&in_time), "{n}");
+        assert_eq!(s.open(&backdated, old), no(why), "{n}");
+        assert_eq!(s.open(&in_time, old), if outlasts { Ok(1) } else { no(why) }, "{n}");
+    }
+}
+
+#[test]
+fn a_closed_accounts_deletion_finishes_after_a_freeze_of_any_length() {
+    for days in [3, 100] {
+        let mut s = Scene::new(ChatKind::Group);
+        let (old, statement) = (s.new_key(), s.sign(1, Own));
+        s.w.b.effect(freeze(FreezeScope::All));
+        assert!(s.hand_over(&statement));
+        s.change_account(AccountChange::Close);
+        let kept_after = |s: &mut Scene, ms: u64| {
+            s.w.b.clock += ms;
+            beside(&mut s.w.b, Command::ForgetDeletions);
+            assert!(!kept_deletions_are_due(&s.w.b.kv, s.w.b.clock).unwrap());
+            row_count(&s.w.b.kv, tables::KEPT_DELETION)
+        };
+        assert_eq!(kept_after(&mut s, days * DAY), 1);
+        assert_eq!(s.open(&statement, old), Err(Refusal::Frozen));
+        s.w.b.effect(thaw(FreezeScope::All));
+        assert_eq!(kept_after(&mut s, ERASURE_LIFE_MS - 1), 1);
+        // The second key is of the same round, but was split after the closing.
+        for k in [old, s.new_key()] {
+            assert_eq!((s.open(&statement, k), s.erase(&statement, k)), (Ok(1), Ok(())));
+        }
+        assert_eq!(kept_after(&mut s, 2), 0);
+    }
+}
+
+#[test]
+fn a_former_writers_hiding_is_kept_for_a_restore_but_opens_and_destroys_nothing() {
+    let mut s = Scene::new(ChatKind::Group);
+    let hide = |s: &Scene| {
+        let own: Deletion = s.sign(2, Own).read("deletion").unwrap();
+        Deletion { epochs: Vec::new(), ..own }.sign(&signer(2)).unwrap()
+    };
+    let (old, of_stranger) = (s.new_key(), hide(&s));
+    assert!(!s.hand_over(&of_stranger));
+    s.join(Role::Member, 0);
+    s.w.b.effect(of_chat(s.w.next_by(2, s.chat, ChatChange::Leave), Source::Client));
+    s.w.b.clock += DAY;
+    let (hiding, deletion) = (hide(&s), s.sign(2, Own));
+    assert_eq!([s.hand_over(&hiding), s.hand_over(&deletion)], [true, false]);
+    assert_eq!(s.open(&hiding, old), no(MandateRefusal::NotMember));
+    assert_eq!(s.erase(&hiding, old), Err(MandateRefusal::EpochNotNamed));
 }

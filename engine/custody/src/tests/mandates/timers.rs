@@ -82,6 +82,8 @@ fn only_a_members_statement_exempts_an_epoch_and_only_a_few() {
     let (edit, of_stranger) = (s.edit(1, T0), s.edit(2, T0));
     assert!(!s.stores(Content(1), Some(DAY), Some(&edit)), "the chat never had a timer");
     s.set_timer(Some(1), 1);
+    assert!(s.stores(Content(PROFILE_EPOCH), None, None));
+    assert!(!s.stores(Content(PROFILE_EPOCH), Some(DAY), Some(&edit)), "a profile never expires");
     assert!(!s.stores(Content(1), None, Some(&of_stranger)));
     let exempted = (1..20).filter(|epoch| s.stores(Content(*epoch), None, Some(&edit))).count();
     assert_eq!(exempted, 8);
@@ -90,10 +92,9 @@ fn only_a_members_statement_exempts_an_epoch_and_only_a_few() {
     assert!(s.stores(Content(20), None, Some(&next_edit)));
 
     s.w.b.clock += 2;
-    assert!(!s.stores(Content(21), None, None));
     s.submit(s.w.add(s.chat));
-    assert!(s.stores(Content(21), None, None), "the new member needs the profile");
+    assert!(!s.stores(Content(21), None, None), "an addition exempts nothing");
     s.w.b.clock += DAY;
     s.set_timer(Some(1), 22);
-    assert!(!s.stores(Content(22), None, Some(&next_edit)), "both precede this timer");
+    assert!(!s.stores(Content(22), None, Some(&next_edit)), "it precedes this timer");
 }

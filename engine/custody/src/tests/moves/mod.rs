@@ -103,6 +103,7 @@ impl Member {
             wrapped,
             expires_ms,
             exemption: None,
+            terms: key.terms,
         }
     }
 
@@ -162,6 +163,7 @@ impl Scene {
             let moved = MovedKey {
                 chat: chat(k),
                 epoch,
+                terms: KeyTerms::first(Some(T0)),
                 key_id: key(k),
                 expires_ms,
                 origin,

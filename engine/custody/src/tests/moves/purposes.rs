@@ -1,7 +1,7 @@
-//! A home cannot change what a key is for: not by storing, moving or repairing its shares.
+//! A home cannot change a key's purpose or terms: not by storing, moving or repairing its shares.
 
 use super::*;
-use quorate_core::crypto::seal::{Receiver, ReleaseBinding, Sender, release_info};
+use quorate_core::crypto::seal::{Receiver, ReleaseBinding, Sender, StoreBinding, release_info};
 use quorate_core::types::KeyEpoch::{Admin, Content};
 
 impl Scene {
@@ -39,13 +39,26 @@ impl Member {
 }
 
 #[test]
-fn a_share_is_stored_only_under_the_purpose_that_it_was_sealed_for() {
+fn a_share_is_stored_only_under_the_purpose_epoch_and_terms_that_it_was_sealed_for() {
     let Member { place, keys, bench: Bench { mut rng, .. }, .. } = Member::new('a');
     let (sender, encapsulated) = Sender::new(&keys.1.public(), b"", &mut rng).unwrap();
     let receiver = Receiver::new(&keys.1, &encapsulated, b"").unwrap();
     let (share, policy) = (Share::generate(&mut rng), any(3, OLD).id());
     let binding = place.binding(chat(1), key(1), KeyPurpose::Admin, policy);
-    for (epoch, refusal) in [(Admin(EPOCH), None), (Content(EPOCH), Some(StoreOutcome::BadShare))] {
+    let terms = KeyTerms { date_ms: Some(T0 - RECENT_MS), round: 2, pending_round: 2 };
+    let bound = StoreBinding { epoch: Admin(EPOCH), terms, expires_ms: Some(T0 + 1) };
+    for claimed in [
+        bound,
+        StoreBinding { epoch: Content(EPOCH), ..bound },
+        StoreBinding { epoch: Admin(PROFILE_EPOCH), ..bound },
+        StoreBinding { terms: KeyTerms { date_ms: Some(T0), ..terms }, ..bound },
+        StoreBinding { terms: KeyTerms { date_ms: None, ..terms }, ..bound },
+        StoreBinding { terms: KeyTerms { round: 1, ..terms }, ..bound },
+        StoreBinding { terms: KeyTerms { pending_round: 1, ..terms }, ..bound },
+        StoreBinding { expires_ms: None, ..bound },
+    ] {
+        let StoreBinding { epoch, terms, expires_ms } = claimed;
+        let refusal = (claimed != bound).then_some(StoreOutcome::BadShare);
         let item = SealedItem {
             chat: chat(1),
             epoch,
@@ -53,8 +66,9 @@ fn a_share_is_stored_only_under_the_purpose_that_it_was_sealed_for() {
             policy,
             commitment: commitment(&key(1), &place.custodian, &share),
             origin: [0; 16],
-            sealed: sender.seal(&binding, None, [1; 24], &share),
-            expires_ms: None,
+            sealed: sender.seal(&binding, &bound, [1; 24], &share),
+            terms,
+            expires_ms,
             exemption: None,
         };
         let session = SealSession {
@@ -134,5 +148,30 @@ fn no_key_moves_into_an_epoch_that_a_deletion_cannot_name() {
         assert!(check_batch(&s.batch).is_ok());
         s.batch.keys[0].epoch = purpose(quorate_core::types::EPOCHS_MAX);
         assert!(matches!(check_batch(&s.batch), Err(MoveRefusal::Invalid(_))));
+    }
+}
+
+#[test]
+fn no_move_or_repair_changes_a_keys_terms() {
+    let terms = KeyTerms::first(Some(T0));
+    for claimed in [KeyTerms::first(Some(T0 + 1)), KeyTerms { round: 0, ..terms }] {
+        let mut s = Scene::with_keys_of(Content(EPOCH), OLD, None);
+        s.approve();
+        let checked = s.checked(OLD, NEW);
+        s.batch.keys[0].terms = claimed;
+        assert_eq!(s.deal("a"), refused_keys(&[1], KeyRefusal::Conflict));
+        assert!(matches!(s.store("x", &checked), Err(MoveRefusal::Unproven(_))));
+        s.batch.keys[0].terms = terms;
+        s.store(NEW, &checked).unwrap();
+        assert_eq!(s.at('x').bench.last_entry().keys[0].terms, Some(terms));
+        assert_eq!(s.at('x').rows(1)[0].terms, terms);
+
+        let mut s = Scene::with_keys_of(Content(EPOCH), "abc", None);
+        (s.batch.to, s.batch.generation) = (s.batch.from.clone(), 0);
+        let dealt = s.deal_for_repair();
+        let mut parts = s.parts_for(&s.sealing_key('d'), &dealt).unwrap();
+        s.batch.keys[0].terms = claimed;
+        parts.batch = s.batch.clone();
+        assert!(matches!(s.store_repair('d', parts), Err(MoveRefusal::Unproven(_))));
     }
 }
