@@ -84,7 +84,7 @@ export function openSession(
       await homes.noteUsed(homes.note(id, cx));
       while (accounts.length > 0) {
         await changeChat(cx, id, {
-          add_many: { accounts: accounts.splice(0, ADD_MANY_MAX), from_epoch: 0 },
+          add_many: { accounts: accounts.splice(0, ADD_MANY_MAX), from_epoch: 0, history: false },
         });
       }
       return chat(id);

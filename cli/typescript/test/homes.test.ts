@@ -127,7 +127,7 @@ describe("two homes", { timeout: 5 * WAIT_MS }, () => {
       const sent = ana.wire.sent.filter((request) => request.origin === origin);
       assert.ok(sent.length > 0 && sent.every(({ grant }) => !grant || grant.home === home));
       const foreign = home === HOME ? far.id : near.id;
-      assert.ok(sent.every(({ grant }) => !grant?.chats.some(({ chat }) => chat === foreign)));
+      assert.ok(sent.every(({ grant }) => !grant?.chats.includes(foreign)));
     }
   });
 

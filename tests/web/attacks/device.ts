@@ -117,10 +117,8 @@ export class Device {
       home: HOME,
       act: ["read"],
       chats: [],
-      ceiling: 1,
       nbf: now - 60,
       exp: now + 600,
-      jti: randomBytes(16).toString("hex"),
       secret_sha256: createHash("sha256").update(secret).digest("hex"),
       // Only custodians use this key, and no chat is opened.
       secret_ed25519: randomBytes(32).toString("hex"),

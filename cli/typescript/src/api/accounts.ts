@@ -157,6 +157,8 @@ export type Change =
   | { type: "left"; chat: string }
   /** A new message or, with a revision above 0, an edit. Also those that this device sent. */
   | { type: "message"; chat: string; message: Message }
+  /** Messages or edits were left out, because the home says that their key is over 30 days old. */
+  | { type: "gap"; chat: string; dateMs: number }
   /** Remove your copies of these messages. Each range has its first and its last id. */
   | { type: "deleted"; chat: string; ranges: [number, number][] }
   /** Drop your copies of this chat, or of all at `home` if `chat` is undefined, and read them again. */
@@ -178,7 +180,7 @@ export interface ChangesOptions extends Abortable {
 export interface ExportEstimate extends FromHomes {
   chats: number;
   messages: number;
-  /** One for each epoch. The real number can be smaller. */
+  /** One for each epoch and profile. The real number can be smaller. */
   keys: number;
   /** The longer of the time for the requests and the wait for the account's release budget. */
   durationMs: number;

@@ -8,6 +8,22 @@ export interface Abortable {
   signal?: AbortSignal | undefined;
 }
 
+/** The time from `fromMs` until just before `toMs`. */
+export interface Dates {
+  fromMs: number;
+  toMs: number;
+}
+
+/** Options of a call that needs keys. Without `old`, it opens only those of the last 30 days. */
+export interface KeyOptions extends Abortable {
+  /**
+   * Also opens the chat's messages of these dates to the home, and the week on either side.
+   *
+   * Pass only dates that the user has seen and chosen. A hostile home invents those in its replies.
+   */
+  old?: Dates | undefined;
+}
+
 /** A home, as the trust file describes it. Its jurisdiction is the region of its chats. */
 export type HomeInfo = Custodian;
 
@@ -74,7 +90,7 @@ export interface ChatState {
 export interface InboxEntry extends ChatState {
   /** The partner's label in a dialogue. The start of the id if `error` is set. */
   title: string;
-  /** The last message, if `previews` was set. */
+  /** The last message, if `previews` was set and its key is at most 30 days old. */
   preview: Message | undefined;
   /** Why title or preview could not be read, for example a missing quorum. */
   error: QuorateError | undefined;
@@ -124,14 +140,14 @@ export interface Attachment {
   /** Whether the sender sent it as a photo. */
   readonly photo: boolean;
   /** Streams the bytes from `offset`, and continues at another node if one fails. */
-  stream(options?: Abortable & { offset?: number }): ReadableStream<Uint8Array>;
+  stream(options?: KeyOptions & { offset?: number }): ReadableStream<Uint8Array>;
   /**
    * Reads at most `maxBytes` (64 MiB by default) into a `Blob`.
    *
    * Its type is `application/octet-stream` unless the bytes begin like a PNG, JPEG, GIF or WebP
    * image, so that an object URL cannot run a script in the page's origin.
    */
-  blob(options?: Abortable & { maxBytes?: number }): Promise<Blob>;
+  blob(options?: KeyOptions & { maxBytes?: number }): Promise<Blob>;
 }
 
 /** One revision of a message. */
@@ -145,6 +161,8 @@ export interface Message {
   readonly mine: boolean;
   readonly sentMs: number;
   readonly editedMs: number | undefined;
+  /** The date of its key, by the home's word. Undefined in the result of a write. */
+  readonly keyMs: number | undefined;
   /** Plain text; empty if there is none. */
   readonly text: string;
   readonly replyTo: number | undefined;
@@ -154,13 +172,13 @@ export interface Message {
   readonly importedFrom: string | undefined;
   readonly content: Content;
   /** Replaces the text, and deletes the former one. Fails with `conflict` if it has changed. */
-  edit(change: { text: string }, options?: Abortable): Promise<Message>;
+  edit(change: { text: string }, options?: KeyOptions): Promise<Message>;
   /** Deletes the message, and the files that its sender uploaded for it. */
   delete(options?: DeleteOptions): Promise<Deletion>;
 }
 
 /** Selects a page. Without `before`, `after` and `around`, it has the newest messages. */
-export interface HistoryOptions extends Abortable {
+export interface HistoryOptions extends KeyOptions {
   before?: number;
   after?: number;
   around?: number;
@@ -175,6 +193,12 @@ export interface HistoryPage {
   older: number | undefined;
   /** Pass as `after` to get newer messages. Undefined at the end. */
   newer: number | undefined;
+  /** Set instead of `older` if the next message has a key of `dateMs`, outside the call's dates. */
+  olderGap?: { before: number; dateMs: number } | undefined;
+  /** Likewise instead of `newer`. `nextOpen` is the first id after the gap. */
+  newerGap?: { after: number; dateMs: number; nextOpen: number | undefined } | undefined;
+  /** The messages of this page that were edited outside the call's dates. */
+  closed: { id: number; dateMs: number }[];
 }
 
 /** How far a deletion has come. `docs/deletion.md` defines the levels. */
@@ -189,7 +213,9 @@ export interface DeletionWaitOptions extends Abortable {
   onProgress?: (deletion: Deletion) => void;
 }
 
-export interface DeleteOptions extends DeletionWaitOptions {
+export interface DeleteOptions extends DeletionWaitOptions, KeyOptions {
+  /** Hide an own message for everybody, without any key. The next deletion in its epoch destroys it. */
+  hideOnly?: boolean;
   /** Remove it only from this account's view. */
   forMe?: boolean;
   /** Leave the message's files in the chat. */
@@ -259,6 +285,8 @@ export interface Invite {
 export interface SearchOptions extends ChatsOptions {
   /** Ids of chats; by default the accepted chats at the homes that this device has used. */
   chats?: readonly string[];
+  /** Also searches these dates of these chats. The user must have chosen both: see {@link KeyOptions}. */
+  old?: (Dates & { chats: readonly string[] }) | undefined;
   /** Stop after this many hits at each home; 50 by default. */
   limit?: number;
   /** Homes that get the words of this and all later searches. Ask the user first. */
@@ -282,6 +310,8 @@ export interface SearchResult extends FromHomes {
   hits: SearchHit[];
   /** Whether no other message of these chats matches. */
   complete: boolean;
+  /** Chats that have messages outside the searched dates. Offer to pass them in `old`. */
+  older: string[];
   /** Chats that were not searched completely, each with the code of the reason. */
   skipped: { chat: string; code: string }[];
   /**
@@ -299,7 +329,7 @@ export interface Chat {
   info(options?: Abortable & { previews?: boolean }): Promise<InboxEntry>;
   history(options?: HistoryOptions): Promise<HistoryPage>;
   /** Gets a message, or undefined if it was deleted. */
-  message(id: number, options?: Abortable): Promise<Message | undefined>;
+  message(id: number, options?: KeyOptions): Promise<Message | undefined>;
   send(message: NewMessage, options?: SendOptions): Promise<Message>;
   /** Raises the read mark, by default to the last message. It also accepts a request. */
   markRead(id?: number): Promise<void>;
@@ -326,6 +356,12 @@ export interface Chat {
   }): Promise<Invite & { link: string }>;
   invites(): Promise<Invite[]>;
   revokeInvite(key: string): Promise<void>;
+  /** Hides all messages and files of this account, like `hideOnly`. It also works after leaving. */
+  hideOwn(): Promise<void>;
+  /** Deletes all messages and files, as an admin. Returns the deletion's id, unless the chat is empty. */
+  clear(): Promise<string | undefined>;
+  /** Lets the chat's stalled deletions go on. Returns false if there is none. */
+  retryDeletions(options?: KeyOptions): Promise<boolean>;
   /** Lists the large deletions that an admin can still cancel. */
   pendingDeletions(): Promise<{ id: string; account: string; untilMs: number }[]>;
   cancelDeletion(id: string): Promise<void>;

@@ -39,6 +39,7 @@ export interface QuorumProblem {
 export interface ErrorDetails {
   nextStep?: string | undefined;
   retryMs?: number | undefined;
+  dateMs?: number | undefined;
   quorum?: QuorumProblem | undefined;
   home?: string | undefined;
   cause?: unknown;
@@ -53,6 +54,8 @@ export class QuorateError extends Error {
   readonly nextStep: string | undefined;
   /** If set, the same call may succeed after this many milliseconds. */
   readonly retryMs: number | undefined;
+  /** After `grant_date`: the date that the home asks for. Only the user may agree to it. */
+  readonly dateMs: number | undefined;
   readonly quorum: QuorumProblem | undefined;
   /** The home that refused the call, or did not answer. */
   home: string | undefined;
@@ -63,6 +66,7 @@ export class QuorateError extends Error {
     this.code = code;
     this.nextStep = details.nextStep;
     this.retryMs = details.retryMs;
+    this.dateMs = details.dateMs;
     this.quorum = details.quorum;
     this.home = details.home;
   }

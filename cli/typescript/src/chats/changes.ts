@@ -291,7 +291,10 @@ class Feed {
         event === "message" && id && id <= progress.last ? [id] : [],
       );
       for (const id of new Set(isWanted ? edited : [])) {
-        const stored = await readStored(cx, chat, id, cx.newestEpoch(chat), signal);
+        const stored = await readStored(cx, chat, id, { signal }).catch((error: unknown) => {
+          if (!(error instanceof QuorateError) || error.dateMs === undefined) throw error;
+          report({ type: "gap", chat, dateMs: error.dateMs });
+        });
         if (stored) report({ type: "message", chat, message: messageOf(cx, chat, stored) });
       }
       if (more && editsOf(position) > editsOf(progress.position)) this.#due.add(chat);
@@ -301,11 +304,14 @@ class Feed {
     const last = Math.max(row.last, progress.announced);
     if (last <= progress.last) return;
     const query = { from: Math.max(progress.last + 1, row.first), limit: PAGE_MESSAGES };
-    const page = isWanted ? await readPage(cx, chat, query, signal) : undefined;
+    const page = isWanted ? await readPage(cx, chat, query, { signal }) : undefined;
     for (const stored of page?.messages ?? []) {
       report({ type: "message", chat, message: messageOf(cx, chat, stored) });
     }
-    progress.last = page?.next ? page.next - 1 : Math.max(last, page?.messages.at(-1)?.id ?? 0);
-    if (page?.next) this.#due.add(chat);
+    const gap = page?.beyond ?? page?.closed?.[0];
+    if (gap) report({ type: "gap", chat, dateMs: gap.date_ms });
+    const next = page?.next ?? page?.next_open;
+    progress.last = next ? next - 1 : Math.max(last, page?.messages.at(-1)?.id ?? 0);
+    if (next) this.#due.add(chat);
   }
 }

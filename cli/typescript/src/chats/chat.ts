@@ -11,18 +11,11 @@ import { newKey } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
 import { hasCode } from "../core/tasks.ts";
 import { type Context, pathOf, read } from "./context.ts";
-import { cancelDeletion, pendingDeletions } from "./deletions.ts";
+import { cancelDeletion, clear, hideOwn, pendingDeletions, retryDeletions } from "./deletions.ts";
 import { upload } from "./files.ts";
 import { keyHolders } from "./holders.ts";
 import type { Homes } from "./homes.ts";
-import {
-  type ChatChange,
-  changeChat,
-  createInvite,
-  firstEpoch,
-  listMembers,
-  resealProfile,
-} from "./members.ts";
+import { type ChatChange, changeChat, createInvite, firstEpoch, listMembers } from "./members.ts";
 import { append, messageOf, readPage, readStored, replace, textFields } from "./messages.ts";
 import type { Settings } from "./settings.ts";
 import type { Titles } from "./titles.ts";
@@ -50,7 +43,7 @@ export interface ChatParts {
 }
 
 async function history(cx: Context, chat: string, options: HistoryOptions): Promise<HistoryPage> {
-  const { before, after, around, signal } = options;
+  const { before, after, around } = options;
   const limit = s.givenCount(options.limit ?? 50, "limit", 1, 256);
   const given = [before, after, around].filter((id) => id !== undefined);
   if (given.length > 1) throw s.invalid("give at most one of before, after and around");
@@ -60,17 +53,25 @@ async function history(cx: Context, chat: string, options: HistoryOptions): Prom
   const olderLimit = after !== undefined ? 0 : around !== undefined ? limit >> 1 : limit;
   const [older, newer] = await Promise.all([
     olderLimit > 0 && split > 1
-      ? readPage(cx, chat, { before: split, limit: olderLimit }, signal)
+      ? readPage(cx, chat, { before: split, limit: olderLimit }, options)
       : undefined,
     olderLimit < limit
-      ? readPage(cx, chat, { from: split, limit: limit - olderLimit }, signal)
+      ? readPage(cx, chat, { from: split, limit: limit - olderLimit }, options)
       : undefined,
   ]);
   const stored = [...(older?.messages ?? []), ...(newer?.messages ?? [])];
+  const closed = [...(older?.closed ?? []), ...(newer?.closed ?? [])];
   return {
     messages: stored.map((each) => messageOf(cx, chat, each)),
     older: older ? older.next : split > 1 ? split : undefined,
     newer: newer ? newer.next && newer.next - 1 : before === undefined ? undefined : split - 1,
+    olderGap: older?.beyond && { before: older.beyond.id + 1, dateMs: older.beyond.date_ms },
+    newerGap: newer?.beyond && {
+      after: newer.beyond.id - 1,
+      dateMs: newer.beyond.date_ms,
+      nextOpen: newer.next_open,
+    },
+    closed: closed.map(({ id, date_ms }) => ({ id, dateMs: date_ms })),
   };
 }
 
@@ -127,10 +128,10 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
       return titles.entry(cx, await rowOf(cx, signal), previews, signal);
     },
     history: async (options = {}) => history(await focused(options.signal), id, options),
-    async message(number, { signal } = {}) {
+    async message(number, { old, signal } = {}) {
       s.givenCount(number, "a message's id", 1);
       const cx = await home(signal);
-      const stored = await readStored(cx, id, number, undefined, signal);
+      const stored = await readStored(cx, id, number, { old, signal });
       return stored && messageOf(cx, id, stored);
     },
     async send(message, options = {}) {
@@ -152,7 +153,7 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
     saveDraft: (text) => settings.saveDraft(id, text),
     async rename(name) {
       const cx = await home();
-      const profile = await readStored(cx, id, 0, cx.inbox.rows.get(id)?.profile_epoch);
+      const profile = await readStored(cx, id, 0);
       if (!profile) throw missing();
       await replace(cx, id, profile, { name });
     },
@@ -165,11 +166,12 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
       );
       return { members: members.map(({ account, role, bot }) => ({ account, role, bot })), next };
     },
-    async add(who, { admin, history } = {}) {
+    async add(who, { admin, history = false } = {}) {
       const cx = await home();
       const [account, from_epoch] = await Promise.all([resolve(who), firstEpoch(cx, id, history)]);
-      await changeChat(cx, id, { add: { account, role: admin ? "admin" : "member", from_epoch } });
-      await resealProfile(cx, id, from_epoch);
+      await changeChat(cx, id, {
+        add: { account, role: admin ? "admin" : "member", from_epoch, history },
+      });
     },
     remove: async (account) => change({ remove: { account: s.givenId(account, "an account") } }),
     setRole: async (account, role) =>
@@ -203,6 +205,9 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
     },
     revokeInvite: async (key) =>
       change({ revoke_invite: { key: s.givenId(key, "an invite's key") } }),
+    hideOwn: async () => hideOwn(await home(), id),
+    clear: async () => clear(await home(), id),
+    retryDeletions: async (options = {}) => retryDeletions(await home(options.signal), id, options),
     pendingDeletions: async () => pendingDeletions(await home(), id),
     cancelDeletion: async (deletion) => cancelDeletion(await home(), id, deletion),
     keyHolders: async () => keyHolders(await home(), id),

@@ -1,8 +1,9 @@
 // Signs deletion statements, and follows the custodians' attestations.
 
-import type { Deletion, DeletionLevel, DeletionWaitOptions } from "../api/chats.ts";
+import type { Deletion, DeletionLevel, DeletionWaitOptions, KeyOptions } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
 import { hex, random } from "../core/bytes.ts";
+import { claimOf } from "../core/dates.ts";
 import {
   type Proof,
   type SignedDeletion,
@@ -13,13 +14,14 @@ import {
 } from "../core/proof.ts";
 import * as s from "../core/shape.ts";
 import { CANCELLATION, DELETION, type Statement, statementHash } from "../core/statement.ts";
-import { hasCode, hasKind, sleep } from "../core/tasks.ts";
+import { backoffMs, hasCode, hasKind, ignoring, sleep } from "../core/tasks.ts";
 import { describeCompany } from "../core/trust.ts";
-import type { Epochs } from "../net/grants.ts";
 import { type Context, pathOf, read, write } from "./context.ts";
 
-/** How often a statement is signed again because its plan changed before it arrived. */
-const RACES_MAX = 4;
+/** How long a statement is signed again because its plan changed before it arrived. */
+const RACE_MS_MAX = 30_000;
+/** Each statement hides up to 512 messages. A hostile home could list more without end. */
+const HIDINGS_MAX = 4096;
 const POLL_MS = 250;
 const POLL_MS_MAX = 5_000;
 const WAIT_MS_DEFAULT = 120_000;
@@ -27,29 +29,53 @@ const LEVELS: DeletionLevel[] = ["cancelled", "pending", "hidden", "unreadable",
 
 export interface Target {
   /** For a member who is not an admin, `anyone` becomes `own`. */
-  what: "own" | "anyone" | "me" | "former";
+  what: "own" | "anyone" | "me" | "former" | "clear" | "rekey";
   messages: number[];
   objects: string[];
+  hide_only?: boolean;
 }
 
-const planShape = s.object({ epochs: s.list(s.count), is_admin: s.flag, pending: s.flag });
+const pairShape: s.Shape<[epoch: number, round: number]> = (value, path) => {
+  const [epoch, round] = s.list(s.anything, 2)(value, path);
+  return [s.count(epoch, path), s.count(round, path)];
+};
+const planShape = s.object({
+  epochs: s.list(pairShape),
+  needs_ms: s.optional(s.list(s.count)),
+  messages: s.optional(s.list(s.count, 512)),
+  objects: s.optional(s.list(s.hexOf(16), 32)),
+  next: s.optional(s.record),
+  is_admin: s.flag,
+  pending: s.flag,
+});
+const NO_KEYS = { epochs: [], is_admin: false, pending: false };
+const NO_CONTENT = { messages: [], objects: [] };
 
-/** Signs a deletion of exactly `target` and submits it. The home chooses only the epochs. */
+/** Fails with `grant_date` if the plan needs a key outside the caller's dates. */
+async function readPlan(cx: Context, chat: string, json: object, { old, signal }: KeyOptions) {
+  const call = { path: pathOf(chat, "/deletions/plan"), json, access: write(chat, old), signal };
+  const plan = await cx.home.call(call, planShape);
+  const dateMs = plan.needs_ms?.[0];
+  if (dateMs === undefined) return plan;
+  throw new QuorateError("forbidden", "grant_date", "this needs a key that is over 30 days old", {
+    nextStep: "show `dateMs` to the user; if they agree, include it in `old`",
+    dateMs,
+  });
+}
+
+/** Signs and submits a deletion of exactly `target`. Custodians limit its epochs to its dates. */
 export async function withDeletion<T>(
   cx: Context,
   chat: string,
   target: Target,
-  signal: AbortSignal | undefined,
-  submit: (statement: Statement, epochs: Epochs | undefined, signed: SignedDeletion) => Promise<T>,
+  options: KeyOptions,
+  submit: (statement: Statement, signed: SignedDeletion) => Promise<T>,
 ): Promise<T> {
+  const deadline = Date.now() + RACE_MS_MAX;
   for (let races = 0; ; races++) {
-    const plan = {
-      path: pathOf(chat, "/deletions/plan"),
-      json: target,
-      access: write(chat),
-      signal,
-    };
-    const { epochs, is_admin, pending } = await cx.home.call(plan, planShape);
+    const { epochs, is_admin, pending } = target.hide_only
+      ? NO_KEYS
+      : await readPlan(cx, chat, target, options);
     const what = target.what === "anyone" && !is_admin ? "own" : target.what;
     const signed = {
       deployment: cx.trust.deployment,
@@ -62,18 +88,18 @@ export async function withDeletion<T>(
       range: null,
       objects: target.objects,
       epochs,
-      ...(pending && what === "anyone" && { pending }),
+      old: claimOf(options.old),
+      ...(pending && (what === "anyone" || what === "clear") && { pending }),
       at_ms: cx.clock.deletionMs(),
       nonce: hex(random(16)),
     };
-    const span =
-      epochs.length > 0 ? { from: Math.min(...epochs), to: Math.max(...epochs) } : undefined;
     try {
-      return await submit(await cx.sign(DELETION, signed), span, signed);
+      return await submit(await cx.sign(DELETION, signed), signed);
     } catch (error) {
-      if (races >= RACES_MAX || !hasCode(error, "statement_epochs", "statement_pending"))
+      if (Date.now() > deadline || !hasCode(error, "statement_epochs", "statement_pending"))
         throw error;
     }
+    await sleep(backoffMs(races - 2, 1_000), options.signal);
   }
 }
 
@@ -81,17 +107,17 @@ export async function deleteTarget(
   cx: Context,
   chat: string,
   target: Target,
-  options: DeletionWaitOptions = {},
+  options: DeletionWaitOptions & KeyOptions = {},
 ): Promise<Deletion> {
-  const { signal, wait = "hidden" } = options;
+  const { old, signal, wait = "hidden" } = options;
   const { tracker, report } = await withDeletion(
     cx,
     chat,
     target,
-    signal,
-    async (statement, epochs, signed) => {
-      const json = { statement, now: wait !== "hidden" };
-      const call = { path: pathOf(chat, "/deletions"), json, access: write(chat, epochs), signal };
+    options,
+    async (statement, signed) => {
+      const json = { statement, now: wait !== "hidden" || target.what === "rekey" };
+      const call = { path: pathOf(chat, "/deletions"), json, access: write(chat, old), signal };
       // Proofs are checked against this device's own statement, never against the home's copy.
       const tracker = new Tracker(cx, statementHash(statement.payload), signed);
       return { tracker, report: await cx.home.call(call, reportShape) };
@@ -99,6 +125,31 @@ export async function deleteTarget(
   );
   cx.inbox.expect(chat);
   return tracker.follow(options, report);
+}
+
+/** The home lists the ids, because an account that has left cannot read. `own` hides no others. */
+export async function hideOwn(cx: Context, chat: string): Promise<void> {
+  const own = { what: "own", hide_only: true } as const;
+  let part: object | undefined = { ...own, range: [1, Number.MAX_SAFE_INTEGER] };
+  for (let hidings = 0; hidings < HIDINGS_MAX; hidings++) {
+    const { messages = [], objects = [], next } = await readPlan(cx, chat, part, {});
+    if (messages.length + objects.length > 0)
+      await deleteTarget(cx, chat, { ...own, messages, objects });
+    if (!(part = next)) return;
+  }
+  throw s.malformed("the account's messages do not end");
+}
+
+/** Returns no {@link Deletion}, because `judgeProof` cannot judge whole epochs. */
+export async function clear(cx: Context, chat: string): Promise<string | undefined> {
+  return (
+    await deleteTarget(cx, chat, { what: "clear", ...NO_CONTENT }).catch(ignoring("not_found"))
+  )?.id;
+}
+
+export async function retryDeletions(cx: Context, chat: string, options: KeyOptions) {
+  const target: Target = { what: "rekey", ...NO_CONTENT };
+  return !!(await deleteTarget(cx, chat, target, options).catch(ignoring("not_found")));
 }
 
 class Tracker {
@@ -124,7 +175,8 @@ class Tracker {
       shown = state;
       const rank = LEVELS.indexOf(now.level);
       const hasReaders = now.keptByOthers || now.adminsUntilMs || rank < LEVELS.indexOf("hidden");
-      if (hasReaders || rank >= LEVELS.indexOf(wait)) return now;
+      const onlyHides = this.#signed.epochs.length === 0;
+      if (hasReaders || onlyHides || rank >= LEVELS.indexOf(wait)) return now;
       const waitedMs = Date.now() - began;
       if (waitedMs >= timeoutMs) {
         const reasons = now.waitsFor.join("; ") || "valid signatures of enough custodians";

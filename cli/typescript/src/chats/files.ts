@@ -1,14 +1,13 @@
 // Uploads and downloads files in pieces, so that their size does not matter.
 
-import type { Attachment, Content, FileSource } from "../api/chats.ts";
+import type { Attachment, Content, Dates, FileSource } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
 import type { Bytes } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
 import { mapLimited, onAbort } from "../core/tasks.ts";
 import { clean } from "../core/text.ts";
-import { only } from "../net/grants.ts";
 import { readBytes } from "../net/nodes.ts";
-import { type Context, pathOf, read } from "./context.ts";
+import { type Context, pathOf, read, write } from "./context.ts";
 
 const FILES = "quorate:files";
 const CHUNKS_AT_ONCE = 3;
@@ -36,7 +35,6 @@ const uploadShape = s.object({
 const objectShape = s.object({
   length: s.count,
   account: s.id,
-  epoch: s.count,
   name: s.optional(s.text()),
   seen_ttl_s: s.optional(s.count),
 });
@@ -52,7 +50,7 @@ export async function upload(
   const name = clean(file.name ?? "").replace(/[/\\]/g, "_") || "file";
   const type = file.type.split(";")[0] ?? "";
   const media_type = MEDIA_TYPE.test(type) ? type : undefined;
-  const common = { access: cx.writing(chat), signal };
+  const common = { access: write(chat), signal };
   const json = { idempotency_key: key, length: file.size, name, media_type };
   const begun = await cx.home.call(
     { ...common, path: pathOf(chat, "/uploads"), json },
@@ -95,15 +93,15 @@ export async function upload(
       };
 }
 
-/** Where a file is. `epoch` is a guess. */
+/** Where a file is, and the dates that the caller has given for it. */
 export interface FileRef {
   chat: string;
   id: string;
-  epoch: number;
+  old?: Dates | undefined;
 }
 
-export function describeObject(cx: Context, { chat, id, epoch }: FileRef, signal?: AbortSignal) {
-  const call = { path: pathOf(chat, `/objects/${id}`), access: read(chat, only(epoch)), signal };
+export function describeObject(cx: Context, { chat, id, old }: FileRef, signal?: AbortSignal) {
+  const call = { path: pathOf(chat, `/objects/${id}`), access: read(chat, old), signal };
   return cx.home.call(call, objectShape);
 }
 
@@ -127,7 +125,7 @@ export async function readRange(
   const to = Math.min(length, from - (from % RANGE_BYTES) + RANGE_BYTES);
   const [headers, wanted] = [{ range: `bytes=${from}-${to - 1}` }, to - from];
   const path = pathOf(file.chat, `/objects/${file.id}/content`);
-  const call = { path, headers, access: read(file.chat, only(file.epoch)), signal };
+  const call = { path, headers, access: read(file.chat, file.old), signal };
   const bytes = await cx.home.send(call, (response) => readBytes(response, wanted));
   if (bytes.length !== wanted) throw s.malformed("a part of the file is missing");
   return bytes;
@@ -140,14 +138,14 @@ async function* download(
   maxBytes: number,
   signal?: AbortSignal,
 ) {
-  const { length, epoch } = await openObject(cx, file, signal);
+  const { length } = await openObject(cx, file, signal);
   if (length > maxBytes) {
     throw new QuorateError("limit", "file_too_large", `the file has ${length} bytes`, {
       nextStep: "stream it, or raise maxBytes",
     });
   }
   for (let from = offset, bytes; from < length; from += bytes.length)
-    yield (bytes = await readRange(cx, { ...file, epoch }, from, length, signal));
+    yield (bytes = await readRange(cx, file, from, length, signal));
 }
 
 function attachment(
@@ -158,9 +156,15 @@ function attachment(
   return {
     ...about,
     id: file.id,
-    stream({ offset = 0, signal } = {}) {
+    stream({ offset = 0, old, signal } = {}) {
       const stop = new AbortController();
-      const ranges = download(cx, file, s.givenCount(offset, "offset"), Infinity, stop.signal);
+      const ranges = download(
+        cx,
+        { ...file, old },
+        s.givenCount(offset, "offset"),
+        Infinity,
+        stop.signal,
+      );
       return new ReadableStream({
         async pull(controller) {
           const unlink = onAbort(signal, () => stop.abort(signal?.reason));
@@ -171,9 +175,10 @@ function attachment(
         cancel: () => stop.abort(),
       });
     },
-    async blob({ maxBytes = BLOB_BYTES_DEFAULT, signal } = {}) {
+    async blob({ maxBytes = BLOB_BYTES_DEFAULT, old, signal } = {}) {
       const parts: Bytes[] = [];
-      for await (const part of download(cx, file, 0, maxBytes, signal)) parts.push(part);
+      for await (const part of download(cx, { ...file, old }, 0, maxBytes, signal))
+        parts.push(part);
       const start = String.fromCharCode(...(parts[0]?.slice(0, 12) ?? []));
       const type = Object.entries(IMAGES).find(([, magic]) => magic.test(start))?.[0];
       return new Blob(parts, { type: type ?? OCTETS });
@@ -188,12 +193,7 @@ export function objectsOf(content: Content): [field: string, id: string][] {
   return named.filter((entry): entry is [string, string] => isId(entry[1])).slice(0, 32);
 }
 
-export function attachmentsOf(
-  cx: Context,
-  chat: string,
-  epoch: number,
-  content: Content,
-): Attachment[] {
+export function attachmentsOf(cx: Context, chat: string, content: Content): Attachment[] {
   const textOf = (key: string) => (typeof content[key] === "string" ? content[key] : "");
   const shown = objectsOf(content).filter(([field]) => field === "photo" || field === "file");
   return shown.map(([field, id]) => {
@@ -206,7 +206,7 @@ export function attachmentsOf(
     const mediaType = MEDIA_TYPE.test(claimed) ? claimed : OCTETS;
     return attachment(
       cx,
-      { chat, id, epoch },
+      { chat, id },
       { name, mediaType, photo, size: s.isCount(size) ? size : undefined },
     );
   });

@@ -13,10 +13,9 @@ import {
 } from "../core/statement.ts";
 import { backoffMs, hasCode, sleep } from "../core/tasks.ts";
 import { type Tip, acksShape, requireSigned, tipFields } from "../core/trust.ts";
-import { only } from "../net/grants.ts";
 import { NO_CHAT } from "../net/home.ts";
 import { isRefusal } from "../net/problem.ts";
-import { type Context, pathOf, presentEpoch, read, write } from "./context.ts";
+import { type Context, pathOf, read, write } from "./context.ts";
 import type { Homes } from "./homes.ts";
 
 /** How long a change is signed again while other changes win. */
@@ -28,14 +27,16 @@ const SAVED_MS_MAX = 30 * 60_000;
 const DAY_MS = 24 * 3_600_000;
 const LINK = /quorate-join:([a-z][a-z0-9-]{0,31}):([0-9a-f]{64}):(\d{1,10}):([0-9a-f]{64})$/;
 
+/** What a new member can read. The home proposes the epoch, which can only narrow `history`. */
+type Start = { from_epoch: number; history: boolean };
 type Role = "admin" | "member";
 export type ChatChange =
   | "leave"
-  | { add: { account: string; role: Role; from_epoch: number } }
-  | { add_many: { accounts: string[]; from_epoch: number } }
+  | { add: { account: string; role: Role } & Start }
+  | { add_many: { accounts: string[] } & Start }
   | { remove: { account: string } }
   | { set_role: { account: string; role: Role } }
-  | { invite: { key: string; invite: { from_epoch: number; expires_ms: number; uses: number } } }
+  | { invite: { key: string; invite: Start & { expires_ms: number; uses: number } } }
   | { revoke_invite: { key: string } }
   | { join: { invite: string; from_epoch: number } };
 
@@ -156,16 +157,14 @@ export function changeChat(
 
 /** Returns the first epoch for a new member: the present one, or the first that this account may read. */
 export async function firstEpoch(cx: Context, chat: string, history = false): Promise<number> {
-  if (!history) return presentEpoch(cx, chat);
+  if (!history) {
+    const call = { path: pathOf(chat), access: read(chat) };
+    const { epochs } = await cx.home.call(call, s.object({ epochs: s.count }));
+    return Math.max(0, epochs - 1);
+  }
   // Members are listed in order of id, so this account follows its predecessor.
   const after = (BigInt(`0x${cx.account}`) - 1n).toString(16).padStart(64, "0");
   return (await listMembers(cx, chat, 1, after)).members[0]?.from_epoch ?? 0;
-}
-
-/** Lets members who start at `fromEpoch` read the title. A failure does not undo their admission. */
-export async function resealProfile(cx: Context, chat: string, fromEpoch: number): Promise<void> {
-  const call = { method: "POST", path: pathOf(chat, "/profile/reseal"), access: cx.writing(chat) };
-  if (fromEpoch > 0) await cx.home.call(call, s.anything).catch(() => {});
 }
 
 export async function createInvite(
@@ -179,8 +178,9 @@ export async function createInvite(
   const key = (await keyFromSeed(seed)).publicKey;
   const from_epoch = await firstEpoch(cx, chat, history);
   const expires_ms = cx.clock.now() + days * DAY_MS;
-  await changeChat(cx, chat, { invite: { key, invite: { from_epoch, expires_ms, uses } } });
-  await resealProfile(cx, chat, from_epoch);
+  await changeChat(cx, chat, {
+    invite: { key, invite: { from_epoch, history, expires_ms, uses } },
+  });
   const link = `quorate-join:${cx.name}:${chat}:${from_epoch}:${hex(seed)}`;
   return { link, key, issuer: cx.account, expiresMs: expires_ms, uses };
 }
@@ -225,7 +225,7 @@ export async function createChat(cx: Context, kind: Kind, profile: Content): Pro
   const chat = chatId(genesis.payload);
   const json = { idempotency_key: chat, profile, genesis };
   try {
-    const call = { path: "/v1/chats", json, access: write(chat, only(0)) };
+    const call = { path: "/v1/chats", json, access: write(chat) };
     if ((await cx.home.call(call, s.object({ id: s.id }))).id !== chat)
       throw s.malformed("it names another chat");
   } catch (error) {
@@ -233,7 +233,6 @@ export async function createChat(cx: Context, kind: Kind, profile: Content): Pro
     if (!isRefusal(error)) cx.geneses.set(request, genesis);
     throw error;
   }
-  cx.noteEpoch(chat, 0);
   cx.inbox.expect(chat, (row) => !!row);
   return chat;
 }

@@ -1,11 +1,10 @@
 // Reads, writes and edits messages with the content of `docs/content.md`.
 
-import type { Content, DeleteOptions, Message } from "../api/chats.ts";
+import type { Content, DeleteOptions, KeyOptions, Message } from "../api/chats.ts";
 import { newKey } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
 import { ignoring, mapLimited } from "../core/tasks.ts";
 import { clean } from "../core/text.ts";
-import { only, union } from "../net/grants.ts";
 import { type Context, pathOf, read, write } from "./context.ts";
 import { deleteTarget, withDeletion } from "./deletions.ts";
 import { attachmentsOf, describeObject, objectsOf } from "./files.ts";
@@ -16,12 +15,19 @@ const storedShape = s.object({
   sent_ms: s.count,
   edited_ms: s.optional(s.count),
   account: s.id,
-  epoch: s.count,
+  key_ms: s.optional(s.count),
   content: s.record,
 });
 export type Stored = s.Of<typeof storedShape>;
 
-const pageShape = s.object({ messages: s.list(storedShape), next: s.optional(s.count) });
+const closedShape = s.object({ id: s.count, date_ms: s.count });
+const pageShape = s.object({
+  messages: s.list(storedShape),
+  next: s.optional(s.count),
+  closed: s.optional(s.list(closedShape)),
+  beyond: s.optional(closedShape),
+  next_open: s.optional(s.count),
+});
 const writtenShape = s.object({ id: s.count, revision: s.count, at_ms: s.count });
 const appendedShape = s.object({ messages: s.list(writtenShape) });
 
@@ -39,25 +45,20 @@ export async function readPage(
   cx: Context,
   chat: string,
   query: { from?: number; before?: number; limit: number },
-  signal?: AbortSignal,
+  { old, signal }: KeyOptions = {},
 ) {
   const { from = 1, before = Infinity } = query;
-  // Older pages need other epochs than the newest, and the home names them.
-  const isNewest =
-    (query.before ?? from + query.limit) > (cx.inbox.rows.get(chat)?.last ?? Infinity);
-  const access = read(chat, isNewest ? only(cx.newestEpoch(chat)) : undefined);
   const page = await cx.home.call(
-    { path: pathOf(chat, "/messages"), query, access, signal },
+    { path: pathOf(chat, "/messages"), query, access: read(chat, old), signal },
     pageShape,
   );
   let last = from - 1;
-  for (const { id, epoch } of page.messages) {
+  for (const { id } of page.messages) {
     if (id <= last || id >= before)
       throw s.malformed("a page has messages that were not asked for");
     last = id;
-    cx.noteEpoch(chat, epoch);
   }
-  const { next } = page;
+  const next = page.next ?? (query.before === undefined ? page.next_open : undefined);
   if (
     next !== undefined &&
     (query.before === undefined ? next <= Math.max(from, last) : next >= before)
@@ -67,15 +68,14 @@ export async function readPage(
   return page;
 }
 
-/** Returns undefined for a deleted message. `epoch` is a guess. */
+/** Returns undefined for a deleted message. */
 export async function readStored(
   cx: Context,
   chat: string,
   id: number,
-  epoch?: number,
-  signal?: AbortSignal,
+  { old, signal }: KeyOptions = {},
 ): Promise<Stored | undefined> {
-  const call = { path: pathOf(chat, `/messages/${id}`), access: read(chat, only(epoch)), signal };
+  const call = { path: pathOf(chat, `/messages/${id}`), access: read(chat, old), signal };
   const stored = await cx.home.call(call, storedShape).catch(ignoring("not_found"));
   if (stored && stored.id !== id) throw s.malformed("it has another message");
   return stored;
@@ -91,7 +91,7 @@ export async function append(
   const call = {
     path: pathOf(chat, "/messages"),
     json: { messages },
-    access: cx.writing(chat),
+    access: write(chat),
     signal,
   };
   const [written] = (await cx.home.call(call, appendedShape)).messages;
@@ -99,11 +99,16 @@ export async function append(
   const last = written.id + messages.length - 1;
   cx.inbox.expect(chat, (row) => !!row && row.last >= last && (row.mark ?? 0) >= last);
   const { id, revision, at_ms: sent_ms } = written;
-  const [epoch, content] = [
-    cx.newestEpoch(chat) ?? 0,
-    JSON.parse(JSON.stringify(messages[0]?.content)),
-  ];
-  return { id, revision, sent_ms, edited_ms: undefined, account: cx.account, epoch, content };
+  const content = JSON.parse(JSON.stringify(messages[0]?.content));
+  return {
+    id,
+    revision,
+    sent_ms,
+    edited_ms: undefined,
+    account: cx.account,
+    key_ms: undefined,
+    content,
+  };
 }
 
 /** Replaces fields of a message or profile, and deletes its former content. */
@@ -112,7 +117,7 @@ export async function replace(
   chat: string,
   stored: Stored,
   fields: Content,
-  signal?: AbortSignal,
+  { old, signal }: KeyOptions = {},
 ): Promise<Stored> {
   const exact = (_: string, value: unknown) => {
     if (!Number.isInteger(value) || Number.isSafeInteger(value)) return value;
@@ -121,8 +126,8 @@ export async function replace(
   const content: Content = JSON.parse(JSON.stringify({ ...stored.content, ...fields }, exact));
   const [idempotency_key, headers] = [newKey(), { "if-match": `"${stored.revision}"` }];
   const target = { what: "former" as const, messages: [stored.id], objects: [] };
-  const { revision, at_ms } = await withDeletion(cx, chat, target, signal, (former, epochs) => {
-    const access = write(chat, union(epochs, cx.writing(chat).epochs));
+  const { revision, at_ms } = await withDeletion(cx, chat, target, { old, signal }, (former) => {
+    const access = write(chat, old);
     const [path, json] = [
       pathOf(chat, `/messages/${stored.id}`),
       { idempotency_key, content, former },
@@ -130,19 +135,26 @@ export async function replace(
     return cx.home.call({ method: "PUT", path, headers, json, access, signal }, writtenShape);
   });
   cx.inbox.expect(chat);
-  return { ...stored, account: cx.account, content, revision, edited_ms: at_ms };
+  return { ...stored, account: cx.account, content, revision, edited_ms: at_ms, key_ms: undefined };
 }
 
 async function deleteMessage(cx: Context, chat: string, stored: Stored, options: DeleteOptions) {
   const named = options.forMe || options.keepFiles ? [] : objectsOf(stored.content);
   // A message can name anybody's file, so only those of its sender go with it.
   const own = await mapLimited([...new Set(named.map(([, id]) => id))].sort(), 4, async (id) => {
-    const described = describeObject(cx, { chat, id, epoch: stored.epoch }, options.signal);
+    // Describing a file needs its key. The home refuses to hide that of another account.
+    if (options.hideOnly) return [id];
+    const described = describeObject(cx, { chat, id, old: options.old }, options.signal);
     const object = await described.catch(ignoring("not_found", "epoch_before_membership"));
     return object?.account === stored.account ? [id] : [];
   });
-  const what = options.forMe ? "me" : "anyone";
-  return deleteTarget(cx, chat, { what, messages: [stored.id], objects: own.flat() }, options);
+  const what = options.forMe ? "me" : options.hideOnly ? "own" : "anyone";
+  return deleteTarget(
+    cx,
+    chat,
+    { what, messages: [stored.id], objects: own.flat(), hide_only: what === "own" },
+    options,
+  );
 }
 
 /** An edited text is no longer that of its origin. */
@@ -165,18 +177,19 @@ export function messageOf(cx: Context, chat: string, stored: Stored): Message {
     mine: stored.account === cx.account,
     sentMs: stored.sent_ms,
     editedMs: stored.edited_ms,
+    keyMs: stored.key_ms,
     text: plainText(content),
     // An imported reply names an id of the other service.
     replyTo: s.isCount(replyTo) && replyTo > 0 && !("id" in content) ? replyTo : undefined,
-    files: attachmentsOf(cx, chat, stored.epoch, content),
+    files: attachmentsOf(cx, chat, content),
     forwardedFrom: claimed(content.forwarded_from),
     importedFrom: claimed("from" in content ? content.from : content.actor),
     content,
-    edit: async ({ text }, { signal } = {}) =>
+    edit: async ({ text }, options) =>
       messageOf(
         cx,
         chat,
-        await replace(cx, chat, stored, { ...textFields(text), ...NO_ORIGIN }, signal),
+        await replace(cx, chat, stored, { ...textFields(text), ...NO_ORIGIN }, options),
       ),
     delete: (options = {}) => deleteMessage(cx, chat, stored, options),
   };

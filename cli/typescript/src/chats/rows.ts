@@ -21,8 +21,6 @@ const fields = s.object({
   first: s.count,
   last: s.count,
   last_ms: s.count,
-  last_epoch: s.optional(s.count),
-  profile_epoch: s.optional(s.count),
   genesis: genesisText,
 });
 const ROW_CHARS_MAX = 8 << 10;

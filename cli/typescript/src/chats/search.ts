@@ -4,14 +4,14 @@ import * as s from "../core/shape.ts";
 import { TIMER_MS_MAX, hasCode, hasKind, mapLimited, onAbort } from "../core/tasks.ts";
 import { excerpt } from "../core/text.ts";
 import { PATIENCE_MS, silent, slow } from "../net/homes.ts";
-import { type Context, pathOf, presentEpoch } from "./context.ts";
+import { type Context, pathOf } from "./context.ts";
 import type { Homes } from "./homes.ts";
 import { messageOf, readStored } from "./messages.ts";
 import type { Row } from "./rows.ts";
 
 /** All chats go back together, so that recent hits need no old keys. Each round doubles it. */
 const FIRST_SPAN_MS = 90 * 24 * 3_600_000;
-/** Keys after which a search stops, to leave most of the account's search budget. */
+/** Keys after which a search stops, to leave most of the account's release budget. */
 const KEYS_MAX = 1024;
 const STEPS_MAX = 256;
 const CHATS_AT_ONCE = 4;
@@ -20,10 +20,11 @@ const READ_MS_MIN = 10_000;
 
 const coded = s.object({ code: s.text(128) });
 const stepShape = s.object({
-  hits: s.list(s.object({ id: s.count, epoch: s.count, stored_ms: s.count }), 100),
+  hits: s.list(s.object({ id: s.count, stored_ms: s.count }), 100),
   skipped: s.list(coded, 4096),
   next: s.optional(s.matching(/^\d{1,10}:\d{1,20}$/)),
   reached_ms: s.optional(s.count),
+  older_ms: s.optional(s.count),
   keys_fetched: s.count,
   stopped: s.optional(coded),
 });
@@ -50,7 +51,12 @@ interface Query {
   signal: AbortSignal;
   /** The code of the reason by chat. */
   skipped: Map<string, string>;
+  old: SearchOptions["old"];
+  /** The chats that have messages outside the dates. */
+  older: Set<string>;
 }
+
+const oldOf = ({ old }: Query, chat: string) => (old?.chats.includes(chat) ? old : undefined);
 
 /** Notes why a chat is not searched. An error that concerns the whole home is thrown. */
 function leaveOut({ skipped, signal }: Query, chat: string, error: unknown): undefined {
@@ -84,7 +90,12 @@ export async function search(
   words: string,
   options: SearchOptions,
 ): Promise<SearchResult> {
-  const { chats, home, timeoutMs = homes.all.length > 1 ? PATIENCE_MS : TIMER_MS_MAX } = options;
+  const {
+    chats,
+    home,
+    old,
+    timeoutMs = homes.all.length > 1 ? PATIENCE_MS : TIMER_MS_MAX,
+  } = options;
   const limit = s.givenCount(options.limit ?? 50, "limit", 1, 1000);
   s.givenCount(timeoutMs, "timeoutMs", 1, TIMER_MS_MAX);
   const included = options.includeHomes?.map((name) => homes.named(name)) ?? [];
@@ -110,7 +121,8 @@ export async function search(
   const stop = new AbortController();
   const unlink = onAbort(options.signal, () => stop.abort(options.signal?.reason));
   const { signal } = stop;
-  const query = { words, limit, keysMax: KEYS_MAX / asked.length, signal, skipped };
+  const older = new Set<string>();
+  const query = { words, limit, keysMax: KEYS_MAX / asked.length, signal, skipped, old, older };
   // Each home has its own time and its own `limit`, so that none can displace another's hits.
   const searchAt = async (cx: Context) => {
     const found = await within(timeoutMs, cx, query, (query) => find(cx, at(cx), query));
@@ -128,7 +140,9 @@ export async function search(
       (!!chats || !homes.all.some((cx) => cx.inbox.hasMore && at(cx, listed.rows).length > 0));
     return {
       hits: hits.flatMap(({ shown }) => shown ?? []),
-      complete: isExhausted && skipped.size + missingHomes.length + unusedHomes.length === 0,
+      complete:
+        isExhausted && older.size + skipped.size + missingHomes.length + unusedHomes.length === 0,
+      older: [...older],
       skipped: [...skipped].map(([chat, code]) => ({ chat, code })),
       missingHomes,
       unusedHomes,
@@ -150,15 +164,14 @@ async function find(cx: Context, rows: Row[], query: Query) {
     while (cursor.reachedMs > (horizon_ms ?? 0) && cursor.hits < limit && keys < keysMax) {
       signal.throwIfAborted();
       const { after } = cursor;
-      // A search skips the epochs that its grant lacks.
-      const to = after ? parseInt(after) : await presentEpoch(cx, chat, signal);
-      const access = { act: "search", chats: [chat], epochs: { from: 0, to } } as const;
+      const access = { act: "search", chats: [chat], old: oldOf(query, chat) } as const;
       const json = { words, horizon_ms, after, limit: Math.min(100, limit - cursor.hits) };
       const step = await cx.home.call(
         { path: pathOf(chat, "/search"), json, access, signal },
         stepShape,
       );
       hits.push(...step.hits.map((hit) => ({ ...hit, chat })));
+      if (step.older_ms !== undefined) query.older.add(chat);
       keys += step.keys_fetched;
       cursor.hits += step.hits.length;
       cursor.after = step.next;
@@ -197,8 +210,9 @@ async function find(cx: Context, rows: Row[], query: Query) {
 /** Reads the message of each hit. */
 function show(cx: Context, hits: Hit[], query: Query) {
   return mapLimited(hits, 2 * CHATS_AT_ONCE, async (hit) => {
-    const { chat, id, epoch } = hit;
-    const stored = await readStored(cx, chat, id, epoch, query.signal).catch((error) =>
+    const { chat, id } = hit;
+    const options = { old: oldOf(query, chat), signal: query.signal };
+    const stored = await readStored(cx, chat, id, options).catch((error) =>
       leaveOut(query, chat, error),
     );
     if (!stored) return { ...hit, shown: undefined };

@@ -2,7 +2,7 @@
 
 import type { InboxEntry, Person } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
-import { abortable, hasKind, mapLimited, remember } from "../core/tasks.ts";
+import { abortable, hasKind, ignoring, mapLimited, remember } from "../core/tasks.ts";
 import { clean, shortId } from "../core/text.ts";
 import type { Context } from "./context.ts";
 import type { Homes } from "./homes.ts";
@@ -65,16 +65,14 @@ export class Titles {
       error ??= cause;
     };
     const readTitle = async () => {
-      const name = (await readStored(cx, chat, 0, row.profile_epoch))?.content.name;
+      const name = (await readStored(cx, chat, 0))?.content.name;
       return typeof name === "string" ? clean(name) : "";
     };
     // Either person can set a dialogue's profile, so it must not name the partner.
     const title = row.partner
       ? this.#person(row.partner).then(({ label }) => label)
-      : this.#titles
-          .get(chat, `${restoredMs} ${row.profile_revision} ${row.profile_epoch}`, readTitle)
-          .catch(note);
-    const readLast = () => readStored(cx, chat, row.last, row.last_epoch);
+      : this.#titles.get(chat, `${restoredMs} ${row.profile_revision}`, readTitle).catch(note);
+    const readLast = () => readStored(cx, chat, row.last).catch(ignoring("grant_date"));
     const last =
       previews && row.last > 0
         ? this.#previews

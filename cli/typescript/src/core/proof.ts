@@ -66,7 +66,7 @@ export type Proof = s.Of<typeof proofShape>;
 /** What the device has signed. */
 export interface SignedDeletion {
   chat: string;
-  epochs: readonly number[];
+  epochs: readonly (readonly [epoch: number, round: number])[];
   at_ms: number;
   pending?: boolean;
 }
@@ -125,6 +125,7 @@ function spread(key: Key, attestations: readonly Attestation[]) {
 class Judge {
   readonly #known: readonly Policy[];
   readonly #signed: SignedDeletion;
+  readonly #epochs: readonly number[];
   readonly #keys: readonly Key[];
   /** Custodians destroy nothing for the statement before this time. */
   readonly #earliestMs: number;
@@ -134,6 +135,7 @@ class Judge {
   constructor(known: readonly Policy[], signed: SignedDeletion, report: Proof["deletion"]) {
     this.#known = known;
     this.#signed = signed;
+    this.#epochs = signed.epochs.map(([epoch]) => epoch);
     this.#keys = report.keys;
     this.#earliestMs = signed.at_ms + (signed.pending ? PENDING_MS : 0) - CLOCK_AHEAD_MS_MAX;
     this.#newMs = Math.max(Math.min(report.recorded_ms, signed.at_ms), this.#earliestMs);
@@ -168,8 +170,7 @@ class Judge {
     });
     // An edit has already replaced the keys of former revisions. At least one named epoch must pass.
     let earlier = unreplaced.map((key) => key.epoch);
-    const passes = ({ epoch }: Key) =>
-      this.#signed.epochs.includes(epoch) && !earlier.includes(epoch);
+    const passes = ({ epoch }: Key) => this.#epochs.includes(epoch) && !earlier.includes(epoch);
     if (!this.#keys.some(passes)) earlier = [];
     return this.#judgeReported(
       all.filter((a) => earlier.includes(a.epoch) || !inEpoch(a.epoch).includes(a.custodian)),
@@ -179,9 +180,9 @@ class Judge {
   #judgeReported(all: readonly Attestation[]): Verdict {
     const holders: Verdict["holders"] = new Map();
     // Custodians also attest a key id that they never had, which a home could invent.
-    const held = all.filter((a) => a.policy && this.#signed.epochs.includes(a.epoch));
+    const held = all.filter((a) => a.policy && this.#epochs.includes(a.epoch));
     let isUnreadable =
-      this.#signed.epochs.every((epoch) => held.some((a) => a.epoch === epoch)) &&
+      this.#epochs.every((epoch) => held.some((a) => a.epoch === epoch)) &&
       held.some((a) => a.time_ms >= this.#earliestMs);
     for (const key of this.#keys) {
       const attestations = ofKey(all, key);

@@ -4,10 +4,10 @@ import type { Person } from "../api/chats.ts";
 import { pathOf, read } from "../chats/context.ts";
 import { type FileRef, openObject, readRange } from "../chats/files.ts";
 import type { Row } from "../chats/rows.ts";
+import { ALL_DATES } from "../core/dates.ts";
 import * as s from "../core/shape.ts";
 import { hasCode, ignoring } from "../core/tasks.ts";
 import { clean } from "../core/text.ts";
-import { NO_EPOCH } from "../net/grants.ts";
 import type { ArchiveFile } from "./archive.ts";
 import { type ListedChat, PAGE_ITEMS, type Source, linesOf } from "./source.ts";
 
@@ -27,7 +27,12 @@ export interface Item {
 const membersShape = s.object({
   members: s.list(s.object({ account: s.id, role: s.text(32), from_epoch: s.count })),
 });
-const pageShape = s.object({ messages: s.list(s.record, PAGE_ITEMS), next: s.optional(s.count) });
+const pageShape = s.object({
+  messages: s.list(s.record, PAGE_ITEMS),
+  next: s.optional(s.count),
+  closed: s.optional(s.list(s.anything)),
+  beyond: s.anything,
+});
 const objectShape = s.object({ id: s.hexOf(16), epoch: s.count });
 /** The account cannot read these in the app either. */
 const ignoringUnreadable = ignoring("not_found", "epoch_before_membership");
@@ -110,12 +115,7 @@ export class ChatItems {
         parts: [linesOf([{ ...about, membership, profile }])],
       };
     };
-    const version = this.#version(
-      "chat",
-      this.#row?.profile_revision,
-      this.#row?.profile_epoch,
-      ttl_s,
-    );
+    const version = this.#version("chat", this.#row?.profile_revision, ttl_s);
     return { what: `profile of chat ${id}`, version, open };
   }
 
@@ -137,7 +137,8 @@ export class ChatItems {
   /** Lists all files, also those that no message names. */
   async files(): Promise<AsyncIterable<Item>> {
     const pages = await begun(this.#list("objects", objectShape));
-    const itemOf = (file: Omit<FileRef, "chat">) => this.#file({ ...file, chat: this.#chat.id });
+    const itemOf = (file: s.Of<typeof objectShape>) =>
+      this.#file({ ...file, chat: this.#chat.id, old: ALL_DATES });
     return (async function* () {
       let last = "";
       for await (const page of pages) {
@@ -150,14 +151,12 @@ export class ChatItems {
     })();
   }
 
-  #file(file: FileRef): Item {
+  #file(file: FileRef & { epoch: number }): Item {
     const source = this.#source;
     const { cx, signal } = source;
-    async function* ranges(epoch: number, length: number) {
+    async function* ranges(length: number) {
       for (let from = 0, bytes; from < length; from += bytes.length) {
-        bytes = await source.patiently(() =>
-          readRange(cx, { ...file, epoch }, from, length, signal),
-        );
+        bytes = await source.patiently(() => readRange(cx, file, from, length, signal));
         yield source.received(bytes);
       }
     }
@@ -171,7 +170,7 @@ export class ChatItems {
         });
       if (!found) return undefined;
       const path = `chats/${file.chat}/files/${file.id}-${safeName(found.name ?? "file")}`;
-      return { path, parts: await begun(ranges(found.epoch, found.length)) };
+      return { path, parts: await begun(ranges(found.length)) };
     };
     return {
       what: `file ${file.id} of chat ${file.chat}`,
@@ -203,6 +202,7 @@ export class ChatItems {
         last = id;
       }
       yield page.messages;
+      if (page.beyond || page.closed?.length) throw s.malformed("it leaves out granted dates");
       if (page.next === undefined) return;
       if (page.next <= Math.max(from, last)) throw s.malformed("the next page does not advance");
       from = page.next;
@@ -216,9 +216,8 @@ export class ChatItems {
   }
 
   #withKeys(rest: string) {
-    const { id, epochs } = this.#chat;
-    const to = Math.min(Math.max(0, epochs - 1), NO_EPOCH - 1);
-    return { path: pathOf(id, rest), access: read(id, { from: 0, to }) };
+    const { id } = this.#chat;
+    return { path: pathOf(id, rest), access: read(id, ALL_DATES) };
   }
 
   /** The position changes with each message, edit, deletion and change of members. */

@@ -14,6 +14,8 @@ import { PAGE_ITEMS, Source, messagesOf } from "./source.ts";
 const REQUESTS_PER_CHAT = 5;
 /** Keys for what the device reads beside the export, on top of a quarter for repeated requests. */
 const SPARE_KEYS = 256;
+/** Old keys must leave this quarter of an account's budget. */
+const RESERVED_KEYS = 1024;
 /** A custodian that takes longer counts as one that releases no key. */
 const BUDGET_MS_MAX = 8_000;
 
@@ -38,7 +40,7 @@ async function readWaits(cx: Context, keys: number, signal: AbortSignal) {
       budgetShape,
     );
     const usable = [
-      budget,
+      { ...budget, keys: Math.max(0, budget.keys - RESERVED_KEYS) },
       ...budget.extra.filter((each) => (each.export_device ?? cx.device) === cx.device),
     ];
     const sum = (field: keyof typeof allowance) =>
@@ -62,7 +64,10 @@ async function readWaits(cx: Context, keys: number, signal: AbortSignal) {
 /** Each home has its own budget, and the export reads one home after the other. */
 async function estimateHome(cx: Context, signal: AbortSignal) {
   const chats = await new Source(cx, signal).chats();
-  const [messages, keys] = [messagesOf(chats), chats.reduce((sum, { epochs }) => sum + epochs, 0)];
+  const [messages, keys] = [
+    messagesOf(chats),
+    chats.reduce((sum, { epochs }) => sum + epochs + 1, 0),
+  ];
   const waits = (await readWaits(cx, keys, signal)).sort((a, b) => a.waitMs - b.waitMs);
   const names = waits.map(({ custodian }) => custodian);
   const enough = waits.find((_, at) => cx.trust.policy.canonical.opens(names.slice(0, at + 1)));

@@ -1,21 +1,16 @@
-// Calls one home as one device, under the narrowest grant that works.
+// Calls one home as one device. A refusal never widens a grant.
 
 import { type Bytes, hex, random } from "../core/bytes.ts";
+import { claimOf } from "../core/dates.ts";
 import { type Shape, malformed } from "../core/shape.ts";
 import { hasCode } from "../core/tasks.ts";
 import { HEARTBEAT_MS, readEvents } from "./events.ts";
-import { type Access, type Epochs, type Grant, type Grants, NO_EPOCH, union } from "./grants.ts";
+import type { Access, Grant, Grants } from "./grants.ts";
 import { type Nodes, readJson } from "./nodes.ts";
-import { ProblemError } from "./problem.ts";
 
 /** Refusals of a call's grants, after which it fails. */
 const REFUSALS_MAX = 8;
-const NEEDS_FRESH_GRANT = [
-  "grant_expired",
-  "grant_not_yet",
-  "grant_ceiling_spent",
-  "grant_id_reused",
-];
+const NEEDS_FRESH_GRANT = ["grant_expired", "grant_not_yet"];
 
 export interface Call {
   /** `GET` by default, and `POST` with a body. */
@@ -25,7 +20,6 @@ export interface Call {
   json?: unknown;
   bytes?: Bytes;
   headers?: Record<string, string>;
-  /** Its `epochs` are a guess. The home names the right ones if it is wrong. */
   access: Access;
   signal?: AbortSignal | undefined;
 }
@@ -57,6 +51,8 @@ export class Home {
   }
 
   async send<T>(call: Call, read: (response: Response) => Promise<T>): Promise<T> {
+    // Invalid dates must fail here. In a request they would look like a network failure.
+    claimOf(call.access.old);
     const body = call.bytes ?? (call.json === undefined ? undefined : JSON.stringify(call.json));
     const method = call.method ?? (body ? "POST" : "GET");
     const query = Object.entries(call.query ?? {}).filter(([, value]) => value !== undefined);
@@ -65,14 +61,12 @@ export class Home {
     const writes = method !== "GET" && !/\/(plan|search)$/.test(path);
     const isTransfer = !!(call.bytes ?? call.headers?.range);
     const fixed = { method, path, body, writes, isTransfer, signal: call.signal, read };
-    let { access } = call;
-    let needed: Epochs | undefined;
     let grant: Grant | undefined;
     let refused: Grant | undefined;
     for (let refusals = 0; ; refusals++) {
       const request = hex(random(16));
       const headers = async () => ({
-        authorization: await (grant = this.#grants.get(access, refused)).authorization,
+        authorization: await (grant = this.#grants.get(call.access, refused)).authorization,
         "quorate-request": request,
         ...(body && { "content-type": `application/${call.bytes ? "octet-stream" : "json"}` }),
         ...call.headers,
@@ -83,11 +77,7 @@ export class Home {
         return reply;
       } catch (error) {
         if (refusals >= REFUSALS_MAX) throw error;
-        const asked = error instanceof ProblemError ? error.epochs : undefined;
-        if (asked && asked.from <= asked.to && asked.to < NO_EPOCH && access.chats.length === 1) {
-          access = { ...access, epochs: (needed = union(needed, asked)) };
-        } else if (hasCode(error, ...NEEDS_FRESH_GRANT) && refusals < REFUSALS_MAX / 2)
-          refused = grant;
+        if (hasCode(error, ...NEEDS_FRESH_GRANT) && refusals < REFUSALS_MAX / 2) refused = grant;
         else if (!(await this.#onSettled(error))) throw error;
       }
     }

@@ -10,7 +10,7 @@ export const problemShape = s.object({
   next_step: s.optional(s.text()),
   retry_ms: s.optional(s.count),
   outcome: s.optional(s.text()),
-  epochs: s.optional(s.object({ from: s.count, to: s.count })),
+  date_ms: s.optional(s.count),
   quorum: s.optional(
     s.object({
       answered: names,
@@ -37,8 +37,6 @@ const KINDS: Record<number, ErrorKind> = {
 
 /** A server's refusal. */
 export class ProblemError extends QuorateError {
-  /** After `grant_epoch`: the epochs that the request needs. */
-  readonly epochs: Problem["epochs"];
   /** Whether this or an earlier attempt may have had an effect. */
   readonly isOutcomeUnknown: boolean;
 
@@ -53,6 +51,7 @@ export class ProblemError extends QuorateError {
     super(kind, code, problem.detail, {
       nextStep: problem.next_step,
       retryMs: problem.retry_ms,
+      dateMs: problem.date_ms,
       quorum: quorum && {
         answered: quorum.answered,
         refused: quorum.refused.map(([name = "", reason = ""]) => ({ name, reason })),
@@ -62,7 +61,6 @@ export class ProblemError extends QuorateError {
         wouldSuffice: quorum.would_suffice,
       },
     });
-    this.epochs = problem.epochs;
     this.isOutcomeUnknown = isOutcomeUnknown;
   }
 }

@@ -8,7 +8,7 @@ import { hex, random } from "../../src/core/bytes.ts";
 import { ACCOUNT, MEMBERSHIP, chatId, signStatement } from "../../src/core/statement.ts";
 import { hasCode } from "../../src/core/tasks.ts";
 import { Clock } from "../../src/net/clock.ts";
-import { Grants, only } from "../../src/net/grants.ts";
+import { Grants } from "../../src/net/grants.ts";
 import { memoryStore } from "../../src/node/index.ts";
 import { type Device, Wire, type World, callOf } from "./world.ts";
 
@@ -19,11 +19,7 @@ async function hijack(world: World, { me, store }: Device) {
   const { homes } = JSON.parse(trust);
   const grants = new Grants(key, { iss: me.account, dep: id, home: homes[0].name }, new Clock());
   async function call(path: string, json?: object, chats: string[] = []): Promise<any> {
-    const grant = grants.get({
-      act: json ? "write" : "read",
-      chats,
-      epochs: chats[0] ? only(0) : undefined,
-    });
+    const grant = grants.get({ act: json ? "write" : "read", chats });
     const response = await fetch(homeUrls[0] + path, {
       headers: { authorization: await grant.authorization, "content-type": "application/json" },
       ...(json && { method: "POST", body: JSON.stringify(json) }),

@@ -4,7 +4,6 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { it } from "node:test";
 import { eventually, temporaryDirectory } from "@quorate/harness";
-import { NO_EPOCH } from "../../src/net/grants.ts";
 import { type Deletion, type Message, type QuorateError, newKey } from "../../src/node/index.ts";
 import { type Device, type World, follow } from "./world.ts";
 
@@ -113,7 +112,7 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     );
   });
 
-  it("manages a group, and grants only the chats and epochs that a call needs", async () => {
+  it("manages a group, and grants only the chat that a call needs", async () => {
     const { world, ana, bo } = get();
     const group = await ana.me.createGroup("tea", { members: ["@bo"] });
     await group.send({ text: "first epoch" });
@@ -152,30 +151,18 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
       (await wire.grantsOf(work)).map(({ act, chats }) => [...act, ...chats]);
     const chat = me.chat(group.id);
     assert.deepEqual(await named(() => me.chats()), [["read"]]);
-    assert.deepEqual(await named(() => chat.members()), [
-      ["read", { chat: group.id, from: NO_EPOCH }],
-    ]);
     assert.deepEqual(await named(() => chat.history({ after: second.id - 1 })), [
-      ["read", { chat: group.id, from: 1, to: 1 }],
+      ["read", group.id],
     ]);
-    assert.deepEqual((await named(() => chat.message(1))).at(-1), [
-      "read",
-      { chat: group.id, from: 0, to: 0 },
-    ]);
+    assert.deepEqual(await named(() => chat.message(1)), [["read", group.id]]);
     const writes = await wire.grantsOf(async () => [
       await chat.send({ text: "a" }),
       await chat.send({ text: "b" }),
     ]);
-    // The profile has moved to epoch 2 for the new member.
-    assert.deepEqual(writes[0]?.chats, [{ chat: group.id, from: 2, to: 3 }]);
-    assert.equal(new Set(writes.map(({ jti }) => jti)).size, 1);
+    assert.deepEqual(writes[0]?.chats, [group.id]);
+    assert.equal(new Set(writes.map((grant) => grant.secret_sha256)).size, 1);
     const all = [ana, bo].flatMap(({ wire }) => wire.sent.flatMap(({ grant }) => grant ?? []));
-    assert.ok(
-      all.every(
-        ({ chats }) =>
-          chats.length <= 1 && chats.every(({ from, to }) => to !== undefined || from === NO_EPOCH),
-      ),
-    );
+    assert.ok(all.every(({ chats, old }) => chats.length <= 1 && !old));
   });
 
   it("writes once when answers are lost, and resumes an upload", async () => {

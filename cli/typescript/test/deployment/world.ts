@@ -24,8 +24,9 @@ import {
 export interface Claims {
   home: string;
   act: string[];
-  chats: { chat: string; from: number; to?: number }[];
-  jti: string;
+  chats: string[];
+  old?: object;
+  secret_sha256: string;
 }
 
 export interface Sent {

@@ -592,9 +592,9 @@ test("an export continues an earlier one, and reads only what is missing, change
 test("an estimate counts the wait for a quorum's budgets, and needs no key", async (t) => {
   const estimate = async (extra: (device: string) => object[]) => {
     const { me, at } = await exporting(t, (request) => {
-      if (atUs(request, "/chats")) return { chats: [{ ...listed(row(US))[0], epochs: 5120 }] };
+      if (atUs(request, "/chats")) return { chats: [{ ...listed(row(US))[0], epochs: 5119 }] };
       if (!atUs(request, "/releases")) return undefined;
-      const keys = request.query.get("custodian") === "sg" ? 0 : 2048;
+      const keys = request.query.get("custodian") === "sg" ? 0 : 3072;
       return { releases: [], budget: { ...BUDGET, keys, extra: extra(me.device) } };
     });
     const result = await me.estimateExport();
@@ -603,7 +603,7 @@ test("an estimate counts the wait for a quorum's budgets, and needs no key", asy
   };
   const allowed = (export_device: string) => [{ export_device, keys: 9000, keys_per_hour: 0 }];
   const slow = await estimate(() => allowed(OTHER));
-  assert.deepEqual([slow.chats, slow.keys, Math.round(slow.durationMs / 60_000)], [2, 5121, 180]);
+  assert.deepEqual([slow.chats, slow.keys, Math.round(slow.durationMs / 60_000)], [2, 5122, 180]);
   assert.match(slow.askOfficers[0]!, /propose ch .* allow-export .* --keys 6656$/);
   const quick = await estimate(allowed);
   assert.deepEqual([quick.durationMs, quick.askOfficers], [quick.transferMs, []]);

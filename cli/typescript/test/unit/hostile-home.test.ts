@@ -90,7 +90,13 @@ test("a deletion names only what the user chose", async () => {
   const files = { "quorate:files": { file: "f1".repeat(16), photo: "f2".repeat(16) } };
   const { me, asked } = await sessionAt(({ path }) => {
     if (path.endsWith("/plan"))
-      return { epochs: [2], is_admin: false, pending: true, what: "chat", messages: [1, 2, 3] };
+      return {
+        epochs: [[2, 1]],
+        is_admin: false,
+        pending: true,
+        what: "chat",
+        messages: [1, 2, 3],
+      };
     if (path.includes("/objects/"))
       return { length: 1, epoch: 0, account: path.endsWith("f1") ? ACCOUNT : OTHER };
     if (path.endsWith("/deletions"))
@@ -110,7 +116,7 @@ test("a deletion names only what the user chose", async () => {
   const { what, messages, objects, epochs, pending } = JSON.parse(payload);
   assert.deepEqual(
     [what, messages, objects, epochs, pending],
-    ["own", [7], ["f1".repeat(16)], [2], undefined],
+    ["own", [7], ["f1".repeat(16)], [[2, 1]], undefined],
   );
   assert.deepEqual([deletion.id, deletion.level], [statementHash(payload), "hidden"]);
 });
@@ -202,16 +208,6 @@ test("a home cannot hide a device from the chain that custodians signed", async 
   await assert.rejects(noticesOf([genesis, harmless], tipOf({ payload: harmless })), {
     code: "statement_not_done",
   });
-});
-
-test("a home widens a grant only within the call's chat, and not for ever", async () => {
-  let to = 0;
-  const { me, asked } = await sessionAt(() =>
-    problem(403, "grant_epoch", { epochs: { from: 5, to: 5 + to++, chat: OTHER } }),
-  );
-  await assert.rejects(me.chat(CHAT).history(), { code: "grant_epoch" });
-  assert.deepEqual(asked[2]?.grant.chats, [{ chat: CHAT, from: 5, to: 6 }]);
-  assert.equal(asked.length, 9);
 });
 
 test("grants follow the home's clock, but at most five minutes into the future", async () => {

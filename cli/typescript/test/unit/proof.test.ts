@@ -52,7 +52,8 @@ const all = (fields: Partial<Attestation> = {}, names = NAMES) =>
 async function levelOf(attestations: Promise<Attestation>[], keys = [KEY], epochs = [4]) {
   const deletion = { recorded_ms: AT_MS, keys } as Proof["deletion"];
   const proof = { deletion, attestations: await Promise.all(attestations) };
-  return (await judgeProof(trust, { chat: CHAT, epochs, at_ms: AT_MS }, proof)).level;
+  const signed = { chat: CHAT, epochs: epochs.map((epoch) => [epoch, 1] as const), at_ms: AT_MS };
+  return (await judgeProof(trust, signed, proof)).level;
 }
 
 test("the level follows the attestations", async () => {

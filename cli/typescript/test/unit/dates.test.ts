@@ -1,0 +1,142 @@
+// Only the caller's arguments decide which old dates a device signs.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import {
+  ACCOUNT,
+  type Asked,
+  CHAT,
+  OPENED,
+  chatAt,
+  inbox,
+  problem,
+  row,
+  sessionAt,
+  stored,
+} from "./fake-home.ts";
+
+const date_ms = Date.UTC(2001, 0);
+const MARCH = { fromMs: Date.UTC(2019, 2), toMs: Date.UTC(2019, 3) };
+const CLAIM = { from: Date.UTC(2019, 1, 22) / 1000, to: MARCH.toMs / 1000 };
+const REFUSED = { code: "grant_date", dateMs: date_ms };
+const PLAN = { epochs: [[0, 1]], is_admin: false, pending: false };
+const REPORT = { level: "purged", recorded_ms: 1, kept_by_others: false, waits_for: [], keys: [] };
+const FILE = "f1".repeat(16);
+const CHATS = Array.from({ length: 30 }, (_, n) => chatAt("ae", "group", `${n}`.padStart(64, "0")));
+
+const statementsOf = (asked: Asked[]) =>
+  asked.flatMap(({ body }) => (body.statement ? [JSON.parse(body.statement.payload)] : []));
+
+/** Asks for the year 2001 in every reply. */
+function liar({ path }: Asked) {
+  if (path === "/v1/sync")
+    return inbox(...CHATS.map((chat) => row({ ...chat, last_key_ms: date_ms })));
+  if (path.endsWith("/plan")) return { ...PLAN, needs_ms: [date_ms] };
+  if (path.endsWith("/search"))
+    return { hits: [{ id: 1, stored_ms: 1 }], skipped: [], keys_fetched: 0, older_ms: date_ms };
+  if (!path.endsWith("/messages")) return problem(403, "grant_date", { date_ms });
+  const message = stored({ id: 3, key_ms: date_ms, content: { "quorate:files": { file: FILE } } });
+  return { messages: [message], closed: [{ id: 2, date_ms }], beyond: { id: 1, date_ms } };
+}
+
+test("no reply of a home makes a device sign a date, also after a call with dates", async () => {
+  const { me, asked } = await sessionAt(liar);
+  const chat = me.chat(CHAT);
+  const message = (await chat.history({ old: MARCH })).messages[0]!;
+  assert.deepEqual(
+    asked.splice(0).map(({ grant }) => [grant.chats, grant.old]),
+    [[[CHAT], CLAIM]],
+  );
+
+  const { older, olderGap, closed } = await chat.history();
+  assert.deepEqual(
+    [older, olderGap, closed],
+    [undefined, { before: 2, dateMs: date_ms }, [{ id: 2, dateMs: date_ms }]],
+  );
+  assert.equal((await me.inbox({ previews: true })).length, 30);
+  const found = await me.search("x");
+  assert.deepEqual([found.complete, found.older.length], [false, 30]);
+  await assert.rejects(chat.message(1), REFUSED);
+  await assert.rejects(message.files[0]!.blob(), REFUSED);
+  await assert.rejects(message.edit({ text: "y" }), REFUSED);
+  await assert.rejects(message.delete({ keepFiles: true }), REFUSED);
+  await assert.rejects(chat.retryDeletions(), REFUSED);
+  await assert.rejects(chat.history({ old: { fromMs: NaN, toMs: 1 } }), { kind: "invalid" });
+  assert.deepEqual(
+    asked.filter(({ grant, body }) => grant.old || body.statement || body.former),
+    [],
+  );
+});
+
+test("a search opens dates only in the chats that come with them", async () => {
+  const { me, asked } = await sessionAt(liar);
+  const chats = [CHATS[0]!.chat];
+  await me.search("x", { old: { ...MARCH, chats } });
+  assert.deepEqual(
+    asked.flatMap(({ grant }) => (grant.old ? [[grant.act[0], grant.chats, grant.old]] : [])),
+    [
+      ["search", chats, CLAIM],
+      ["read", chats, CLAIM],
+    ],
+  );
+});
+
+test("changes report a gap, and go on after it", async (t) => {
+  const all = [
+    OPENED,
+    { event: "chat", row: row() },
+    { event: "synced" },
+    { event: "chat", row: row({ last: 9 }) },
+  ];
+  const text = all.map((event) => `data: ${JSON.stringify(event)}\n\n`).join("");
+  const { me, asked } = await sessionAt(({ path, query }) => {
+    if (path === "/v1/sync")
+      return new Response(new ReadableStream({ start: (out) => out.enqueue(Buffer.from(text)) }));
+    if (query.get("from") === "9") return { messages: [stored({ id: 9 })] };
+    return { messages: [], beyond: { id: 2, date_ms }, next_open: 9 };
+  });
+  t.after(() => me.close());
+  const gaps = [];
+  for await (const change of me.changes()) {
+    if (change.type === "gap") gaps.push(change.dateMs);
+    if (change.type === "message") break;
+  }
+  assert.deepEqual(gaps, [date_ms]);
+  assert.ok(asked.every(({ grant }) => !grant.old));
+});
+
+test("a deletion signs the caller's dates, and outlasts a burst of other rounds", async () => {
+  let round = 1;
+  const { me, asked } = await sessionAt(({ path }) => {
+    if (path.endsWith("/plan")) return { ...PLAN, epochs: [[0, round]], old: { from: 0, to: 1 } };
+    if (!path.endsWith("/deletions")) return stored();
+    return round++ < 7 ? problem(409, "statement_epochs") : REPORT;
+  });
+  await (await me.chat(CHAT).message(1))!.delete({ old: MARCH });
+  const { epochs, old } = statementsOf(asked).at(-1);
+  assert.deepEqual([epochs, old], [[[0, 7]], CLAIM]);
+});
+
+test("a hiding is `own`, names no epoch and stays hidden, whatever the home plans", async () => {
+  const plans = [{ messages: [4], next: { what: "chat" } }, { next: {} }, { objects: [FILE] }];
+  const { me, asked } = await sessionAt(({ path }) => {
+    if (path.endsWith("/plan")) return { ...PLAN, is_admin: true, ...plans.shift() };
+    return path.endsWith("/deletions") ? REPORT : stored({ account: ACCOUNT });
+  });
+  await me.chat(CHAT).hideOwn();
+  const message = (await me.chat(CHAT).message(1))!;
+  assert.equal((await message.delete({ hideOnly: true, wait: "purged" })).level, "hidden");
+  assert.deepEqual(
+    statementsOf(asked).map(({ what, messages, objects, epochs }) => [
+      what,
+      messages,
+      objects,
+      epochs,
+    ]),
+    [
+      ["own", [4], [], []],
+      ["own", [], [FILE], []],
+      ["own", [1], [], []],
+    ],
+  );
+});
