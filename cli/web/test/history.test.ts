@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import type { HistoryOptions, Message } from "@quorate/sdk";
+import { monthOf, opens, type Dates, type HistoryOptions, type Message } from "@quorate/sdk";
 import { History, MAX_MESSAGES, PER_FRAME } from "../src/state/history.ts";
 
 const message = (id: number, revision = 0) => ({ id, revision }) as Message;
@@ -36,6 +36,7 @@ async function open(chat: { last: number }) {
       const [first, last] = [Math.max(1, start), Math.min(chat.last, start + limit - 1)];
       return {
         messages: Array.from({ length: last - first + 1 }, (_, index) => message(first + index)),
+        closed: [],
         older: first > 1 ? first : undefined,
         newer: last < chat.last ? last : undefined,
       };
@@ -123,4 +124,86 @@ test("messages without an event are read, also behind a later one", async () => 
   history.catchUp(5);
   await settle();
   assert.deepEqual(ids(), [1, 2, 3, 4, 5]);
+});
+
+const DAY_MS = 24 * 3_600_000;
+
+/** Opens a chat whose message `n` has a key of `ages[n - 1]` days. A lying home sends no message. */
+async function openAged(ages: number[], lies = false) {
+  const nowMs = Date.now();
+  const dateOf = (id: number) => nowMs - ages[id - 1]! * DAY_MS;
+  const signed: Dates[] = [];
+  const history = new History({
+    id: "chat",
+    message: async () => undefined,
+    async history({ before, after, around, old }: HistoryOptions) {
+      if (old) signed.push(old);
+      const isOpen = (id: number) => ages[id - 1]! < 30 || (!!old && opens(old, dateOf(id)));
+      const [up, down] = [after === undefined, (after ?? around) !== undefined];
+      let first = before ?? around ?? (after ?? ages.length) + 1;
+      let end = first;
+      while (up && isOpen(first - 1)) first--;
+      while (down && isOpen(end)) end++;
+      const nextOpen = ages.findIndex((_, at) => at >= end && isOpen(at + 1)) + 1 || undefined;
+      return {
+        messages: Array.from({ length: lies ? 0 : end - first }, (_, n) => message(first + n)),
+        closed: [],
+        older: undefined,
+        newer: undefined,
+        olderGap: up && first > 1 ? { before: first, dateMs: dateOf(first - 1) } : undefined,
+        newerGap:
+          down && end <= ages.length
+            ? { after: end - 1, dateMs: dateOf(end), nextOpen }
+            : undefined,
+      };
+    },
+  });
+  /** Acts, lets the screen fill, and returns its ids. */
+  async function idsAfter(act: () => void) {
+    act();
+    for (let frames = 0; frames < 5; frames++) {
+      await settle();
+      history.move({ ...TOP, below: 0 });
+      history.catchUp(ages.length);
+    }
+    return history.page.value!.messages.map(({ id }) => id);
+  }
+  return { history, signed, dateOf, idsAfter };
+}
+
+test("each step opens one month, and a longer gap needs a click", async () => {
+  const { history, signed, dateOf, idsAfter } = await openAged([400, 80, 50, 1]);
+  assert.deepEqual(await idsAfter(() => history.show({ id: 1, align: "start" })), [4]);
+  assert.deepEqual(await idsAfter(() => history.apply({ type: "reset", chat: "chat" })), [4]);
+  assert.equal(signed.length, 0);
+  for (const ids of [
+    [3, 4],
+    [2, 3, 4],
+    [2, 3, 4],
+  ])
+    assert.deepEqual(await idsAfter(() => history.step()), ids);
+  assert.deepEqual(await idsAfter(() => history.open(monthOf(dateOf(1)))), [1, 2, 3, 4]);
+  assert.deepEqual(signed.pop(), monthOf(dateOf(1)));
+  assert.deepEqual(
+    signed.map(({ fromMs, toMs }) => Math.round((toMs - fromMs) / DAY_MS)),
+    [60, 90],
+  );
+  assert.deepEqual(history.dates.monthOf(dateOf(1)), monthOf(dateOf(1)));
+  assert.equal(history.dates.monthOf(Date.now() - 200 * DAY_MS), undefined);
+});
+
+test("an empty page ends the scrolling", async () => {
+  const { history, signed, idsAfter } = await openAged([110, 80, 50], true);
+  await idsAfter(() => history.show({}));
+  for (let steps = 0; steps < 3; steps++) await idsAfter(() => history.step());
+  assert.equal(signed.length, 1);
+});
+
+test("a link to an old message opens nothing, and its month leads on to the present", async () => {
+  const { history, signed, dateOf, idsAfter } = await openAged([800, 400, 1]);
+  assert.deepEqual(
+    [await idsAfter(() => history.show({ id: 2, align: "center" })), signed],
+    [[], []],
+  );
+  assert.deepEqual(await idsAfter(() => history.open(monthOf(dateOf(2)))), [2, 3]);
 });

@@ -57,7 +57,7 @@ writeFileSync(
 );
 await deployment.quorate("login", "--name", "importer");
 await deployment.quorate("import", "telegram", file);
-await deployment.quorate("chat", "add", "History", session.account, "--from-epoch", "0");
+await deployment.quorate("chat", "add", "History", session.account, "--history");
 for (const chat of await session.chats()) if (chat.request) await session.chat(chat.id).markRead();
 session.close();
 

@@ -129,10 +129,10 @@ export class Deployment {
   }
 
   /** Starts a node that is not running, and waits until it is ready. */
-  async startNode(cluster: string, id = 1): Promise<void> {
+  async startNode(cluster: string, id = 1, env: Record<string, string> = {}): Promise<void> {
     const node = this.#nodes(cluster)[id - 1]!;
     const command = [program("quorate-node"), "--config", join(this.dir, node.config)];
-    const process = new Process(command, join(this.dir, `${cluster}-${id}.log`));
+    const process = new Process(command, join(this.dir, `${cluster}-${id}.log`), env);
     this.#processes.set(`${cluster}-${id}`, process);
     await process.ready(`http://${node.health}/readyz?scope=node`);
   }

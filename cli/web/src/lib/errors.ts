@@ -4,6 +4,10 @@ import { homes, regionOf } from "./regions.ts";
 export const isKind = (error: unknown, ...kinds: ErrorKind[]): error is QuorateError =>
   error instanceof QuorateError && kinds.includes(error.kind);
 
+/** Returns the date of the old key that a failed call needs, by the home's word. */
+export const neededMs = (error: unknown): number | undefined =>
+  isKind(error, "forbidden") ? error.dateMs : undefined;
+
 export const isAbort = (error: unknown): boolean =>
   error instanceof Error && error.name === "AbortError";
 

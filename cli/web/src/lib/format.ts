@@ -11,6 +11,7 @@ const format = (options: Intl.DateTimeFormatOptions) => {
 export const time = format({ timeStyle: "short" });
 export const date = format({ dateStyle: "medium" });
 export const dateTime = format({ dateStyle: "medium", timeStyle: "short" });
+export const month = format({ month: "long", year: "numeric" });
 const weekday = format({ weekday: "short" });
 const longDate = format({ dateStyle: "full" });
 

@@ -1,5 +1,5 @@
 import { signal } from "@preact/signals";
-import type { Deletion, Message } from "@quorate/sdk";
+import type { DeleteOptions, Deletion, Message } from "@quorate/sdk";
 import { sleep } from "../lib/errors.ts";
 import { apply } from "./changes.ts";
 
@@ -15,21 +15,22 @@ export function updateDeletion(deletion: Deletion): void {
 }
 
 /** Returns once the message is hidden. The custodians' signatures arrive in `deletions` afterwards. */
-export function deleteMessage(message: Message, forMe: boolean): Promise<void> {
+export function deleteMessage(message: Message, options: DeleteOptions): Promise<void> {
+  const destroys = !options.forMe && !options.hideOnly;
   return new Promise((resolve, reject) => {
     let hidden = false;
     function onProgress(deletion: Deletion) {
-      if (!forMe) updateDeletion(deletion);
+      if (destroys) updateDeletion(deletion);
       if (!hidden)
         apply({ type: "deleted", chat: message.chat, ranges: [[message.id, message.id]] });
       hidden = true;
       resolve();
     }
     message
-      .delete({ forMe, wait: forMe ? "hidden" : "unreadable", onProgress })
+      .delete({ ...options, wait: destroys ? "unreadable" : "hidden", onProgress })
       .then((deletion) => {
         onProgress(deletion);
-        if (!forMe) void collectSignatures(deletion);
+        if (destroys) void collectSignatures(deletion);
       }, reject);
   });
 }

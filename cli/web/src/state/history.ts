@@ -1,7 +1,8 @@
 import { batch, signal } from "@preact/signals";
-import type { Change, Chat, HistoryOptions, HistoryPage, Message } from "@quorate/sdk";
+import type { Change, Chat, Dates, HistoryOptions, HistoryPage, Message } from "@quorate/sdk";
 import { retryDelayMs } from "../lib/errors.ts";
 import type { Position, Target } from "../ui/Scroller.tsx";
+import { OpenDates } from "./dates.ts";
 
 const PAGE = 60;
 /** The most messages that scrolling adds in one frame. Drawing a whole page takes several frames' time. */
@@ -11,6 +12,12 @@ export const MAX_MESSAGES = 240;
 /** The next page is read when fewer screens than this are left. */
 const AHEAD_SCREENS = 2;
 const MAX_DELETED_RANGES = 4_096;
+
+/** Returns the last id of a run that does not reach the chat's end. */
+export const endOf = (page: HistoryPage) => page.newer ?? page.newerGap?.after;
+const startOf = (page: HistoryPage) => page.older ?? page.olderGap?.before ?? 1;
+const isInRun = (page: HistoryPage, id: number) =>
+  startOf(page) <= id && id <= (endOf(page) ?? Infinity);
 
 /** A run of consecutive messages of one chat, which moves as the reader scrolls. */
 export class History {
@@ -22,6 +29,7 @@ export class History {
   readonly atEnd = signal(true);
   /** Grows when messages outside the run may have changed, so that quotes are read again. */
   readonly edits = signal(0);
+  readonly dates = new OpenDates();
 
   readonly chat: Pick<Chat, "id" | "history" | "message">;
   private reading: AbortController | undefined;
@@ -33,6 +41,10 @@ export class History {
   private completeTo = 0;
   /** The latest deletions. The answer to a write and its event can arrive on either side of one. */
   private deleted: [number, number][] = [];
+  /** The open range that reads use. */
+  private old: Dates | undefined;
+  /** A step that brings no message ends the scrolling, until the user chooses dates. */
+  private mayStep = true;
 
   constructor(chat: History["chat"]) {
     this.chat = chat;
@@ -44,12 +56,32 @@ export class History {
     clearTimeout(this.retryTimer);
   }
 
+  /** Opens dates that the user has seen and chosen, and reads on. */
+  open(dates: Dates): void {
+    this.dates.add(dates);
+    this.old = this.dates.rangeOf(dates.fromMs);
+    if (this.position) this.move(this.position);
+  }
+
+  /** Answers a gesture past the top with one more month. Returns whether it has opened one. */
+  step(): boolean {
+    const dateMs = this.page.peek()?.olderGap?.dateMs;
+    if (dateMs === undefined || !this.mayStep || this.dates.rangeOf(dateMs)) return false;
+    this.dates.stepTo(dateMs);
+    if (!this.dates.rangeOf(dateMs)) return false;
+    this.mayStep = false;
+    if (this.position) this.move(this.position);
+    return true;
+  }
+
   /** Scrolls to a message or to the end, and reads the page around it if needed. */
-  show(target: Target): void {
+  show(target: Target, isSecond = false): void {
     const page = this.page.peek();
     const { id } = target;
     const loaded =
-      id === undefined ? page && page.newer === undefined : page?.messages.some((m) => m.id === id);
+      id === undefined
+        ? page && endOf(page) === undefined
+        : page?.messages.some((m) => m.id === id);
     if (loaded) {
       this.close();
       batch(() => {
@@ -59,9 +91,17 @@ export class History {
       return;
     }
     void this.read(id === undefined ? {} : { around: id }, (read) => {
-      this.page.value = read;
       // The message may have been deleted. Then the next one is shown.
       const next = id === undefined ? undefined : read.messages.find((message) => message.id >= id);
+      const gap = next ? undefined : read.newerGap;
+      if (gap && id !== undefined && !isSecond) {
+        this.old = this.dates.rangeOf(gap.dateMs);
+        if (this.old) return this.show(target, true);
+        // The first unread message is too old, so the first one that is open takes its place.
+        if (target.align === "start")
+          return this.show(gap.nextOpen ? { ...target, id: gap.nextOpen } : {}, true);
+      }
+      this.page.value = read;
       this.target.value = next ? ({ ...target, id: next.id } as Target) : {};
     });
   }
@@ -74,16 +114,26 @@ export class History {
     if (!page || this.reading || this.error.peek()) return;
     const { above, below } = position;
     const full = page.messages.length + PAGE > MAX_MESSAGES;
-    if (page.older !== undefined && above < AHEAD_SCREENS && (!full || above < below / 2)) {
+    const olderDates = this.dates.rangeOf(page.olderGap?.dateMs);
+    const newerDates = this.dates.rangeOf(page.newerGap?.dateMs);
+    const before = olderDates ? page.olderGap!.before : page.older;
+    const after = newerDates ? page.newerGap!.after : page.newer;
+    if (before !== undefined && above < AHEAD_SCREENS && (!full || above < below / 2)) {
+      this.old = olderDates ?? this.old;
       void this.read(
-        { before: page.older },
-        ({ messages, older }) => this.merge(messages, { older }, "oldest"),
+        { before },
+        ({ messages, closed, older, olderGap }) => {
+          this.mayStep = messages.length > 0;
+          this.merge(messages, { closed, older, olderGap }, "oldest");
+        },
         splitUpwards,
       );
-    } else if (page.newer !== undefined && below < AHEAD_SCREENS && (!full || below < above / 2)) {
+    } else if (after !== undefined && below < AHEAD_SCREENS && (!full || below < above / 2)) {
+      this.old = newerDates ?? this.old;
       void this.read(
-        { after: page.newer },
-        ({ messages, newer }) => this.merge(messages, { newer }, "newest"),
+        { after },
+        ({ messages, closed, newer, newerGap }) =>
+          this.merge(messages, { closed, newer, newerGap }, "newest"),
         splitDownwards,
       );
     }
@@ -93,12 +143,17 @@ export class History {
   catchUp(last: number): void {
     if (this.reading || this.error.peek()) return;
     const page = this.page.peek();
-    if (!page || page.newer !== undefined || this.completeTo >= last) return;
-    void this.read({ after: this.completeTo }, ({ messages, newer }) => {
-      const earlier = this.page.peek()!.messages.filter(({ id }) => id <= (newer ?? Infinity));
+    if (!page || endOf(page) !== undefined || this.completeTo >= last) return;
+    void this.read({ after: this.completeTo }, ({ messages, closed, newer, newerGap }) => {
+      const end = newer ?? newerGap?.after;
+      const earlier = this.page.peek()!.messages.filter(({ id }) => id <= (end ?? Infinity));
       this.page.value = { ...this.page.peek()!, messages: earlier };
-      this.merge(messages, { newer }, this.position?.atEnd === false ? "oldest" : "newest");
-      this.completeTo = Math.max(this.completeTo, newer ?? last);
+      this.merge(
+        messages,
+        { closed, newer, newerGap },
+        this.position?.atEnd === false ? "oldest" : "newest",
+      );
+      this.completeTo = Math.max(this.completeTo, end ?? last);
     });
   }
 
@@ -122,8 +177,8 @@ export class History {
       const { message } = change;
       if (message.revision > 0) this.edits.value++;
       if (message.id === this.completeTo + 1) this.completeTo++;
-      const inRun = message.id >= (page.older ?? 1) && message.id <= (page.newer ?? Infinity);
-      if (inRun) this.merge([message], {}, this.position?.atEnd === false ? "oldest" : "newest");
+      if (isInRun(page, message.id))
+        this.merge([message], {}, this.position?.atEnd === false ? "oldest" : "newest");
     }
   }
 
@@ -134,16 +189,22 @@ export class History {
     for (const message of added) {
       if (message.revision > (byId.get(message.id)?.revision ?? -1)) byId.set(message.id, message);
     }
-    page.messages = [...byId.values()]
-      .filter(({ id }) => !this.deleted.some(([first, last]) => first <= id && id <= last))
-      .sort((a, b) => a.id - b.id);
+    const exists = ({ id }: { id: number }) =>
+      !this.deleted.some(([first, last]) => first <= id && id <= last);
+    page.messages = [...byId.values()].filter(exists).sort((a, b) => a.id - b.id);
     if (page.messages.length > MAX_MESSAGES && keep === "oldest") {
       page.messages = page.messages.slice(0, MAX_MESSAGES);
-      page.newer = page.messages.at(-1)!.id;
+      [page.newer, page.newerGap] = [page.messages.at(-1)!.id, undefined];
     } else if (page.messages.length > MAX_MESSAGES) {
       page.messages = page.messages.slice(-MAX_MESSAGES);
-      page.older = page.messages[0]!.id;
+      [page.older, page.olderGap] = [page.messages[0]!.id, undefined];
     }
+    const closed = new Map(
+      [...this.page.peek()!.closed, ...page.closed].map((each) => [each.id, each]),
+    );
+    page.closed = [...closed.values()]
+      .filter((each) => exists(each) && isInRun(page, each.id) && !byId.has(each.id))
+      .sort((a, b) => a.id - b.id);
     this.page.value = page;
   }
 
@@ -158,7 +219,9 @@ export class History {
     const { signal } = reading;
     this.meanwhile = [];
     try {
-      const parts = split(await this.chat.history({ ...options, limit: PAGE, signal }));
+      const parts = split(
+        await this.chat.history({ ...options, limit: PAGE, old: this.old, signal }),
+      );
       for (const part of parts) {
         if (part !== parts[0]) await new Promise(requestAnimationFrame);
         if (signal.aborted) return;
@@ -166,9 +229,10 @@ export class History {
         batch(() => {
           this.error.value = undefined;
           if (options.before === undefined)
-            this.completeTo = part.messages.at(-1)?.id ?? options.after ?? 0;
+            this.completeTo = part.messages.at(-1)?.id ?? options.after ?? startOf(part) - 1;
+          const { meanwhile } = this;
           use(part);
-          for (const change of this.meanwhile) this.apply(change);
+          for (const change of meanwhile) this.apply(change);
           if (part !== parts.at(-1)) this.reading = reading;
         });
       }
@@ -191,7 +255,10 @@ function splitUpwards(page: HistoryPage): HistoryPage[] {
   if (page.messages.length <= PER_FRAME) return [page];
   const messages = page.messages.slice(-PER_FRAME);
   const rest = { ...page, messages: page.messages.slice(0, -PER_FRAME) };
-  return [{ ...page, messages, older: messages[0]!.id }, ...splitUpwards(rest)];
+  return [
+    { ...page, messages, older: messages[0]!.id, olderGap: undefined },
+    ...splitUpwards(rest),
+  ];
 }
 
 /** Like `splitUpwards`, towards newer messages. */
@@ -199,5 +266,8 @@ function splitDownwards(page: HistoryPage): HistoryPage[] {
   if (page.messages.length <= PER_FRAME) return [page];
   const messages = page.messages.slice(0, PER_FRAME);
   const rest = { ...page, messages: page.messages.slice(PER_FRAME) };
-  return [{ ...page, messages, newer: messages.at(-1)!.id }, ...splitDownwards(rest)];
+  return [
+    { ...page, messages, newer: messages.at(-1)!.id, newerGap: undefined },
+    ...splitDownwards(rest),
+  ];
 }

@@ -1,9 +1,13 @@
 // Everything is in the URL's fragment, which browsers never send to a server.
 
 import { signal } from "@preact/signals";
+import type { Dates } from "@quorate/sdk";
 
 /** The open chat, and the message to jump to. */
 export const route = signal<{ chat?: string; message?: number }>({});
+
+/** The dates under which the clicked hit was found. No address has dates: anybody can send a link. */
+export const hitDates = signal<(Dates & { chat: string }) | undefined>(undefined);
 
 /** A link that the user has opened, and that waits for their consent. */
 export const openedLink = signal<{ kind: "join" | "pair"; secret: string } | undefined>(undefined);

@@ -17,10 +17,14 @@ interface Props {
   live: boolean;
   target: Target | undefined;
   onMove: (position: Position) => void;
+  /** The user scrolls past the top. After it returns true, it is called again only for another gesture. */
+  onPastTop: () => boolean;
   children: ComponentChildren;
 }
 
 const END_SLACK_PX = 32;
+/** Events with a shorter pause belong to one gesture. */
+const GESTURE_PAUSE_MS = 300;
 
 /** Finds the first row from which on `holds` is true. Measuring all rows in each frame is slow. */
 function bisect(rows: HTMLElement[], holds: (row: HTMLElement) => boolean): number {
@@ -52,10 +56,22 @@ export class Scroller extends Component<Props> {
   private anchoredAtFirst = false;
   private following = false;
   private reached: Target | undefined;
+  private gesture = { lastMs: 0, isUsed: false };
+  private touchedAtPx = 0;
 
   override componentDidMount() {
     this.observer.observe(this.view.current!);
     this.observer.observe(this.view.current!.firstElementChild!);
+    // Other listeners than passive ones would make scrolling wait for the page.
+    const [view, passive] = [this.view.current!, { passive: true }];
+    const touchPx = (event: TouchEvent) => event.touches[0]!.clientY;
+    view.addEventListener("wheel", (event) => event.deltaY < 0 && this.onUpwards(event), passive);
+    view.addEventListener("touchstart", (event) => (this.touchedAtPx = touchPx(event)), passive);
+    view.addEventListener(
+      "touchmove",
+      (event) => touchPx(event) > this.touchedAtPx && this.onUpwards(event),
+      passive,
+    );
     this.restore();
   }
 
@@ -130,6 +146,15 @@ export class Scroller extends Component<Props> {
     if (this.view.current!.scrollTop !== this.anchoredAtPx) this.report();
   };
 
+  /** A `scroll` event is no gesture, because the layout of a home's rows causes it, too. */
+  private onUpwards({ isTrusted, timeStamp }: Event) {
+    if (!isTrusted) return;
+    const { scrollTop, clientHeight } = this.view.current!;
+    const wasUsed = this.gesture.isUsed && timeStamp - this.gesture.lastMs < GESTURE_PAUSE_MS;
+    const isUsed = wasUsed || (scrollTop < clientHeight / 2 && this.props.onPastTop());
+    this.gesture = { lastMs: timeStamp, isUsed };
+  }
+
   override render() {
     return (
       <div
@@ -139,6 +164,7 @@ export class Scroller extends Component<Props> {
         aria-label="Messages"
         tabIndex={0}
         onScroll={this.onScroll}
+        onKeyDown={(event) => event.key === "PageUp" && this.onUpwards(event)}
       >
         <div class="scroller-content">{this.props.children}</div>
       </div>

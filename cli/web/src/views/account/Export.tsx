@@ -54,7 +54,10 @@ export function Export() {
   return (
     <section>
       <h3>Your data</h3>
-      <p class="muted">Get all your chats and their files as one archive. It is not encrypted.</p>
+      <p class="muted">
+        Get all your chats and their files as one archive. It is not encrypted. An export opens
+        their whole history to the server.
+      </p>
       {estimate && (
         <div class="field">
           <label for="previous-export">Continue an earlier archive (optional)</label>

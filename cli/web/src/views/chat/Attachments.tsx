@@ -4,13 +4,32 @@ import { explain, isAbort } from "../../lib/errors.ts";
 import { counted, MAX_PHOTO_BYTES, pictureUrl, saveStream } from "../../lib/files.ts";
 import { size } from "../../lib/format.ts";
 import { fileName } from "../../lib/text.ts";
+import type { History } from "../../state/history.ts";
 import { Dialog } from "../../ui/Dialog.tsx";
 import { Icon } from "../../ui/Icon.tsx";
 import { toast } from "../../ui/Toasts.tsx";
+import { useOldKey } from "./OldDates.tsx";
 
 const MAX_SHOWN = 4;
 
-export function Attachments({ message, sender }: { message: Message; sender: string }) {
+type FileProps = { file: Attachment } & Omit<ReturnType<typeof useOldKey>, "offer">;
+
+export function Attachments({
+  message,
+  sender,
+  history,
+}: {
+  message: Message;
+  sender: string;
+  history: History;
+}) {
+  const { offer, ...access } = useOldKey(history, message.keyMs);
+  if (offer)
+    return (
+      <p>
+        <i>This file is older.</i> {offer}
+      </p>
+    );
   const { width, height } = message.content;
   // The box has its size before the picture arrives, so that nothing moves. The sender may have lied about it.
   const claimed = typeof width === "number" && typeof height === "number" ? width / height : NaN;
@@ -21,9 +40,15 @@ export function Attachments({ message, sender }: { message: Message; sender: str
         .slice(0, MAX_SHOWN)
         .map((file) =>
           file.photo && (file.size ?? 0) <= MAX_PHOTO_BYTES ? (
-            <Photo key={file.id} file={file} ratio={ratio} label={`Photo from ${sender}`} />
+            <Photo
+              key={file.id}
+              file={file}
+              {...access}
+              ratio={ratio}
+              label={`Photo from ${sender}`}
+            />
           ) : (
-            <Download key={file.id} file={file} />
+            <Download key={file.id} file={file} {...access} />
           ),
         )}
     </>
@@ -31,7 +56,8 @@ export function Attachments({ message, sender }: { message: Message; sender: str
 }
 
 /** Holds the picture's bytes only while it is near the screen. What is no raster image is offered as a download. */
-function Photo({ file, ratio, label }: { file: Attachment; ratio: number; label: string }) {
+function Photo({ ratio, label, ...props }: FileProps & { ratio: number; label: string }) {
+  const { file, old, onError } = props;
   const box = useRef<HTMLButtonElement>(null);
   const [near, setNear] = useState(false);
   const [url, setUrl] = useState<string>();
@@ -55,8 +81,8 @@ function Photo({ file, ratio, label }: { file: Attachment; ratio: number; label:
     if (!wanted) return;
     const stop = new AbortController();
     const loading = file
-      .blob({ maxBytes: MAX_PHOTO_BYTES, signal: stop.signal })
-      .then(pictureUrl)
+      .blob({ maxBytes: MAX_PHOTO_BYTES, old, signal: stop.signal })
+      .then(pictureUrl, onError)
       .catch(() => undefined);
     void loading.then((made) => stop.signal.aborted || (made ? setUrl(made) : setFailed(true)));
     return () => {
@@ -66,7 +92,7 @@ function Photo({ file, ratio, label }: { file: Attachment; ratio: number; label:
     };
   }, [wanted]);
 
-  if (failed) return <Download file={file} />;
+  if (failed) return <Download {...props} />;
   return (
     <>
       <button
@@ -81,14 +107,14 @@ function Photo({ file, ratio, label }: { file: Attachment; ratio: number; label:
       {enlarged && (
         <Dialog title={label} class="viewer" onClose={() => setEnlarged(false)}>
           {url && <img src={url} alt={fileName(file.name)} />}
-          <Download file={file} />
+          <Download {...props} />
         </Dialog>
       )}
     </>
   );
 }
 
-function Download({ file }: { file: Attachment }) {
+function Download({ file, old, onError }: FileProps) {
   const name = fileName(file.name);
   const [running, setRunning] = useState<{ stop: AbortController; bytes: number }>();
 
@@ -96,13 +122,15 @@ function Download({ file }: { file: Attachment }) {
     const stop = new AbortController();
     setRunning({ stop, bytes: 0 });
     try {
-      await saveStream(name, file.size ?? Infinity, async () =>
-        counted(file.stream({ signal: stop.signal }), (bytes) => {
+      await saveStream(name, file.size ?? Infinity, async () => {
+        // A browser replaces the error of a stream that it saves, so an empty read checks the dates.
+        await file.stream({ old, offset: Number.MAX_SAFE_INTEGER }).getReader().read();
+        return counted(file.stream({ old, signal: stop.signal }), (bytes) => {
           if (bytes > (file.size ?? Infinity))
             throw new Error("the file is larger than its sender said");
           setRunning({ stop, bytes });
-        }),
-      );
+        });
+      }).catch(onError);
     } catch (error) {
       if (!isAbort(error) && !stop.signal.aborted) toast(`The download failed. ${explain(error)}`);
     }

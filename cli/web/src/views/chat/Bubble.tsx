@@ -1,4 +1,4 @@
-import { shortId, type Message } from "@quorate/sdk";
+import { shortId, type DeleteOptions, type Message } from "@quorate/sdk";
 import { useMemo, useState } from "preact/hooks";
 import { explain } from "../../lib/errors.ts";
 import { dateTime, day, time } from "../../lib/format.ts";
@@ -10,11 +10,12 @@ import { nameOf, personOf } from "../../state/people.ts";
 import { Avatar, colour } from "../../ui/Avatar.tsx";
 import { Dialog, openDialog } from "../../ui/Dialog.tsx";
 import { ActionButton, copy } from "../../ui/forms.tsx";
-import { useLoad } from "../../ui/hooks.tsx";
+import { Problem, useLoad } from "../../ui/hooks.tsx";
 import { Icon } from "../../ui/Icon.tsx";
 import { openMenu } from "../../ui/Menu.tsx";
 import { Attachments } from "./Attachments.tsx";
 import type { Reference } from "./Composer.tsx";
+import { ShowMonth, useOldKey, withDates } from "./OldDates.tsx";
 
 /** Longer texts are folded, so that one message cannot fill the screen or stall the page. */
 const FOLDED = /^(?:[^\n]{0,200}\n?){0,30}/u;
@@ -57,7 +58,12 @@ function Stored({
       { label: "Reply", icon: "reply", run: () => refer({ kind: "reply", message }) },
       mine && { label: "Edit", icon: "edit", run: () => refer({ kind: "edit", message }) },
       !!text && { label: "Copy text", icon: "copy", run: () => copy(text) },
-      { label: "Delete", icon: "trash", danger: true, run: () => askToDelete(message, mayDelete) },
+      {
+        label: "Delete",
+        icon: "trash",
+        danger: true,
+        run: () => askToDelete(message, history, mayDelete),
+      },
     ]);
   return (
     <>
@@ -80,7 +86,7 @@ function Stored({
             </small>
           )}
           {message.replyTo !== undefined && <Quote id={message.replyTo} history={history} />}
-          <Attachments message={message} sender={sender} />
+          <Attachments message={message} sender={sender} history={history} />
           {text ? (
             <Text text={text} />
           ) : (
@@ -157,15 +163,54 @@ function Text({ text }: { text: string }) {
   );
 }
 
+/** Stands for a message that was edited outside the dates of its page. */
+export function ClosedBubble({
+  id,
+  dateMs,
+  history,
+}: {
+  id: number;
+  dateMs: number;
+  history: History;
+}) {
+  const old = history.dates.rangeOf(dateMs);
+  const { error } = useLoad(
+    async (signal) => {
+      const message = old && (await history.chat.message(id, { old, signal }));
+      if (message) history.apply({ type: "message", chat: message.chat, message });
+    },
+    [old],
+  );
+  return (
+    <article data-id={id} class="message starts">
+      <div class="bubble">
+        <i>This message was edited later.</i> <ShowMonth dateMs={dateMs} history={history} />
+        <Problem error={error} />
+      </div>
+    </article>
+  );
+}
+
 function Quote({ id, history }: { id: number; history: History }) {
   const near = history.page.peek()?.messages.find((message) => message.id === id);
   const edits = history.edits.value;
+  const { old, offer, onError } = useOldKey(history);
   const far = useLoad(
-    async (signal) => ({ edits, message: near ?? (await history.chat.message(id, { signal })) }),
-    [id, edits],
+    async (signal) => ({
+      edits,
+      message: near ?? (await history.chat.message(id, { old, signal }).catch(onError)),
+    }),
+    [id, edits, old],
   );
   const fresh = far.value?.edits === edits ? far.value : undefined;
   const quoted = near ?? fresh?.message;
+  if (!quoted && offer)
+    return (
+      <span class="quote">
+        <b>Reply</b>
+        {offer}
+      </span>
+    );
   return (
     <button class="quote" disabled={!quoted} onClick={() => history.show({ id, align: "center" })}>
       <b>
@@ -184,16 +229,22 @@ function Quote({ id, history }: { id: number; history: History }) {
   );
 }
 
-function askToDelete(message: Message, forEveryone: boolean): void {
+function askToDelete(message: Message, history: History, forEveryone: boolean): void {
   openDialog((close) => {
-    const remove = (forMe: boolean) => async () => {
-      await deleteMessage(message, forMe);
+    const run = async (options: DeleteOptions) => {
+      await deleteMessage(message, options);
       close();
       // The button that had the focus has gone with its message.
       setTimeout(() =>
         document.querySelector<HTMLElement>(".scroller")?.focus({ preventScroll: true }),
       );
     };
+    const remove = (forMe: boolean) => () =>
+      withDates(
+        history.dates.monthOf(message.keyMs),
+        (old) => run({ forMe, old }),
+        message.mine && !forMe ? () => run({ hideOnly: true }) : undefined,
+      );
     return (
       <Dialog title="Delete message" onClose={close}>
         <p>

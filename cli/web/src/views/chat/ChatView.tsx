@@ -9,7 +9,7 @@ import { History } from "../../state/history.ts";
 import { loadChats, useSummary } from "../../state/inbox.ts";
 import { outbox } from "../../state/outbox.ts";
 import { nameOf, personOf, reloadPeople } from "../../state/people.ts";
-import { openChat, route } from "../../state/route.ts";
+import { hitDates, openChat, route } from "../../state/route.ts";
 import { me } from "../../state/session.ts";
 import { Avatar } from "../../ui/Avatar.tsx";
 import { ActionButton } from "../../ui/forms.tsx";
@@ -62,6 +62,9 @@ export function ChatView({ chat }: { chat: ChatState }) {
 
   useLayoutEffect(() => {
     const hit = route.value.message;
+    const searched = hitDates.peek();
+    hitDates.value = undefined;
+    if (searched?.chat === id) history.open(searched);
     if (hit !== undefined) history.show({ id: hit, align: "center" });
     else
       history.show(firstUnread && !history.page.peek() ? { id: firstUnread, align: "start" } : {});
@@ -185,7 +188,7 @@ function Request({ chat }: { chat: ChatState }) {
         </ActionButton>
         <ActionButton action={() => leave(id)}>Decline</ActionButton>
         {partner && (
-          <button class="button danger" onClick={() => block(id, partner)}>
+          <button class="button danger" onClick={() => block(partner)}>
             Block
           </button>
         )}

@@ -9,6 +9,7 @@ import { send } from "../../state/outbox.ts";
 import { nameOf } from "../../state/people.ts";
 import { Problem, useAction } from "../../ui/hooks.tsx";
 import { Icon, IconButton } from "../../ui/Icon.tsx";
+import { withDates } from "./OldDates.tsx";
 
 /** The message that the user answers or edits. */
 export interface Reference {
@@ -55,11 +56,13 @@ export function Composer({ chat, history, reference, refer }: Props) {
     const final = input.current!.value.trim();
     if (editing) {
       if (!final && !editing.files.length) return;
-      void saving.run(async () => {
-        if (final !== editing.text)
-          apply({ type: "message", chat, message: await editing.edit({ text: final }) });
-        refer(undefined);
-      });
+      void saving.run(() =>
+        withDates(history.dates.monthOf(editing.keyMs), async (old) => {
+          if (final !== editing.text)
+            apply({ type: "message", chat, message: await editing.edit({ text: final }, { old }) });
+          refer(undefined);
+        }),
+      );
     } else if (final || files.length) {
       send(chat, final, reference?.message.id, files);
       input.current!.value = "";

@@ -29,19 +29,55 @@ export async function leave(chat: string): Promise<void> {
   setChat(chat, undefined);
 }
 
-export function block(chat: string, account: string): void {
-  const text = "You leave this chat, and they cannot write to you or add you to another.";
-  confirmAction(`Block ${isolate(nameOf(account))}?`, text, "Block and leave", async () => {
+export function block(account: string): void {
+  const text =
+    "They cannot write to you or add you to a chat. This chat stays, so that you can still delete what you sent.";
+  confirmAction(`Block ${isolate(nameOf(account))}?`, text, "Block", async () => {
     const { missingHomes } = await me().setBlocked(account, true);
-    // After leaving, the user could not repeat the block.
     if (missingHomes.length > 0) {
       const regions = regionsOf(missingHomes);
       throw new Error(
         `They are blocked, except in ${regions}, which did not answer. Repeat this later`,
       );
     }
-    await leave(chat);
+    toast("Blocked");
   });
+}
+
+function askToLeave({ id, partner }: ChatState): void {
+  async function deleteAndLeave() {
+    // The partner can cancel the clearing, which must not bring this account's messages back.
+    await me().chat(id).hideOwn();
+    await me().chat(id).clear();
+    await leave(id);
+  }
+  openDialog((close) => (
+    <Dialog title="Leave this chat?" onClose={close}>
+      <p>
+        You can no longer read it. Your messages stay for the others. If nobody is left, the chat is
+        deleted.
+      </p>
+      {partner && (
+        <p>
+          Or delete all messages and files for both of you first. For a day, the other person may be
+          able to bring back theirs, but not yours.
+        </p>
+      )}
+      <div class="buttons">
+        {partner && (
+          <ActionButton class="danger" action={() => deleteAndLeave().then(close)}>
+            Delete for both and leave
+          </ActionButton>
+        )}
+        <ActionButton class="danger" action={() => leave(id).then(close)}>
+          Leave
+        </ActionButton>
+        <button class="button" onClick={close}>
+          Cancel
+        </button>
+      </div>
+    </Dialog>
+  ));
 }
 
 export function openDetails(id: string): void {
@@ -57,13 +93,6 @@ function Details({ state, close }: { state: ChatState; close: () => void }) {
   const chat = me().chat(id);
   const { title } = useSummary(state);
   const manages = isAdmin(state) && (kind === "group" || kind === "channel");
-  const askToLeave = () =>
-    confirmAction(
-      "Leave this chat?",
-      "You can no longer read it. Your messages stay for the others. If nobody is left, the chat is deleted.",
-      "Leave",
-      () => leave(id),
-    );
   return (
     <Dialog title="Chat details" onClose={close}>
       <div class="row">
@@ -87,11 +116,11 @@ function Details({ state, close }: { state: ChatState; close: () => void }) {
       {kind !== "own" && (
         <section>
           <div class="buttons">
-            <button class="button danger" onClick={askToLeave}>
+            <button class="button danger" onClick={() => askToLeave(state)}>
               Leave chat
             </button>
             {partner && (
-              <button class="button danger" onClick={() => block(id, partner)}>
+              <button class="button danger" onClick={() => block(partner)}>
                 Block
               </button>
             )}

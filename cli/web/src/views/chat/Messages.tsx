@@ -1,14 +1,15 @@
 import type { ChatState, Message } from "@quorate/sdk";
 import { useEffect, useRef } from "preact/hooks";
 import { sameDay } from "../../lib/format.ts";
-import type { History } from "../../state/history.ts";
+import { endOf, type History } from "../../state/history.ts";
 import { outbox, type Outgoing } from "../../state/outbox.ts";
 import { me } from "../../state/session.ts";
 import { IconButton } from "../../ui/Icon.tsx";
 import { Scroller, type Position } from "../../ui/Scroller.tsx";
-import { Bubble, OutgoingBubble } from "./Bubble.tsx";
+import { Bubble, ClosedBubble, OutgoingBubble } from "./Bubble.tsx";
 import type { Reference } from "./Composer.tsx";
 import { isAdmin } from "./Details.tsx";
+import { ShowMonth } from "./OldDates.tsx";
 
 /** A sender's messages within this time appear as one block. */
 const BLOCK_MS = 5 * 60_000;
@@ -24,7 +25,7 @@ export function Messages({ chat, history, firstUnread, refer }: Props) {
   const page = history.page.value;
   const target = history.target.value;
   const markSeen = useReadMark(chat);
-  const live = !!page && page.newer === undefined;
+  const live = !!page && endOf(page) === undefined;
 
   // A message that was written while the chat was being opened has no event.
   useEffect(() => {
@@ -62,7 +63,14 @@ export function Messages({ chat, history, firstUnread, refer }: Props) {
     event.preventDefault();
   }
 
-  const { messages } = page;
+  const { messages, closed, olderGap, newerGap } = page;
+  const rows = [...messages, ...closed].sort((a, b) => a.id - b.id);
+  const offer = ({ dateMs }: { dateMs: number }) =>
+    history.dates.rangeOf(dateMs) ? (
+      "Loading messages…"
+    ) : (
+      <ShowMonth dateMs={dateMs} history={history} />
+    );
   const unsent = live
     ? outbox.value.filter((item) => item.chat === chat.id && !messages.some((m) => isEcho(m, item)))
     : [];
@@ -74,16 +82,21 @@ export function Messages({ chat, history, firstUnread, refer }: Props) {
     sameDay(a.sentMs, b.sentMs);
   return (
     <div class="messages" onKeyDown={onKeyDown}>
-      <Scroller live={live} target={target} onMove={onMove}>
+      <Scroller live={live} target={target} onMove={onMove} onPastTop={() => history.step()}>
         <p key="edge" class="edge">
-          {page.older !== undefined
-            ? "Loading earlier messages…"
-            : messages.length
-              ? ""
-              : !unsent.length && "No messages yet"}
+          {olderGap
+            ? (rows.length > 0 || !newerGap) && offer(olderGap)
+            : page.older !== undefined
+              ? "Loading earlier messages…"
+              : rows.length || newerGap
+                ? ""
+                : !unsent.length && "No messages yet"}
         </p>
-        {messages.map((message, index) => {
-          const before = messages[index - 1];
+        {rows.map((message, index) => {
+          if ("dateMs" in message)
+            return <ClosedBubble key={message.id} {...message} history={history} />;
+          const row = rows[index - 1];
+          const before = row && "dateMs" in row ? messages.findLast(({ id }) => id < row.id) : row;
           return (
             <Bubble
               key={message.id}
@@ -105,6 +118,7 @@ export function Messages({ chat, history, firstUnread, refer }: Props) {
             />
           );
         })}
+        {newerGap && <p class="edge">{offer(newerGap)}</p>}
         {unsent.map((item) => (
           <OutgoingBubble key={item.key} item={item} history={history} />
         ))}

@@ -1,11 +1,11 @@
-import type { ChatState, SearchHit } from "@quorate/sdk";
+import type { ChatState, SearchHit, SearchOptions } from "@quorate/sdk";
 import { useEffect, useState } from "preact/hooks";
-import { count, recent } from "../../lib/format.ts";
+import { count, month, recent } from "../../lib/format.ts";
 import { regionOf, regionsOf } from "../../lib/regions.ts";
 import { onChange } from "../../state/changes.ts";
 import { chats, useSummary } from "../../state/inbox.ts";
 import { nameOf } from "../../state/people.ts";
-import { chatHref, route } from "../../state/route.ts";
+import { chatHref, hitDates, route } from "../../state/route.ts";
 import { me } from "../../state/session.ts";
 import { Avatar } from "../../ui/Avatar.tsx";
 import { Problem, useLoad } from "../../ui/hooks.tsx";
@@ -18,11 +18,13 @@ export interface Query {
   limit?: number;
   includeHomes?: string[];
   timeoutMs?: number;
+  old?: SearchOptions["old"];
 }
 
 const FIRST_HITS = 50;
 const MAX_HITS = 800;
 const LONG_SEARCH_MS = 10 * 60_000;
+const YEAR_MS = 365 * 24 * 3_600_000;
 
 export function SearchResults({
   query,
@@ -31,7 +33,7 @@ export function SearchResults({
   query: Query;
   setQuery: (query: Query) => void;
 }) {
-  const { words, chat, limit = FIRST_HITS, includeHomes, timeoutMs } = query;
+  const { words, chat, limit = FIRST_HITS, includeHomes, timeoutMs, old } = query;
   const search = useLoad(
     async (signal) => ({
       query,
@@ -40,6 +42,7 @@ export function SearchResults({
         limit,
         includeHomes,
         timeoutMs,
+        old,
         signal,
       })),
     }),
@@ -68,6 +71,10 @@ export function SearchResults({
       ),
   );
 
+  // The device counts the years, and the first click fixes the chats.
+  const searched = old ?? { fromMs: Date.now(), toMs: Date.now(), chats: result?.older ?? [] };
+  const further = { ...searched, fromMs: searched.fromMs - YEAR_MS };
+
   const open = route.value.chat;
   return (
     <>
@@ -87,6 +94,16 @@ export function SearchResults({
             Find more
           </button>
         )}
+        {result &&
+          result.hits.length < limit &&
+          result.older.some((id) => further.chats.includes(id)) && (
+            <p>
+              <button class="link" onClick={() => setQuery({ ...query, old: further })}>
+                Search back to {month(further.fromMs)}
+              </button>{" "}
+              This opens that time of {count(further.chats.length, "chat")} to the server.
+            </p>
+          )}
         {!timeoutMs && result?.skipped.some(({ code }) => code === "home_slow") && (
           <button
             class="button quiet"
@@ -120,14 +137,22 @@ export function SearchResults({
           items={hits}
           keyOf={({ message }) => `${message.chat}/${message.id}`}
         >
-          {(hit) => <Hit hit={hit} chat={chats.value!.get(hit.message.chat)!} />}
+          {(hit) => <Hit hit={hit} old={old} chat={chats.value!.get(hit.message.chat)!} />}
         </VirtualList>
       )}
     </>
   );
 }
 
-function Hit({ hit: { message, excerpt }, chat }: { hit: SearchHit; chat: ChatState }) {
+function Hit({
+  hit: { message, excerpt },
+  chat,
+  old,
+}: {
+  hit: SearchHit;
+  chat: ChatState;
+  old: Query["old"];
+}) {
   const { title } = useSummary(chat);
   const current = route.value.chat === chat.id && route.value.message === message.id;
   return (
@@ -135,8 +160,11 @@ function Hit({ hit: { message, excerpt }, chat }: { hit: SearchHit; chat: ChatSt
       class="chat-row"
       href={chatHref(chat.id, message.id)}
       aria-current={current && "page"}
-      // The address stays the same, but the reader may have scrolled away.
-      onClick={() => current && (route.value = { ...route.value })}
+      onClick={() => {
+        if (old?.chats.includes(chat.id)) hitDates.value = { ...old, chat: chat.id };
+        // The address stays the same, but the reader may have scrolled away.
+        if (current) route.value = { ...route.value };
+      }}
     >
       <Avatar id={chat.partner ?? chat.id} name={title} />
       <b class="title">

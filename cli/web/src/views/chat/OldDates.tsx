@@ -1,0 +1,92 @@
+// Asks the user before old dates of a chat open to the home.
+
+import { monthOf, type Dates } from "@quorate/sdk";
+import { useEffect, useState } from "preact/hooks";
+import { neededMs } from "../../lib/errors.ts";
+import { month } from "../../lib/format.ts";
+import { spanning } from "../../state/dates.ts";
+import type { History } from "../../state/history.ts";
+import { Dialog, openDialog } from "../../ui/Dialog.tsx";
+import { ActionButton } from "../../ui/forms.tsx";
+
+/** How long a date is shown before a click counts, so that a home cannot swap it under the pointer. */
+const SHOWN_MS = 700;
+/** The longest time that one click opens for an edit or a deletion. */
+const ASKED_MS_MAX = 93 * 24 * 3_600_000;
+
+function useShown(label: string): boolean {
+  const [shown, setShown] = useState<string>();
+  useEffect(() => {
+    setShown(undefined);
+    const timer = setTimeout(() => setShown(label), SHOWN_MS);
+    return () => clearTimeout(timer);
+  }, [label]);
+  return shown === label;
+}
+
+/** Offers the month of a date that the home has named. */
+export function ShowMonth({ dateMs, history }: { dateMs: number; history: History }) {
+  const dates = monthOf(dateMs);
+  const label = month(dates.fromMs);
+  const isShown = useShown(label) && !!label;
+  return (
+    <button
+      class="link"
+      title="The server can then read this month of the chat"
+      aria-disabled={!isShown}
+      onClick={() => isShown && history.open(dates)}
+    >
+      Show {label}
+    </button>
+  );
+}
+
+/** Returns the open dates for a read. Once `onError` has seen that it needs others, `offer` is set. */
+export function useOldKey(history: History, likelyMs?: number) {
+  const [dateMs, setDateMs] = useState<number>();
+  const old = history.dates.rangeOf(dateMs ?? likelyMs);
+  return {
+    old,
+    offer: dateMs !== undefined && !old && <ShowMonth dateMs={dateMs} history={history} />,
+    onError(error: unknown): never {
+      setDateMs((before) => before ?? neededMs(error));
+      throw error;
+    },
+  };
+}
+
+/** Runs an edit or a deletion. If that needs more than `old`, a dialog offers those dates, and `hide`. */
+export async function withDates(
+  old: Dates | undefined,
+  run: (old: Dates | undefined) => Promise<void>,
+  hide?: () => Promise<void>,
+): Promise<void> {
+  try {
+    await run(old);
+  } catch (error) {
+    const dateMs = neededMs(error);
+    if (dateMs === undefined) throw error;
+    const wider = spanning(monthOf(dateMs), old ?? monthOf(dateMs));
+    const label = [...new Set([wider.fromMs, wider.toMs - 1].map(month))].join(" to ");
+    const isShort = wider.toMs - wider.fromMs <= ASKED_MS_MAX;
+    const Question = ({ close }: { close: () => void }) => (
+      <Dialog title="This needs older keys" onClose={close}>
+        <p>
+          To destroy this text or its files, the server asks to read {label} of this chat.
+          {!isShort && " Only the command line opens so much at once."}
+          {hide &&
+            " If you only hide the message, the next deletion from the same days destroys it."}
+        </p>
+        <div class="buttons">
+          {hide && <ActionButton action={() => hide().then(close)}>Only hide</ActionButton>}
+          {useShown(label) && isShort && (
+            <ActionButton class="danger" action={() => withDates(wider, run, hide).then(close)}>
+              Open {label}
+            </ActionButton>
+          )}
+        </div>
+      </Dialog>
+    );
+    openDialog((close) => <Question close={close} />);
+  }
+}

@@ -1,0 +1,279 @@
+// The app against a home that lies to get old history, and against one that is honest about it.
+
+import { HOME, eventually, temporaryDirectory } from "@quorate/harness";
+import {
+  type Browser,
+  type Site,
+  launch,
+  screenFaults,
+  screenshot,
+  startSite,
+} from "@quorate/harness/browser";
+import { type Chat, type Session, monthOf } from "@quorate/sdk";
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, before, describe, it } from "node:test";
+import { signUpProgram } from "./program.ts";
+import { User } from "./user.ts";
+
+const DAY_MS = 24 * 3_600_000;
+/** In the middle of a month, over a year ago. */
+const OLDEST_MS = monthOf(Date.now() - 450 * DAY_MS).fromMs + 14 * DAY_MS;
+const OLDER_MS = Date.now() - 50 * DAY_MS;
+const MONTH = new Date(OLDEST_MS).toLocaleString("en-GB", { month: "long", year: "numeric" });
+const AUDITOR_KEY = join(temporaryDirectory(), "auditor.key");
+
+let site: Site, browser: Browser, anna: User, bo: Session, trip: Chat, silent: Chat;
+/** The `authorization` headers that the home has got from the app. */
+const captured = new Set<string>();
+
+/** Returns the different values of `old` in the captured grants. */
+function signedDates(): { from: number; to: number }[] {
+  const claims = [...captured].map((grant) => Buffer.from(grant.split(".")[1]!, "base64url"));
+  const all = claims.flatMap((json) => JSON.parse(String(json)).old ?? []);
+  return [...new Map(all.map((old) => [JSON.stringify(old), old])).values()];
+}
+
+/** Uses every captured grant on every message of the trip. Returns the ids that open. */
+async function steal(): Promise<number[]> {
+  const opened = new Set<number>();
+  for (const id of [1, 2, 3]) {
+    for (const authorization of captured) {
+      const url = `${site.deployment.homeUrls[0]}/v1/chats/${trip.id}/messages/${id}`;
+      const reply = await (await fetch(url, { headers: { authorization } })).json();
+      if (reply.content) opened.add(id);
+    }
+  }
+  return [...opened];
+}
+
+/** Counts the shares of old keys that the custodians' logs show as released. */
+async function oldReleases(): Promise<number> {
+  const run = ["audit", "run", "--key", AUDITOR_KEY, "--keep", join(temporaryDirectory(), "kept")];
+  const { logs } = await eventually(() => site.deployment.json(...run));
+  return Object.values<any>(logs).reduce((sum, { tally }) => sum + tally.released_old, 0);
+}
+
+/** Restarts the home, which then has no key in memory, and gives new keys this date. */
+async function dateKeys(dateMs: number): Promise<void> {
+  const FAILPOINTS = `home::key_date=return(${Date.now() - dateMs})`;
+  await site.deployment.node(HOME).kill();
+  await site.deployment.startNode(HOME, 1, { FAILPOINTS });
+  await eventually(() => bo.chats());
+}
+
+/** Replaces the home's replies at these paths. A reply with a `code` is a refusal. */
+const lie = (path: RegExp, json: object) =>
+  anna.page.route(
+    (url) => path.test(url.pathname),
+    (route) => route.fulfill({ status: "code" in json ? 403 : 200, json }),
+  );
+
+async function scrollUp(): Promise<void> {
+  await anna.get("region", "Messages").hover();
+  await anna.page.mouse.wheel(0, -400);
+}
+
+async function search(words: string): Promise<void> {
+  await anna.get("searchbox", "Search messages").fill(words);
+  await anna.page.keyboard.press("Enter");
+}
+
+const checkScreen = async (name: string) =>
+  assert.deepEqual(await screenFaults(anna.page, name), []);
+
+/** Like `it`, with a fresh page and an honest home. */
+function check(name: string, run: () => Promise<void>): void {
+  it(name, async () => {
+    await anna.page.unrouteAll();
+    await anna.page.goto(site.url);
+    captured.clear();
+    await run().catch(async (error: unknown) => {
+      await screenshot(anna.page, `failed-${name.replace(/\W+/g, "-")}`);
+      console.error(await anna.page.locator("body").ariaSnapshot());
+      throw error;
+    });
+    assert.deepEqual(anna.incidents.splice(0), []);
+  });
+}
+
+describe("old history in the chat app", () => {
+  before(async () => {
+    [site, browser] = [await startSite(), await launch()];
+    const auditor = await site.deployment.json("audit", "init-key", "--out", AUDITOR_KEY);
+    await site.deployment.quorate(
+      "audit",
+      "credential",
+      "issue",
+      `Treuhand=${auditor.public}`,
+      "--reason=test",
+      "--for-days=1",
+    );
+    bo = (await signUpProgram(site, "bo")).session;
+    [trip, silent] = [await bo.createGroup("Trip"), await bo.createGroup("Silent")];
+    await dateKeys(OLDEST_MS);
+    await trip.send({ text: "At the harbour" });
+    await silent.send({ text: "Goodbye" }, { files: [new File(["north"], "map.txt")] });
+    await dateKeys(OLDER_MS);
+    await trip.send({ text: "In the hills" });
+    await dateKeys(Date.now());
+    await trip.send({ text: "Back home", replyTo: 1 });
+
+    anna = await User.open(browser, site);
+    await anna.signUp("anna", "Anna");
+    anna.page.on("request", (request) => {
+      const { authorization } = request.headers();
+      if (authorization) captured.add(authorization);
+    });
+    for (const chat of [trip, silent]) {
+      await chat.add("@anna", { admin: true, history: true });
+      await anna.openChat((await chat.info()).title);
+      await anna.press("Accept");
+      await anna.get("button", "Accept").waitFor({ state: "detached" });
+    }
+    // With nothing unread, the app asks only for the newest page, which the lies below replace.
+    await anna.openChat("Trip");
+    await anna
+      .row("Trip")
+      .getByRole("img", { name: /unread/ })
+      .waitFor({ state: "detached" });
+  });
+
+  after(() => Promise.all([bo?.close(), browser?.close(), site?.stop()]));
+
+  check("a lying home gets no old key, and one scroll releases one month", async () => {
+    const date_ms = OLDEST_MS;
+    const beyond = { id: 1, date_ms: OLDER_MS };
+    await lie(/(messages\/[1-9]|objects\/.*)$/, { code: "grant_date", detail: "old", date_ms });
+    await lie(/messages$/, { messages: [], beyond });
+    await lie(/plan$/, { epochs: [[0, 1]], needs_ms: [date_ms], is_admin: true, pending: false });
+    const hits = [{ id: 1, stored_ms: date_ms }];
+    await lie(/search$/, { hits, skipped: [], keys_fetched: 0, older_ms: date_ms });
+    await anna.page.reload();
+    for (let openings = 0; openings < 50; openings++) {
+      await anna.openChat(openings % 2 ? "Silent" : "Trip");
+      await anna.sees("button", /^Show \w+ \d+$/);
+    }
+
+    const content = {
+      text: "Forged",
+      reply_to_message_id: 1,
+      "quorate:files": { photo: "f1".repeat(16) },
+    };
+    const forged = {
+      id: 3,
+      revision: 0,
+      sent_ms: date_ms,
+      key_ms: date_ms,
+      account: bo.account,
+      content,
+    };
+    await lie(/messages$/, { messages: [forged], closed: [{ id: 2, date_ms }], beyond });
+    await anna.openChat("Trip");
+    await eventually(async () => (await anna.get("button", `Show ${MONTH}`).count()) === 3);
+    await checkScreen("old-stubs");
+    await anna.get("region", "Messages").dispatchEvent("wheel", { deltaY: -400 });
+    await anna.act("Forged", "Delete");
+    await anna.press("Delete for me");
+    await anna.sees("button", `Open ${MONTH}`);
+    await checkScreen("old-deletion");
+    await anna.close();
+    await anna.close();
+    await search("harbour");
+    await anna.sees("button", /^Search back to/);
+    assert.deepEqual([signedDates(), await steal(), await oldReleases()], [[], [3], 0]);
+
+    await anna.page.unrouteAll();
+    await anna.page.reload();
+    await anna.message("Back home").waitFor();
+    await scrollUp();
+    await anna.message("In the hills").waitFor();
+    assert.deepEqual([signedDates().length, await steal()], [1, [2, 3]]);
+    await eventually(async () => (await oldReleases()) > 0);
+  });
+
+  check("a click counts only for a month that has been on the screen", async () => {
+    const clicked = anna.page.evaluate(
+      () =>
+        new Promise<void>((resolve) => {
+          new MutationObserver((_, observer) => {
+            const button = document.querySelector<HTMLElement>(".edge button");
+            if (!button) return;
+            observer.disconnect();
+            button.click();
+            resolve();
+          }).observe(document.body, { childList: true, subtree: true });
+        }),
+    );
+    await Promise.all([clicked, anna.openChat("Silent")]);
+    await anna.get("button", `Show ${MONTH}`).click({ trial: true });
+    assert.deepEqual(signedDates(), []);
+  });
+
+  check(
+    "one click opens a silent chat's last month, for its files and deletions, too",
+    async () => {
+      await anna.openChat("Silent");
+      await anna.press(`Show ${MONTH}`);
+      assert.equal(readFileSync(await anna.download("Download map.txt"), "utf8"), "north");
+      await anna.act("Goodbye", "Delete");
+      await anna.press("Delete for everyone");
+      await anna.press("Show proof");
+      await anna.sees("heading", "Unreadable, and proven");
+      const { fromMs, toMs } = monthOf(OLDEST_MS);
+      assert.deepEqual(signedDates(), [{ from: (fromMs - 7 * DAY_MS) / 1000, to: toMs / 1000 }]);
+    },
+  );
+
+  check("a search goes back one year for each click, and its hit opens", async () => {
+    await search("harbour");
+    await anna.press(/^Search back to/);
+    await eventually(() => signedDates().length === 1);
+    await anna.sees("button", /^Search back to/);
+    await checkScreen("old-search");
+    await anna.press(/^Search back to/);
+    await anna.get("list", "Search results").getByRole("link").click();
+    await anna.message("In the hills").waitFor();
+    assert.deepEqual(
+      signedDates().map(({ from, to }) => Math.round((to - from) / 86_400)),
+      [372, 737],
+    );
+  });
+
+  check(
+    "who blocks can still delete for both, and a cancellation brings none of it back",
+    async () => {
+      const dialogue = await bo.dialogue("@anna");
+      const texts = async () => (await dialogue.history()).messages.map(({ text }) => text);
+      await dialogue.send({ text: "Send it" });
+      await anna.openChat("@bo");
+      await anna.sendFile("private.txt", "text/plain", Buffer.from("private"), "Here");
+      const file = await eventually(async () => (await dialogue.message(2))?.files[0]);
+      await anna.press("Chat details");
+      await anna.press("Block", anna.get("dialog", "Chat details"));
+      await anna.press("Block", anna.get("dialog", /^Block /));
+      await anna.press("Leave chat");
+      await assert.rejects(dialogue.send({ text: "More" }), { code: "blocked" });
+      await checkScreen("leave-dialogue");
+      await anna.press("Delete for both and leave");
+      await anna.row("@bo").waitFor({ state: "detached" });
+      await eventually(async () => (await dialogue.info()).partnerLeft);
+      assert.deepEqual(await texts(), []);
+      await dialogue.cancelDeletion((await dialogue.pendingDeletions())[0]!.id);
+      assert.deepEqual(await texts(), ["Send it"]);
+      await assert.rejects(file.blob(), { kind: "not_found" });
+    },
+  );
+
+  check("a program that has left hides its messages", async () => {
+    const chat = await bo.createGroup("Left", { members: ["@anna"] });
+    await chat.send({ text: "Regret" });
+    assert.equal(await chat.retryDeletions(), false);
+    await anna.openChat("Left");
+    await anna.message("Regret").waitFor();
+    await chat.leave();
+    await chat.hideOwn();
+    await anna.message("Regret").waitFor({ state: "detached" });
+  });
+});
