@@ -351,7 +351,7 @@ pub enum DeletionStep {
     Record(RecordDeletion),
     /// An edit, with the statement that deletes the former content.
     Edit(Box<EditMessage>, RecordDeletion),
-    /// Stops writes under this key until the switch.
+    /// Stops writes under this key until the switch, and begins the epoch's next round.
     Pause(KeyRef),
     /// Must commit before any share of the new key is sent. Replaces an earlier intent.
     Intent(RekeyIntent),
@@ -394,7 +394,7 @@ pub struct SealedRecordKey {
 pub struct RekeyIntent {
     /// Its `previous` is the key that is replaced.
     pub split: EpochIntent,
-    /// The epoch's number of removals when the list was made.
+    /// The epoch's number of removals at the latest `Pause`.
     pub removals: u64,
     pub list: Vec<ListPart>,
 }

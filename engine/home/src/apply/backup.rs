@@ -4,7 +4,7 @@ use super::deletions::lost_epochs::{
     add_lost_epochs, has_key, retire_late_orphans, retire_lost_epochs,
 };
 use crate::apply::context::Context;
-use crate::apply::deletions::{Checked, carry_out, erasure, id_of, pending, rekey, remove};
+use crate::apply::deletions::{Checked, carry_out, erasure, id_of, pending, rekey, remove, rounds};
 use crate::apply::{accounts, epochs, members, moves, objects, register, services};
 use crate::backup::compare::{is_repeated, unknown_keys};
 use crate::backup::{has_skipped_rows, restore_row};
@@ -266,7 +266,11 @@ fn exceeds_rights(cx: &Context<'_>, d: &Deletion) -> KvResult<bool> {
     }
     for blob in &d.objects {
         if let Some(row) = read::object(cx.kv, &ObjectRef { chat: d.chat, blob: *blob })?
-            && (!d.covers(row.header.epoch) || must_be_own && row.header.account != d.account)
+            && (if must_be_own {
+                row.header.account != d.account
+            } else {
+                !d.covers(row.header.epoch)
+            })
         {
             return Ok(true);
         }
@@ -285,6 +289,7 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
     {
         return Ok(());
     }
+    rounds::adopt(cx, &mandate)?;
     // A hostile home may have handed over a statement that does not say that it must be pending.
     if d.pending || d.what.ends_epochs() && is_shared(cx.kv, &d.chat, d.at_ms)? {
         return pending::begin(cx, &mandate, Plan::default());
@@ -302,7 +307,7 @@ fn remove_targets(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
     let mut plan = Plan::default();
     match d.what {
         DeletionScope::Chat => report(cx, &d.chat, &|loss| loss.deleted_later = true)?,
-        DeletionScope::Clear => {}
+        DeletionScope::Clear | DeletionScope::Rekey => {}
         DeletionScope::Me => {
             let mut selection = Selection::from(d);
             for (first, last) in std::mem::take(&mut selection.ranges) {
@@ -337,17 +342,20 @@ fn remove_targets(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
             }
         }
     }
+    for &blob in &d.objects {
+        let object = read::object(cx.kv, &ObjectRef { chat: d.chat, blob })?;
+        plan.out_of_reach.extend(object.map(|row| row.header.epoch));
+    }
     // The lost home's disks may hold more under these keys than the backup does.
-    for epoch in d.epochs.iter().filter(|_| !d.what.ends_epochs()) {
-        if has_key(cx, &d.chat, *epoch)? {
-            cx.count_removal(&d.chat, *epoch, None)?;
-            plan.epochs.insert(*epoch);
+    for &(epoch, _) in d.epochs.iter().filter(|_| !d.what.ends_epochs()) {
+        if has_key(cx, &d.chat, epoch)? {
+            plan.epochs.insert(epoch);
         }
     }
-    plan.out_of_reach.retain(|epoch| !plan.epochs.contains(epoch));
+    // The backup's key may need a replacement even if the statement names it with round 0.
+    plan.out_of_reach.append(&mut plan.epochs);
     // The backup lacks the content and its epoch. A record would wait for a key for ever.
-    let has_effect =
-        !(plan.epochs.is_empty() && plan.out_of_reach.is_empty() && plan.hidden.is_empty());
+    let has_effect = !(plan.out_of_reach.is_empty() && plan.hidden.is_empty());
     if !has_effect && !d.what.ends_epochs() {
         return Ok(());
     }

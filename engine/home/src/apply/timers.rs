@@ -3,7 +3,7 @@
 //! Only the undisputed time of a `Sweep` or `EndDue` ends a timer, so no single clock can.
 
 use crate::apply::context::Context;
-use crate::apply::deletions::{self, Checked, admin_list, erasure, pending, rekey, remove};
+use crate::apply::deletions::{self, Checked, admin_list, erasure, pending, rekey, remove, rounds};
 use crate::apply::{SWEEP_PER_SWEEP, accounts, marks, objects};
 use crate::command::{RecordDeletion, Reply, TimerStep};
 use crate::deletion::plan::Plan;
@@ -59,6 +59,7 @@ fn seen(cx: &mut Context<'_>, c: &RecordDeletion, ttl_s: u32) -> KvResult<Reply>
     }
     let at_ms = cx.now.saturating_add(u64::from(ttl_s) * 1000);
     table::SEEN.put(cx.kv, of, &(at_ms, c.statement.clone()))?;
+    rounds::hold(cx, &mandate)?;
     Timer::Seen(of).start(cx.kv, at_ms)?;
     Ok(Reply::DeletionRecorded { at_ms, repeated: false })
 }
@@ -66,9 +67,11 @@ fn seen(cx: &mut Context<'_>, c: &RecordDeletion, ttl_s: u32) -> KvResult<Reply>
 fn delete_seen(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
     if let Some((_, statement)) = table::SEEN.get(cx.kv, of)?
         && let Ok(mandate) = Mandate::read(&statement)
-        && read::object(cx.kv, of)?.is_some()
+        && cx.chat(&of.chat)?.is_some()
     {
-        let epochs = mandate.deletion().epochs.iter().copied().collect();
+        // Even if the object is gone, only new keys end the statement's mandate.
+        rounds::release(cx, &mandate)?;
+        let epochs = mandate.deletion().epochs.iter().map(|(epoch, _)| *epoch).collect();
         deletions::carry_out(
             cx,
             Checked { mandate, plan: Plan { epochs, ..Plan::default() } },

@@ -8,7 +8,7 @@ use crate::deletion::read::{record_for, rekey};
 use crate::moderation::takedown;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, RecordRow, table};
-use quorate_authz::deletion::MANDATE_LIFE_MS;
+use quorate_authz::deletion::RECORD_LIFE_MS;
 use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
@@ -155,7 +155,7 @@ pub fn has_moved_to(policy: &Policy, answers: &Answers<Vec<Option<Holding>>>) ->
 /// Returns the cursor before all deletions that a backup may lack.
 pub fn first_deletion(backup_ms: WallMs) -> DeletionCursor {
     // A home accepts a statement for a day after its date.
-    let at_ms = backup_ms.saturating_sub(MANDATE_LIFE_MS + CLOCK_SLACK_MS);
+    let at_ms = backup_ms.saturating_sub(RECORD_LIFE_MS + CLOCK_SLACK_MS);
     DeletionCursor { at_ms, hash: StatementHash([0; 32]) }
 }
 

@@ -1,14 +1,14 @@
 //! Reads the deletion statements that custodians must get, and the keys that each one destroys.
 
 use super::pending::pending_deletion;
-use super::read::{deletion, rekey};
+use super::read::{deletion, rekey, replaced_epochs};
 use super::rows::{ALL_REMOVED, DeletionId, DeletionRow};
 use crate::read;
 use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{EpochNo, KeyEpoch};
+use quorate_core::types::{AccountId, ChatId, EpochNo, KeyEpoch, WallMs};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DUE_KEYS_MAX, HandedStatement};
 
 /// Retired keys of one epoch that are named. Earlier deletions have named the older ones.
@@ -25,26 +25,31 @@ pub fn recent_deletions(kv: &dyn KvRead, cursor: &mut Vec<u8>) -> KvResult<Vec<E
     Ok(statements)
 }
 
+/// Whether the shard has carried out a deletion of `account` in `chat` during the last second.
+pub fn has_just_deleted(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: &AccountId,
+    now_ms: WallMs,
+) -> KvResult<bool> {
+    const READ_MAX: usize = 1024;
+    let newest = table::RECENT_DELETION.all().reverse().keys(kv, READ_MAX)?;
+    let own = newest.into_iter().find(|(_, of, by, _)| (of, by) == (chat, account));
+    let Some((.., hash)) = own else { return Ok(false) };
+    let row = table::DELETION.get(kv, (chat, account, hash))?;
+    Ok(row.is_some_and(|row| now_ms.saturating_sub(row.at_ms) < 1_000))
+}
+
 /// Adds the keys that open what a statement deletes. A cancellation has none.
 pub fn with_keys(kv: &dyn KvRead, statement: &Envelope) -> KvResult<HandedStatement> {
-    let mut handed = HandedStatement {
-        statement: statement.clone(),
-        keys: Vec::new(),
-        removed_ms: None,
-        spared: Vec::new(),
-    };
+    let mut handed = HandedStatement { statement: statement.clone(), keys: Vec::new() };
     let Ok(mandate) = Mandate::read(statement) else { return Ok(handed) };
     let chat = &mandate.deletion().chat;
     let id = DeletionId { account: mandate.deletion().account, hash: mandate.id() };
     let Some(row) = deletion(kv, chat, &id)? else { return Ok(handed) };
-    handed.removed_ms = row.removed_ms;
     for (epoch, removals) in affected_epochs(kv, &mandate, row)? {
         if rekey(kv, chat, epoch)?.covers < removals {
             handed.keys.extend(read::current_key(kv, chat, epoch)?);
-        } else if !mandate.deletion().what.ends_epochs() {
-            let present = read::current_key(kv, chat, epoch)?;
-            let earlier = present.filter(|key| Some(key.made_ms()) <= handed.removed_ms);
-            handed.spared.extend(earlier);
         }
         let epoch = KeyEpoch::Content(epoch);
         let retired = table::RETIRED.between((chat, epoch), (chat, epoch, removals)).reverse();
@@ -66,12 +71,12 @@ fn affected_epochs(
         Some((_, pending)) if pending.cancellation.is_some() => (Vec::new(), 0),
         // The content of a pending deletion is still under all keys of its epochs.
         Some(_) if !d.what.ends_epochs() => {
-            (Vec::from_iter(d.epochs.iter().map(|epoch| (*epoch, ALL_REMOVED))), 0)
+            (Vec::from_iter(replaced_epochs(d).map(|(epoch, _)| (epoch, ALL_REMOVED))), 0)
         }
         Some(_) => {
             let last = match d.what {
                 DeletionScope::Chat => read::chat(kv, &d.chat)?.and_then(|c| Some(c.last?.0)),
-                _ => d.epochs.last().copied(),
+                _ => d.epochs.last().map(|(epoch, _)| *epoch),
             };
             (Vec::new(), last.map_or(0, |last| last + 1))
         }

@@ -13,7 +13,7 @@ use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, MessageId,
+    BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, KeyTerms, MessageId,
 };
 use quorate_protocol::peer::KeyRef;
 use rand_core::CryptoRng;
@@ -122,18 +122,24 @@ pub struct Survivors {
     replaces: KeyRef,
     deployment: DeploymentId,
     removals: u64,
+    /// The terms that the new key must have.
+    pub terms: KeyTerms,
     keys: Vec<(ListItem, RecordKey)>,
 }
 
 impl Survivors {
-    /// Collects them from one view. Returns `None` if the epoch is open or has another key.
+    /// Collects them from one view. Returns `None` unless a `Pause` of this key came first.
     ///
     /// Reading records is the largest cost of a deletion, so unchanged blocks come from the old list.
     pub fn collect(kv: &dyn KvRead, opener: &mut Opener) -> KvResult<Option<Self>> {
         let (replaces, deployment, chat) = (opener.key, opener.deployment, opener.key.chat);
         let closed = read::epoch_of(kv, &replaces)?.filter(|(_, row)| row.closed_ms.is_some());
         let Some((epoch, row)) = closed else { return Ok(None) };
-        let RekeyRow { removals, changed_blocks, .. } = super::read::rekey(kv, &chat, epoch)?;
+        let RekeyRow { listed: removals, next_terms: Some(terms), changed_blocks, .. } =
+            super::read::rekey(kv, &chat, epoch)?
+        else {
+            return Ok(None);
+        };
         let (appended, others) = candidates(kv, &chat, epoch, row.first)?;
         let parts = opener.load(kv, ListItem::Record(0, 0), LIST_PARTS_MAX)?;
         if opener.part.len().div_ceil(PART_KEYS_MAX) != parts as usize {
@@ -182,7 +188,7 @@ impl Survivors {
         keys.append(&mut fresh);
         keys.sort_by_key(|(item, _)| *item);
         keys.dedup_by_key(|(item, _)| *item);
-        Ok(Some(Self { replaces, deployment, removals, keys }))
+        Ok(Some(Self { replaces, deployment, removals, terms, keys }))
     }
 
     /// Seals the list under the key of `split`.
@@ -192,7 +198,7 @@ impl Survivors {
         key: DataKey,
         rng: &mut R,
     ) -> RekeyIntent {
-        let Self { replaces, deployment, removals, keys } = self;
+        let Self { replaces, deployment, removals, keys, .. } = self;
         let EpochIntent { chat, epoch, key_id, .. } = split;
         let (list_key, parts) = (ListKey::derive(&key), keys.len().div_ceil(PART_KEYS_MAX) as u32);
         let list = (0..).zip(keys.chunks(PART_KEYS_MAX)).map(|(part, keys)| {

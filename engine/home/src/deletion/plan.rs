@@ -1,8 +1,12 @@
 //! Determines what a deletion removes, and which epochs its statement must name.
 
 use super::read::rekey;
+use super::stalled::stalled_epochs;
 use super::withheld::{hidden_range, hides};
-use crate::limits::{COMMAND_BYTES_MAX, DELETED_AT_ONCE_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX};
+use crate::limits::{
+    COMMAND_BYTES_MAX, DELETED_AT_ONCE_MAX, EPOCH_AGE_MS_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX,
+    RECENT_SLACK_MS,
+};
 use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::table::CLOSURES;
@@ -10,7 +14,9 @@ use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, table};
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{AccountId, BlobId, ChatId, EpochNo, KeyEpoch, MessageId};
+use quorate_core::types::{
+    AccountId, BlobId, ChatId, Dates, EpochNo, KeyEpoch, MessageId, PROFILE_EPOCH, Round, WallMs,
+};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -28,12 +34,34 @@ pub struct Selection {
     /// First and last message of each range.
     pub ranges: Vec<(MessageId, MessageId)>,
     pub objects: Vec<BlobId>,
+    /// For `own`: the statement names no epoch.
+    pub hide_only: bool,
+    /// The dates that the statement opens, beside those that are recent at `now_ms`.
+    pub old: Option<Dates>,
+    pub now_ms: WallMs,
+}
+
+impl Selection {
+    /// Returns the date of an epoch's key, if the statement does not open it.
+    fn closed_date(&self, kv: &dyn KvRead, epoch: EpochNo) -> KvResult<Option<WallMs>> {
+        let now_ms = self.now_ms.saturating_add(RECENT_SLACK_MS);
+        let terms = read::epoch(kv, &self.chat, epoch)?.map(|row| row.terms);
+        Ok(terms.filter(|terms| terms.reach(now_ms, self.old).is_none()).and_then(|t| t.date_ms))
+    }
+
+    /// Returns the first epoch that the account may read, or 0 if it is no member.
+    pub(crate) fn first_epoch(&self, kv: &dyn KvRead) -> KvResult<EpochNo> {
+        let member = read::member(kv, &self.chat, &self.account)?;
+        member.map_or(Ok(0), |m| read::first_epoch(kv, &self.chat, m.from_epoch, m.since_ms))
+    }
 }
 
 impl From<&Deletion> for Selection {
     fn from(d: &Deletion) -> Self {
         let (ranges, objects) = (d.ranges().collect(), d.objects.clone());
-        Self { chat: d.chat, account: d.account, what: d.what, ranges, objects }
+        let Deletion { chat, account, what, old, at_ms: now_ms, .. } = *d;
+        let hide_only = what == DeletionScope::Own && d.epochs.is_empty();
+        Self { chat, account, what, ranges, objects, hide_only, old, now_ms }
     }
 }
 
@@ -55,7 +83,13 @@ pub struct Plan {
     pub clears: Option<(ClearedRow, u64)>,
     /// The epochs that the statement must name.
     pub epochs: BTreeSet<EpochNo>,
-    /// Epochs from before the membership that hold former revisions. The account cannot re-key them.
+    /// The same epochs, each with the round to name. That is 0 if its key can stay.
+    pub rounds: Vec<(EpochNo, Round)>,
+    /// The dates of the keys to replace that [`Selection::old`] lacks.
+    pub needs_ms: Vec<WallMs>,
+    /// The account wrote all of it, and some during an earlier membership. `anyone` is refused.
+    pub needs_own: bool,
+    /// Epochs with the content whose keys the statement need not open. They wait for a later one.
     pub out_of_reach: BTreeSet<EpochNo>,
 }
 
@@ -133,9 +167,11 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
         DeletionScope::Chat => return Ok(Ok(plan)),
         DeletionScope::Clear => {
             plan.epochs.extend(last);
+            plan.rounds.extend(last.map(|epoch| (epoch, 0)));
             let cleared = read::cleared(kv, &s.chat)?.map(|row| row.last_epoch);
             return Ok(if cleared < last { Ok(plan) } else { Err(PlanError::NotFound) });
         }
+        DeletionScope::Rekey => plan.add_stalled(kv, s)?,
         DeletionScope::Me => plan.add_hidden(kv, s, &chat)?,
         DeletionScope::Own | DeletionScope::Anyone | DeletionScope::Former => {
             plan.add_named(kv, s)?
@@ -149,17 +185,37 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
     if plan.is_too_long() || (are_listed && plan.bytes > COMMAND_BYTES_MAX) {
         return Ok(Err(PlanError::TooLarge));
     }
-    if !plan.add_copies(kv, s)? {
+    let with_content = plan.epochs.clone();
+    // All versions of a profile are in one epoch.
+    let has_copies = s.what != DeletionScope::Rekey && plan.messages != [0];
+    if has_copies && !plan.add_copies(kv, s)? {
         return Ok(Err(PlanError::TooLarge));
     }
     if s.what == DeletionScope::Former && plan.epochs.is_empty() {
-        // An admin may replace a profile from before its time, and a statement names an epoch.
+        // An author may edit a message of an earlier membership, and a statement names an epoch.
         plan.epochs.extend(last);
     }
-    Ok(if plan.epochs.len() <= DELETION_EPOCHS_MAX { Ok(plan) } else { Err(PlanError::TooLarge) })
+    if plan.epochs.len() > DELETION_EPOCHS_MAX {
+        return Ok(Err(PlanError::TooLarge));
+    }
+    for &epoch in &plan.epochs {
+        let row = rekey(kv, &s.chat, epoch)?;
+        let needs_key = with_content.contains(&epoch) || row.covers < row.removals;
+        plan.rounds.push((epoch, if needs_key { row.round() } else { 0 }));
+        plan.needs_ms.extend(s.closed_date(kv, epoch)?.filter(|_| needs_key));
+    }
+    Ok(Ok(plan))
 }
 
 impl Plan {
+    /// Returns whether any deletion is unfinished in the epochs that the account may replace.
+    fn add_stalled(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<bool> {
+        let is_admin = read::member(kv, &s.chat, &s.account)?.is_some_and(|m| m.administers());
+        let end = if is_admin { PROFILE_EPOCH + 1 } else { PROFILE_EPOCH };
+        self.epochs = stalled_epochs(kv, &s.chat, s.first_epoch(kv)?..end)?;
+        Ok(!self.epochs.is_empty())
+    }
+
     fn is_too_long(&self) -> bool {
         self.messages.len().max(self.spanned) > DELETED_AT_ONCE_MAX
     }
@@ -221,13 +277,14 @@ impl Plan {
     ///
     /// Returns false if there are too many to look at.
     fn add_copies(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<bool> {
-        let mut former = BTreeSet::new();
-        if s.what == DeletionScope::Former {
+        let (mut former, joined) = (BTreeSet::new(), s.first_epoch(kv)?);
+        self.needs_own = self.foreign == 0 && self.epochs.range(..joined).next().is_some();
+        if s.what == DeletionScope::Former || self.needs_own {
             former = std::mem::take(&mut self.epochs);
         }
-        // An edit finds older revisions deleted already, but a resealed profile leaves copies.
+        // An edit finds older revisions deleted already.
         let mut copies = BTreeSet::new();
-        for id in self.messages.iter().filter(|id| s.what != DeletionScope::Former || **id == 0) {
+        for id in self.messages.iter().filter(|_| s.what != DeletionScope::Former) {
             copies.extend(former_epochs(kv, &s.chat, *id)?);
         }
         if copies.len() > DELETED_AT_ONCE_MAX {
@@ -238,7 +295,6 @@ impl Plan {
                 former.insert(epoch);
             }
         }
-        let joined = read::member(kv, &s.chat, &s.account)?.map_or(0, |member| member.from_epoch);
         self.epochs.extend(former.split_off(&joined));
         self.out_of_reach = former;
         let (mut stained, mut from) = (BTreeSet::new(), joined);
@@ -253,10 +309,18 @@ impl Plan {
         // However many epochs are stained, a single message must remain deletable.
         let most = EXTRA_EPOCHS_MAX * (self.messages.len() + s.objects.len());
         self.epochs.extend(stained.into_iter().rev().take(most));
+        if s.hide_only {
+            self.out_of_reach.append(&mut self.epochs);
+        }
         if !self.epochs.is_empty() {
             let room = DELETION_EPOCHS_MAX.saturating_sub(self.epochs.len()).min(EXTRA_EPOCHS_MAX);
-            let unnamed = table::UNNAMED_EPOCH.between((s.chat, joined), (s.chat, EpochNo::MAX));
-            self.epochs.extend(unnamed.keys(kv, room)?.into_iter().map(|(_, epoch)| epoch));
+            let unnamed = table::UNNAMED_EPOCH.between((s.chat, joined), (s.chat, PROFILE_EPOCH));
+            for (_, epoch) in unnamed.reverse().keys(kv, room)? {
+                // Other people's deletions must not make a user open more dates.
+                if s.closed_date(kv, epoch)?.is_none() {
+                    self.epochs.insert(epoch);
+                }
+            }
         }
         Ok(true)
     }
@@ -294,7 +358,10 @@ fn stained_before(
         if !row.stained {
             continue;
         }
-        let closed_ms = read::epoch(kv, chat, earlier)?.and_then(|row| row.closed_ms);
+        // In a silent chat, an epoch closes long after it has stopped taking writes.
+        let closed_ms = read::epoch(kv, chat, earlier)?.and_then(|row| {
+            Some(row.closed_ms?.min(row.terms.date_ms?.saturating_add(EPOCH_AGE_MS_MAX)))
+        });
         if closed_ms.is_some_and(|at| began_ms.saturating_sub(at) > IDEMPOTENCY_MS_MAX) {
             break;
         }

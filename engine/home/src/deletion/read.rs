@@ -7,12 +7,13 @@ use crate::limits::{COLLECTION_MS_MAX, REKEY_WAIT_MS_MAX};
 use crate::read::{self, shown_record};
 use crate::rows::rules::LogIndex;
 use crate::rows::{self, KvResult, RecordHeader, table};
-use quorate_authz::deletion::Mandate;
+use quorate_authz::deletion::{Deletion, Mandate};
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::table::Table;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, MessageId, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, MessageId, Round, StatementHash,
+    WallMs,
 };
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome};
 use std::collections::BTreeSet;
@@ -20,6 +21,27 @@ use std::ops::Range;
 
 pub fn deletion(kv: &dyn KvRead, chat: &ChatId, id: &DeletionId) -> KvResult<Option<DeletionRow>> {
     table::DELETION.get(kv, id.key(chat))
+}
+
+/// Returns a deletion that `account` signed, or a `clear` of a chat that it administers.
+pub fn deletion_for(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    account: AccountId,
+    hash: StatementHash,
+) -> KvResult<Option<DeletionRow>> {
+    const CLEARS_READ_MAX: usize = 1024;
+    let own = deletion(kv, chat, &DeletionId { account, hash })?;
+    if own.is_some() || !read::member(kv, chat, &account)?.is_some_and(|m| m.administers()) {
+        return Ok(own);
+    }
+    let clears = table::ENDED_BY.under(chat).reverse().values(kv, CLEARS_READ_MAX)?;
+    clears.iter().find(|id| id.hash == hash).map_or(Ok(None), |id| deletion(kv, chat, id))
+}
+
+/// Returns the epochs whose keys a statement opens, and that therefore get a new one.
+pub fn replaced_epochs(d: &Deletion) -> impl Iterator<Item = (EpochNo, Round)> {
+    d.epochs.iter().copied().filter(|(_, round)| *round > 0)
 }
 
 /// An account's deletions in a chat, in order of hash, after `after`.

@@ -6,7 +6,8 @@ use crate::objects::ObjectRef;
 use crate::rows::{self, ClearedRow, EpochRow, OpenEpoch};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, EpochNo, KeyId, MessageId, PolicyId, StatementHash, WallMs,
+    AccountId, BlobId, ChatId, EpochNo, KeyId, KeyTerms, MessageId, PolicyId, Round, StatementHash,
+    WallMs,
 };
 use quorate_protocol::erasure::EraseOutcome;
 use serde::{Deserialize, Serialize};
@@ -30,8 +31,6 @@ impl DeletionId {
 pub struct DeletionRow {
     pub statement: Envelope,
     pub at_ms: WallMs,
-    /// When the content was removed. For a pending deletion, that is at least a day later.
-    pub removed_ms: Option<WallMs>,
     /// Each affected epoch, with its number of removals after this deletion.
     pub epochs: Vec<(EpochNo, u64)>,
     /// For `clear` and `chat`: all other epochs before this one end.
@@ -89,6 +88,12 @@ pub struct RekeyRow {
     pub removals: u64,
     /// The removals that the current key covers.
     pub covers: u64,
+    /// 0 before the first `Pause`. Read it with [`Self::round`].
+    pub raised_round: Round,
+    /// The removals at the latest `Pause`, which the next key covers.
+    pub listed: u64,
+    /// The terms that the latest `Pause` has fixed for the next key.
+    pub next_terms: Option<KeyTerms>,
     /// A bit for each block of message ids in which the current list may be out of date.
     pub changed_blocks: u64,
     /// Old raft entries may hold copies, under a key of this epoch, of records of later epochs.
@@ -104,6 +109,13 @@ pub struct RekeyRow {
     pub refilled_ms: WallMs,
     /// The deletion that removed all of the epoch.
     pub ended_by: Option<DeletionId>,
+}
+
+impl RekeyRow {
+    /// Returns the round that a new statement must name to open the epoch's key.
+    pub fn round(&self) -> Round {
+        self.raised_round.max(1)
+    }
 }
 
 /// Deletions that wait for a new key.

@@ -25,7 +25,7 @@ use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, RowLimits, Table};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, NodeId, PolicyId,
-    PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
+    PublicKey, Revision, Round, ServiceId, SessionId, StatementHash, WallMs,
 };
 use quorate_protocol::api::register::RegisterEntry;
 use quorate_protocol::backup::{ChatLoss, DeletionCursor};
@@ -178,6 +178,10 @@ quorate_core::tables! {
     };
     /// When an account last stopped being an admin.
     pub DEMOTED: Table<(ChatId, AccountId), WallMs> = Table::new(0xac, "demoted"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The accounts whose latest departure was their own act. They can still hide their messages.
+    pub LEFT: Table<(ChatId, AccountId), Nothing> = Table::new(0xaf, "left"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// When a member last left a chat or was removed.
@@ -606,6 +610,17 @@ quorate_core::tables! {
         owner: Owner::custom("`rekey::end_epoch`"),
         backup: Backup::included(),
         expiry: Expiry::never(),
+    };
+    /// The rows of [`REKEY_DUE`] by chat, for the plan of a statement `rekey`.
+    pub CHAT_REKEY: Table<(ChatId, EpochNo), Nothing> = Table::new(0x70, "chat-rekey"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The rounds of statements that are carried out later: for a seen object (0), or pending (1).
+    pub WAITING_ROUND: Table<(ChatId, EpochNo, u8, Round, StatementHash), Nothing> =
+        Table::new(0x6e, "waiting-round"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`rounds::release`, when the deletion is due or cancelled"),
     };
     /// The parts of each list of record keys, by their last item.
     pub KEY_LIST: Table<(KeyId, ListItem), ListPartRow> =

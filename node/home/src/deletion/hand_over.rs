@@ -36,6 +36,14 @@ struct Statements {
     unstored: BTreeMap<u64, (Envelope, Mono)>,
 }
 
+/// Pauses a departure, so that the custodians that answer get its signer's deletions first.
+///
+/// A custodian that learns of them in the other order gives them no mandate. Other nodes may lead
+/// their shards, and no custodian may hold up a departure, so this waits for no confirmation.
+pub(crate) async fn await_hand_over() {
+    crate::shard::sleep_ms(10 * DELAY_MS).await;
+}
+
 pub fn start(to: &Recipient, workers: &Workers) {
     let changes = (&[table::RECENT_DELETION.id][..], DELAY_MS);
     let queue = |source: ReadStatements| Statements {

@@ -15,7 +15,7 @@ use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_core::policy::{Margins, Policy};
-use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, Mono, WallMs};
+use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, Mono, PROFILE_EPOCH, WallMs};
 use quorate_home::command::{DeletionStep, EpochAck, Reply};
 use quorate_home::deletion::Opener;
 use quorate_home::deletion::admin_list::UnsealedKeys;
@@ -27,13 +27,13 @@ use quorate_home::rows::{EpochRow, LeafState, table};
 use quorate_home::{Command, read};
 use quorate_net::workers::{Next, Step, Wakeup, WorkResult, Worker, Workers};
 use quorate_platform::system_rng;
-use quorate_protocol::peer::{KeyRef, Reason};
+use quorate_protocol::peer::KeyRef;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Pause between two rounds while epochs are due, unless an urgent deletion ends it.
-const ROUND_MS: u64 = 1_000;
+/// Pause between two passes while epochs are due, unless an urgent deletion ends it.
+const PASS_MS: u64 = 1_000;
 /// Epochs that are re-keyed at once. They share commits at the home and at the custodians.
 const JOBS_MAX: usize = 64;
 /// Limits the processors and memory for making lists. Each reads up to 4,096 small rows.
@@ -65,8 +65,7 @@ struct Rekeyer {
 pub fn start(data_keys: &Arc<DataKeys>, shard: &Shard, workers: &Workers) {
     let labels = [("shard", shard.number.to_string())];
     let overdue = LeaderGauge(metrics::gauge!("quorate_home_rekey_overdue_seconds", &labels));
-    // The delay lets a request pass on its caller's grant, which saves a release under the mandate.
-    let due = shard.group.signals().tables(&[table::REKEY_DUE.id], ROUND_MS);
+    let due = shard.group.signals().tables(&[table::REKEY_DUE.id], PASS_MS);
     let urgent = || data_keys.deleters.urgent.wakeup(0);
     let rekeyer = Rekeyer {
         led: (data_keys.clone(), shard.clone()),
@@ -78,22 +77,21 @@ pub fn start(data_keys: &Arc<DataKeys>, shard: &Shard, workers: &Workers) {
 }
 
 impl Worker for Rekeyer {
-    /// Runs rounds until no job is left. Each round starts a job for every due epoch that has none.
+    /// Runs passes until no job is left. Each pass starts a job for every due epoch that has none.
     async fn work(&mut self, step: &Step) -> WorkResult {
         let Self { led: (data_keys, shard), urgent, attempts, overdue } = self;
         let (data_keys, shard, attempts) = (&*data_keys, &*shard, &*attempts);
         let cx = &data_keys.cx;
         let (mut jobs, mut running) = (FuturesUnordered::new(), HashSet::new());
-        let (mut round_ms, mut after) = (Some(cx.clock.wall()), None);
-        let (mut pause, mut error) = (Box::pin(sleep_ms(ROUND_MS)), None);
+        let (mut pass_ms, mut after) = (Some(cx.clock.wall()), None);
+        let (mut pause, mut error) = (Box::pin(sleep_ms(PASS_MS)), None);
         let forget_old = || {
-            data_keys.deleters.remove_expired(cx.clock.wall());
             attempts.lock().retain(|_, (_, next)| cx.clock.mono() < *next + ASK_MS_MAX);
         };
         forget_old();
         urgent.take();
         loop {
-            while let Some(now_ms) = round_ms.filter(|_| jobs.len() < JOBS_MAX) {
+            while let Some(now_ms) = pass_ms.filter(|_| jobs.len() < JOBS_MAX) {
                 let page = shard.view(|kv| due(kv, now_ms, after, JOBS_MAX - jobs.len()))?;
                 if after.is_none() {
                     let late_ms =
@@ -101,7 +99,7 @@ impl Worker for Rekeyer {
                     overdue.0.set(late_ms as f64 / 1e3);
                 }
                 after = page.last().copied();
-                round_ms = after.and(round_ms);
+                pass_ms = after.and(pass_ms);
                 for (_, chat, epoch) in page {
                     if running.insert((chat, epoch)) {
                         jobs.push(async move {
@@ -119,21 +117,21 @@ impl Worker for Rekeyer {
                     error = result.err().or(error);
                     continue;
                 }
-                () = urgent.wait(), if round_ms.is_none() => {}
-                () = &mut pause, if round_ms.is_none() => {
-                    pause.set(sleep_ms(ROUND_MS));
+                () = urgent.wait(), if pass_ms.is_none() => {}
+                () = &mut pause, if pass_ms.is_none() => {
+                    pause.set(sleep_ms(PASS_MS));
                     forget_old();
                     error.take().map_or_else(|| step.progressed(), |e| _ = step.failed(e));
                 }
             }
-            round_ms = Some(cx.clock.wall());
+            pass_ms = Some(cx.clock.wall());
         }
         // A backoff for one epoch would delay the deletions in all others.
         if let Some(e) = error {
             step.failed(e);
         }
         let next = shard.view(|kv| read::earliest_ms(kv, table::REKEY_DUE))?;
-        let wait = |at: u64| Next::within_ms(ROUND_MS.max(at.saturating_sub(cx.clock.wall())));
+        let wait = |at: u64| Next::within_ms(PASS_MS.max(at.saturating_sub(cx.clock.wall())));
         Ok(next.map_or(Next::Idle, wait))
     }
 }
@@ -203,16 +201,13 @@ impl RekeyJob<'_> {
         }
         let opener = self.old_key(attempts).await?;
         quorate_net::failpoint!("home::rekey_opened");
-        // A mandate still opens a key from the millisecond of its deletion.
-        sleep_ms(1).await;
         // Writers that find the epoch paused wait for this lock, instead of opening the next one.
         let mut _writers = None;
         if self.row.closed_ms.is_none() {
             _writers = Some(data_keys.openings.chats.get(old.chat).lock_owned().await);
         }
         // The key's id must not be newer than any deletion that its list misses. Otherwise
-        // custodians would refuse to release or destroy it for that deletion. So even a closed
-        // epoch gets a command: no later entry has an earlier time.
+        // custodians could refuse to destroy it for that deletion.
         // It must not be older than a deletion that its list covers, or that proof would fail.
         let wall_ms = cx.clock.wall();
         shard.propose(Command::Deletion(DeletionStep::Pause(old))).await?;
@@ -227,6 +222,7 @@ impl RekeyJob<'_> {
             chat: old.chat,
             epoch: KeyEpoch::Content(epoch),
             previous: None,
+            terms: survivors.terms,
             expires_ms,
         };
         admin_keys::seal(data_keys, shard, target, &policy.0, unsealed).await?;
@@ -254,7 +250,8 @@ impl RekeyJob<'_> {
     fn exemption(&self) -> Result<Option<Envelope>> {
         let chat = &self.old.chat;
         let row = self.shard.view(|kv| read::chat(kv, chat))?;
-        let has_timer = row.is_some_and(|row| row.summary.timer.is_some());
+        let has_timer =
+            self.epoch != PROFILE_EPOCH && row.is_some_and(|row| row.summary.timer.is_some());
         let Some(id) = self.pending.causes.last().filter(|_| has_timer) else { return Ok(None) };
         Ok(self.shard.view(|kv| deletion(kv, chat, id))?.map(|row| row.statement))
     }
@@ -273,7 +270,7 @@ impl RekeyJob<'_> {
         blocking(collect).await??.ok_or_else(|| not_done("the epoch has changed"))
     }
 
-    /// Gets the old key from a lease, else with a deleter's grant, else under a mandate.
+    /// Gets the old key from a lease, or else under the mandate of one of its deletions.
     async fn old_key(&self, attempts: &Attempts) -> Result<Opener> {
         let Self { data_keys, shard, old, epoch, .. } = *self;
         let cx = &data_keys.cx;
@@ -288,23 +285,19 @@ impl RekeyJob<'_> {
         if !split.policy.satisfied_by(&reachable) || cx.clock.mono() < next {
             return Err(not_done("the old key cannot be requested now"));
         }
-        let next = cx.clock.mono() + ASK_MS_MAX.min(ROUND_MS << attempt.min(16));
+        let next = cx.clock.mono() + ASK_MS_MAX.min(PASS_MS << attempt.min(16));
         attempts.lock().insert(old.key_id, (attempt + 1, next));
-        if let Some(who) = data_keys.deleters.get(&old.chat)
-            && let Ok(lease) = data_keys.exact_key(old, epoch, Reason::Write, &who).await
-        {
-            return Ok(cx.opener(&lease));
-        }
+        let terms = self.row.terms;
         let mandates = self.pending.causes.iter().rev().filter_map(|id| {
             let row = shard.view(|kv| deletion(kv, &old.chat, id)).ok()??;
             let d = Mandate::read(&row.statement).ok()?.deletion().clone();
-            (!d.what.ends_epochs() && cx.clock.wall() < d.ends_ms()).then_some(row.statement)
+            let round = if d.pending { terms.pending_round } else { terms.round };
+            // The causes of the previous key are still listed.
+            let opens = d.epochs.iter().any(|named| named.0 == epoch && round <= named.1);
+            opens.then_some(row.statement)
         });
         let mandate = Vec::from_iter(mandates).into_iter().cycle().nth(attempt as usize);
-        if attempt > 0 || mandate.is_none() {
-            data_keys.deleters.want(old.chat, epoch, old.key_id);
-        }
-        let mandate = mandate.ok_or_else(|| not_done("it waits until a member uses the chat"))?;
+        let mandate = mandate.ok_or_else(|| not_done("an admin must retry a deletion"))?;
         let authority = Authority::Mandate(Arc::new(mandate));
         let found = gather(cx, new_lease_key(), authority, vec![split]).await.pop();
         let (split, quorum) = found.ok_or_else(|| not_done("no custodian was asked"))?;

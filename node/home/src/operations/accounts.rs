@@ -4,12 +4,13 @@
 //! custodians check them, without a log entry, before the shard stores anything. They refuse a change
 //! that needs the account's own home at any other, so two homes never number conflicting ones.
 
+use crate::deletion::await_hand_over;
 use crate::error::{OperationError, Result, invalid, no_quorum, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::relay::{StatementReplies, broadcast, check_account_statement};
 use quorate_authz::chain::most_reported;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountPayload, AccountStatement, IdentityRefusal};
+use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement, IdentityRefusal};
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::types::{AccountId, DeploymentId, StatementHash};
 use quorate_home::command::{NumberedStatement, Reply};
@@ -110,6 +111,9 @@ impl LeaderOperation for NumberAccountStatement {
         if !self.is_repetition(leader, &checked)? {
             if checked.acks.is_empty() {
                 return Err(refused(leader, checked));
+            }
+            if matches!(self.payload.change, AccountChange::Close) {
+                await_hand_over().await;
             }
             if !self.payload.change.restricts() {
                 return Ok((0, self.append(leader).await?));

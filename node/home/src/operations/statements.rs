@@ -5,6 +5,7 @@
 
 use crate::access;
 use crate::access::directory::reserve_signer;
+use crate::deletion::await_hand_over;
 use crate::error::{Result, invalid, no_chat, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::members::{require_member, require_visible_tip, reserve_inviter};
@@ -16,6 +17,7 @@ use quorate_authz::membership::{ChatChange, ChatPayload};
 use quorate_core::types::{ChatId, PublicKey, StatementHash};
 use quorate_home::Command;
 use quorate_home::command::{ChatStatement, Reply, UndoStatement};
+use quorate_home::deletion::hand_over::has_just_deleted;
 use quorate_protocol::api::{StatementAcks, SubmitChatStatement};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{ChainId, StatementRefused};
@@ -78,6 +80,14 @@ impl LeaderOperation for SubmitChatStatement {
         // No admin could stop a former member from repeating its old statements in a public chat.
         if s.number < newest {
             require_member(leader, &s)?;
+        }
+        if s.change == ChatChange::Leave
+            && s.number > newest
+            && leader
+                .shard
+                .view(|kv| has_just_deleted(kv, &chat, &s.account, leader.cx.clock.wall()))?
+        {
+            await_hand_over().await;
         }
         // Otherwise a member could fill the queue, and so delay its own removal.
         let _place = leader.locks.signers.get((chat, s.account)).lock_owned().await;

@@ -33,7 +33,7 @@ pub(crate) fn retire_lost_epochs(
 fn join_retirements(cx: &mut Context<'_>, mandate: &Mandate) -> KvResult<BTreeSet<EpochNo>> {
     let (d, mut lost) = (mandate.deletion(), BTreeSet::new());
     let mut first = d.what.ends_epochs().then_some(0);
-    for &epoch in &d.epochs {
+    for &(epoch, _) in &d.epochs {
         if first.is_none() && !has_key(cx, &d.chat, epoch)? {
             first = Some(epoch);
         }
@@ -99,7 +99,6 @@ pub(crate) fn add_lost_epochs(
     let mut row = table::DELETION.get(cx.kv, key)?.unwrap_or_else(|| DeletionRow {
         statement: mandate.envelope().clone(),
         at_ms: cx.now,
-        removed_ms: None,
         epochs: Vec::new(),
         ends_before: 0,
         kept_by_others: false,

@@ -8,24 +8,27 @@ mod price;
 pub(super) mod rekey;
 pub(super) mod remove;
 mod retry;
+pub(super) mod rounds;
 
 pub(super) use remove::end_chat;
 
 use crate::apply::context::Context;
 use crate::apply::messages;
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
-use crate::deletion::plan::{self, Plan, PlanError};
-use crate::deletion::read::{deletion, has_key_before};
+use crate::deletion::plan::{self, Plan, PlanError, Selection};
+use crate::deletion::read::{deletion, has_key_before, replaced_epochs};
 use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, EndingKeys};
 use crate::events;
 use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::rules::LogIndex;
-use crate::rows::{KvResult, Removal, table};
+use crate::rows::{ChatRow, KvResult, Removal, table};
 use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
+use quorate_authz::membership::Member;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::planted::{Fault, planted};
+use quorate_core::refusal::require;
 use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, MessageId};
 use quorate_protocol::code::StatementCode;
 
@@ -39,7 +42,9 @@ pub(super) fn step(cx: &mut Context<'_>, step: DeletionStep) -> KvResult<Reply> 
     match step {
         DeletionStep::Record(c) => record(cx, &c),
         DeletionStep::Edit(edit, former) => edit_and_delete(cx, *edit, &former),
-        DeletionStep::Pause(key) => rekey::pause(cx, key),
+        DeletionStep::Pause(key) => {
+            rounds::begin_next(cx, &key).and_then(|()| rekey::pause(cx, key))
+        }
         DeletionStep::Intent(c) => rekey::intent(cx, c),
         DeletionStep::Switch { chat, epoch } => rekey::switch(cx, &chat, epoch),
         DeletionStep::Replicated { index } => erasure::replicated(cx, index),
@@ -68,8 +73,8 @@ fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
     if let Some(row) = deletion(cx.kv, &d.chat, &id)? {
         let gets_new_key =
             |(epoch, removals): &&(EpochNo, u64)| d.covers(*epoch) && *removals != ALL_REMOVED;
-        for (epoch, removals) in row.epochs.iter().filter(|_| c.now).filter(gets_new_key) {
-            rekey::schedule(cx, &d.chat, (*epoch, *removals), id, true)?;
+        for count in row.epochs.iter().filter(|_| c.now).filter(gets_new_key) {
+            rekey::hurry(cx, &d.chat, *count)?;
         }
         return Ok(Reply::DeletionRecorded { at_ms: row.at_ms, repeated: true });
     }
@@ -150,6 +155,29 @@ fn signer_context<'a>(
     MandateContext { deployment: &c.deployment, home: &c.home, device, now_ms: cx.now }
 }
 
+/// Checks that the signer's account may make this kind of statement in the chat.
+fn check_role(
+    cx: &Context<'_>,
+    chat: &ChatRow,
+    mandate: &Mandate,
+) -> KvResult<Result<(), MandateRefusal>> {
+    let d = mandate.deletion();
+    let Some(member) = read::member(cx.kv, &d.chat, &d.account)? else {
+        let may_hide =
+            Selection::from(d).hide_only && table::LEFT.contains(cx.kv, (d.chat, d.account))?;
+        return Ok(require(may_hide, MandateRefusal::NotMember));
+    };
+    if d.what == DeletionScope::Rekey
+        && !member.administers()
+        && !table::DELETION.under((d.chat, d.account)).any(cx.kv)?
+    {
+        return Ok(Err(MandateRefusal::RoleMissing));
+    }
+    let Member { role, from_epoch, since_ms, .. } = member;
+    let standing = MemberStanding::Member { role, from_epoch, since_ms };
+    Ok(mandate.decide_member(chat.summary.kind, standing).map(drop))
+}
+
 /// Checks a statement's signature, its signer's rights, and its list of epochs.
 pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Checked, Reply>> {
     let mandate = match Mandate::read(&c.statement) {
@@ -167,15 +195,11 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
             "the statement is dated before the home's restore; check your clock, and sign it again";
         return Ok(Err(Reply::refused(MandateRefusal::HorizonOver.code().into(), why, None)));
     }
-    let member = read::member(cx.kv, &d.chat, &d.account)?.map_or(MemberStanding::NotMember, |m| {
-        MemberStanding::Member { role: m.role, from_epoch: m.from_epoch }
-    });
-    let joined = match check_signer(cx, c, &mandate)
-        .and_then(|()| mandate.decide_member(chat.summary.kind, member))
-    {
-        Err(why) => return Ok(Err(refused(why))),
-        Ok(joined) => joined,
-    };
+    let selection = Selection { now_ms: cx.now, ..d.into() };
+    if let Err(why) = check_signer(cx, c, &mandate).and(check_role(cx, &chat, &mandate)?) {
+        return Ok(Err(refused(why)));
+    }
+    let joined = selection.first_epoch(cx.kv)?;
     let before_membership = MandateRefusal::EpochBeforeMembership;
     if d.what == DeletionScope::Clear && has_key_before(cx.kv, &d.chat, joined)? {
         let why = "the chat has history from before your membership; ask an admin who can read it \
@@ -184,18 +208,25 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     }
     // An author may have written a message during an earlier membership.
     let is_limited = !d.what.ends_epochs() && d.what != DeletionScope::Own;
-    if is_limited && d.epochs.iter().any(|epoch| *epoch < joined) {
+    if is_limited && d.epochs.iter().any(|(epoch, _)| *epoch < joined) {
         return Ok(Err(refused(before_membership)));
     }
-    let (code, why) = match plan::plan(cx.kv, &d.into())? {
+    let (code, why) = match plan::plan(cx.kv, &selection)? {
         Err(PlanError::NotFound) => return Ok(Err(Reply::NotFound)),
         Err(why @ PlanError::TooLarge) => (StatementCode::TooLarge, why.to_string()),
         Ok(plan) if d.what == DeletionScope::Own && plan.foreign > 0 => {
             return Ok(Err(refused(MandateRefusal::RoleMissing)));
         }
-        Ok(plan) if plan.epochs.iter().eq(&d.epochs) => return Ok(Ok(Checked { mandate, plan })),
+        Ok(plan) if d.what == DeletionScope::Anyone && plan.needs_own => {
+            return Ok(Err(refused(before_membership)));
+        }
+        Ok(plan) if !plan.needs_ms.is_empty() => {
+            return Ok(Err(refused(MandateRefusal::DateNotNamed)));
+        }
+        Ok(plan) if plan.rounds == d.epochs => return Ok(Ok(Checked { mandate, plan })),
         Ok(plan) => {
-            let epochs = Vec::from_iter(plan.epochs.iter().map(EpochNo::to_string)).join(", ");
+            let pairs = plan.rounds.iter().map(|(epoch, round)| format!("[{epoch}, {round}]"));
+            let epochs = Vec::from_iter(pairs).join(", ");
             (
                 StatementCode::Epochs,
                 format!("the statement must name the key epochs [{epochs}]; sign it again"),
@@ -218,33 +249,43 @@ pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> Kv
         }
         _ => {
             hide(cx, &checked)?;
-            let mut epochs = Vec::new();
-            for epoch in checked.plan.epochs.union(&checked.plan.out_of_reach) {
-                let row = cx.rekey(&d.chat, *epoch)?;
-                let count = (*epoch, row.removals);
-                if d.covers(*epoch) {
-                    rekey::schedule(cx, &d.chat, count, id, now)?;
-                } else if row.pending.map_or(row.covers, |pending| pending.removals) < count.1 {
-                    cx.await_statement(&d.chat, *epoch)?;
-                }
-                epochs.push(count);
-            }
-            epochs
+            schedule_keys(cx, &checked, now)?
         }
     };
     let (statement, kept_by_others) =
         (checked.mandate.envelope().clone(), checked.plan.kept_by_others);
-    let row = DeletionRow {
-        statement,
-        at_ms: cx.now,
-        removed_ms: Some(cx.now),
-        epochs,
-        ends_before,
-        kept_by_others,
-    };
+    let row = DeletionRow { statement, at_ms: cx.now, epochs, ends_before, kept_by_others };
     put_deletion(cx, &checked.mandate, &row)?;
     table::RECENT_DELETION.insert(cx.kv, (LogIndex(cx.at.index), d.chat, id.account, id.hash))?;
     Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })
+}
+
+/// Schedules the new keys. Returns each epoch with the removals that its key must cover.
+fn schedule_keys(
+    cx: &mut Context<'_>,
+    Checked { mandate, plan }: &Checked,
+    now: bool,
+) -> KvResult<Vec<(EpochNo, u64)>> {
+    let (d, id, mut counts) = (mandate.deletion(), id_of(mandate), Vec::new());
+    for &epoch in plan.epochs.union(&plan.out_of_reach) {
+        let row = cx.rekey(&d.chat, epoch)?;
+        let mut removals = row.removals;
+        if replaced_epochs(d).any(|(named, _)| named == epoch) {
+            // The statement opens the key of the latest `Pause`, so that key must not stay.
+            if removals == row.listed {
+                cx.count_removal(&d.chat, epoch, None)?;
+                removals += 1;
+            }
+            rekey::schedule(cx, &d.chat, (epoch, removals), id, now)?;
+        } else if !plan.out_of_reach.contains(&epoch) {
+            // Round 0: only keys that were replaced before the statement have the content.
+            removals = removals.min(row.covers);
+        } else if row.pending.map_or(row.covers, |pending| pending.removals) < removals {
+            cx.await_statement(&d.chat, epoch)?;
+        }
+        counts.push((epoch, removals));
+    }
+    Ok(counts)
 }
 
 /// Stores a deletion that was carried out, and lists it if it has ended epochs.
@@ -262,6 +303,9 @@ fn put_deletion(cx: &mut Context<'_>, mandate: &Mandate, row: &DeletionRow) -> K
 
 fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<()> {
     let d = mandate.deletion();
+    if d.what == DeletionScope::Rekey {
+        return Ok(());
+    }
     if d.what == DeletionScope::Former {
         // The edit overwrites the row, counts the removal, and has an event of its own.
         for id in &plan.messages {

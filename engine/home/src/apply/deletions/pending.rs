@@ -4,7 +4,9 @@
 //! [`end`], so custodians are never asked to destroy anything for a cancelled deletion.
 
 use super::lost_epochs::{add_lost_epochs, retire_lost_epochs};
-use super::{Checked, carry_out, id_of, price, put_deletion, refused, remove, signer_context};
+use super::{
+    Checked, carry_out, id_of, price, put_deletion, refused, remove, rounds, signer_context,
+};
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::{
@@ -111,7 +113,6 @@ pub(in crate::apply) fn begin(cx: &mut Context<'_>, mandate: &Mandate, plan: Pla
     let recorded = DeletionRow {
         statement: mandate.envelope().clone(),
         at_ms: cx.now,
-        removed_ms: None,
         epochs: Vec::new(),
         ends_before: 0,
         kept_by_others: false,
@@ -123,6 +124,7 @@ pub(in crate::apply) fn begin(cx: &mut Context<'_>, mandate: &Mandate, plan: Pla
     if cx.chat(&chat)?.is_none() {
         return Ok(());
     }
+    rounds::hold(cx, mandate)?;
     let mut messages = Vec::from_iter(runs(&row.messages));
     messages.extend(closed.filter(|closed| closed.next > 1).map(|closed| (1, closed.next - 1)));
     let removal = Removal { messages, objects: row.objects, only_for: None };
@@ -157,7 +159,7 @@ fn start_hiding(
     Timer::Pending(chat, hash).start(cx.kv, row.due_ms)
 }
 
-/// Reverses [`start_hiding`].
+/// Reverses [`start_hiding`], and lets the rounds of new keys rise again.
 fn stop_hiding(cx: &mut Context<'_>, mandate: &Mandate, row: &PendingRow) -> KvResult<()> {
     let (chat, hash) = (mandate.deletion().chat, mandate.id());
     table::PENDING_DUE.delete(cx.kv, (chat, row.due_ms, hash))?;
@@ -170,6 +172,7 @@ fn stop_hiding(cx: &mut Context<'_>, mandate: &Mandate, row: &PendingRow) -> KvR
     for id in &row.messages {
         table::WITHHELD_MESSAGE.delete(cx.kv, (chat, id, hash))?;
     }
+    rounds::release(cx, mandate)?;
     Timer::Pending(chat, hash).stop(cx.kv, row.due_ms)
 }
 
@@ -255,14 +258,14 @@ pub(in crate::apply) fn end(
     let lost = retire_lost_epochs(cx, &mandate)?;
     if cx.chat(&chat)?.is_some() {
         for id in row.messages {
-            plan.messages.extend(read::header(cx.kv, &chat, id)?.map(|_| id));
-        }
-        for &epoch in d.epochs.iter().filter(|_| !d.what.ends_epochs()) {
-            if read::epoch(cx.kv, &chat, epoch)?.is_some() {
-                // Even if other deletions took all targets, a proof needs a key of each named epoch.
-                cx.count_removal(&chat, epoch, None)?;
-                plan.epochs.insert(epoch);
+            if let Some(header) = read::header(cx.kv, &chat, id)? {
+                plan.messages.push(id);
+                // After a restore, it can be in an epoch that the statement names with round 0.
+                plan.out_of_reach.insert(header.epoch);
             }
+        }
+        for &(epoch, _) in d.epochs.iter().filter(|_| !d.what.ends_epochs()) {
+            plan.epochs.extend(read::epoch(cx.kv, &chat, epoch)?.map(|_| epoch));
         }
         carry_out(cx, Checked { mandate: mandate.clone(), plan }, true)?;
         if let Some(done) = deletion(cx.kv, &chat, &id)? {
@@ -302,12 +305,14 @@ pub(in crate::apply) fn note_losses(cx: &mut Context<'_>, delta: &MembershipDelt
     Ok(())
 }
 
-/// Notes that a valid statement removes an open account.
+/// Notes that a valid statement removes an open account, or that its signer leaves.
 pub(in crate::apply) fn note_removal(cx: &mut Context<'_>, s: &ChatStatement) -> KvResult<()> {
     match s.change {
         ChatChange::Remove { account } if !CLOSURES.is_closed(cx.kv, &account)? => {
+            table::LEFT.delete(cx.kv, (s.chat, account))?;
             table::LAST_REMOVAL.put(cx.kv, s.chat, &cx.now)
         }
+        ChatChange::Leave => table::LEFT.insert(cx.kv, (s.chat, s.account)),
         _ => Ok(()),
     }
 }

@@ -31,14 +31,16 @@ pub fn unpaid_bytes(mandate: &Mandate, plan: &Plan) -> u64 {
 /// Whether a deletion works without quota.
 ///
 /// It needs quota only if it can be repeated without destroying anything: if it hides what others
-/// still see, overlaps a pending deletion, or follows a cancelled one of its signer.
+/// still see, is a `rekey`, overlaps a pending deletion, or follows a cancelled one of its signer.
 pub fn is_prepaid(cx: &Context<'_>, d: &Deletion, plan: &Plan) -> KvResult<bool> {
     if !d.pending {
-        return Ok(!plan.kept_by_others);
+        return Ok(!plan.kept_by_others && d.what != DeletionScope::Rekey);
     }
     let mut overlaps = match (d.what, whole(cx.kv, &d.chat)?) {
         (DeletionScope::Chat, Some((hidden, _))) => hidden == EVERYTHING,
-        (DeletionScope::Clear, Some((hidden, _))) => d.epochs.last() <= Some(&hidden.last_epoch),
+        (DeletionScope::Clear, Some((hidden, _))) => {
+            d.epochs.iter().all(|(last, _)| *last <= hidden.last_epoch)
+        }
         _ => false,
     };
     for id in &d.messages {

@@ -50,6 +50,18 @@ pub fn schedule(
     put_pending(cx, chat, epoch, row, pending)
 }
 
+/// Ends the collection window, unless the epoch's key covers `removals` already.
+pub(super) fn hurry(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    (epoch, removals): (EpochNo, u64),
+) -> KvResult<()> {
+    let mut row = cx.rekey(chat, epoch)?;
+    let Some(mut pending) = take_pending(cx, chat, epoch, &mut row)? else { return Ok(()) };
+    pending.urgent = pending.urgent.max(removals.min(pending.removals));
+    put_pending(cx, chat, epoch, row, pending)
+}
+
 /// Keeps the newest deletion of each account, for up to [`CAUSES_MAX`] accounts.
 pub(super) fn add_cause(causes: &mut Vec<DeletionId>, cause: DeletionId) {
     causes.retain(|other| other.account != cause.account);
@@ -73,6 +85,7 @@ fn take_pending(
 ) -> KvResult<Option<PendingRekey>> {
     if let Some(pending) = &row.pending {
         table::REKEY_DUE.delete(cx.kv, (pending.due_ms, chat, epoch))?;
+        table::CHAT_REKEY.delete(cx.kv, (chat, epoch))?;
     }
     Ok(row.pending.take())
 }
@@ -91,6 +104,7 @@ fn put_pending(
         row.window_ms = 0;
     }
     table::REKEY_DUE.insert(cx.kv, (pending.due_ms, chat, epoch))?;
+    table::CHAT_REKEY.insert(cx.kv, (chat, epoch))?;
     cx.put_rekey(chat, epoch, &RekeyRow { pending: Some(pending), ..row })
 }
 
@@ -116,7 +130,8 @@ pub fn intent(cx: &mut Context<'_>, c: RekeyIntent) -> KvResult<Reply> {
     // A closed epoch gains no records before its key changes, so the list is still complete.
     let is_current = split.previous == Some(old.key_id)
         && old.closed_ms.is_some()
-        && (row.covers + 1..=row.removals).contains(&removals)
+        && row.covers < removals
+        && (removals, Some(split.terms)) == (row.listed, row.next_terms)
         && read::key_split(cx.kv, &key_id)?.is_none();
     if !is_current {
         return Ok(Reply::invalid("the epoch has changed since the list was made"));
@@ -169,10 +184,10 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
     let id = RetiredKeyId::of_content(*chat, epoch, row.covers, old.key_id);
     retire(cx, id, &mut old, &pending.causes)?;
     retire_orphans(cx, chat, Some(epoch), &pending.causes)?;
-    let EpochRow { key_id, policy, check, leaves, history, .. } = split;
-    let new = EpochRow { key_id, policy, check, leaves, history, term: cx.at.term, ..old };
+    let EpochRow { key_id, policy, check, leaves, history, terms, .. } = split;
+    let new = EpochRow { key_id, policy, check, leaves, history, terms, term: cx.at.term, ..old };
     install(cx, chat, epoch, new, row.paused.take())?;
-    (row.covers, row.switched_ms) = (covers, cx.now);
+    (row.covers, row.next_terms, row.switched_ms) = (covers, None, cx.now);
     let refilled_ms = row.refilled_ms.clamp(cx.now, cx.now.saturating_add(BURST_MS));
     row.refilled_ms = refilled_ms.saturating_add(REKEY_INTERVAL_MS);
     if covers == row.removals {
@@ -180,7 +195,7 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
         table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
     }
     match take_pending(cx, chat, epoch, &mut row)?.filter(|pending| pending.removals > covers) {
-        // These deletions came after the list was made.
+        // These deletions came after the `Pause`.
         Some(pending) => {
             let pending = open_window(cx, &mut row, pending);
             put_pending(cx, chat, epoch, row, pending)?;

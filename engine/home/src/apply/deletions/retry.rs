@@ -6,8 +6,7 @@ use super::{check_signer, refused};
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::pending_deletion;
-use crate::deletion::read::deletion;
-use crate::deletion::rows::DeletionId;
+use crate::deletion::read::deletion_for;
 use crate::quota::{self, DEPOSIT_BYTES};
 use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{Deletion, Mandate};
@@ -28,22 +27,26 @@ pub(super) fn retry(
         Err(why) => return Ok(refused(why)),
     };
     let new = mandate.deletion();
-    let Some(row) = deletion(cx.kv, &new.chat, &DeletionId { account: new.account, hash })? else {
+    let Some(row) = deletion_for(cx.kv, &new.chat, new.account, hash)? else {
         return Ok(Reply::NotFound);
     };
     if pending_deletion(cx.kv, &new.chat, hash)?.is_some() {
         let why = "a pending deletion needs no retry, and a cancelled one needs a new deletion";
         return Ok(Reply::refused(StatementCode::Form, why, None));
     }
-    let Deletion { device, at_ms, nonce, .. } = *new;
-    let is_same = |old: Mandate| {
-        *new == Deletion { device, at_ms, nonce, retry: true, ..old.deletion().clone() }
+    // A retry opens no key, so its dates and rounds mean nothing.
+    let Deletion { account, device, old, at_ms, nonce, .. } = *new;
+    let numbers = |d: &Deletion| Vec::from_iter(d.epochs.iter().map(|(epoch, _)| *epoch));
+    let is_same = |first: Mandate| {
+        let (first, epochs) = (first.deletion().clone(), new.epochs.clone());
+        numbers(&first) == numbers(new)
+            && *new == Deletion { account, device, epochs, old, at_ms, nonce, retry: true, ..first }
     };
     if !Mandate::read(&row.statement).is_ok_and(is_same) {
-        let why = "add \"retry\": true to the statement, and change only device, at_ms and nonce";
+        let why = "add \"retry\": true to the statement, and keep what it deletes and its epochs";
         return Ok(Reply::refused(StatementCode::Form, why, None));
     }
-    let (chat, account) = (new.chat, new.account);
+    let chat = new.chat;
     let earlier = table::RETRIED_DELETION.under((chat, account)).raw(cx.kv, RETRIES_MAX)?;
     if earlier.len() == RETRIES_MAX
         && let Some(why) = quota::refusal(cx.kv, &account, 0)?

@@ -84,6 +84,10 @@ impl RequestBody for DeletionTarget {
             let detail = format!("the range {first}-{last} runs backwards");
             return Err(InvalidRequest::body(detail, "put the lower id first"));
         }
+        if self.hide_only && self.what != DeletionScope::Own {
+            let detail = "only `own` can hide content without naming an epoch";
+            return Err(InvalidRequest::body(detail, "leave out `hide_only`"));
+        }
         let profile = self.messages.contains(&0) || matches!(self.range, Some((0, _)));
         if profile && self.what != DeletionScope::Former {
             let detail = "message 0 is the chat's profile, and cannot be deleted";
@@ -94,7 +98,7 @@ impl RequestBody for DeletionTarget {
 }
 
 /// What a device must know to sign a deletion statement.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeletionPlan {
     /// The epochs that the statement must name, ascending, each with its round.
     #[schema(value_type = Vec<Vec<u64>>)]
@@ -106,6 +110,8 @@ pub struct DeletionPlan {
     /// With `hide_only`: the caller's objects that the statement can name.
     #[schema(value_type = Vec<schema::Hex16>)]
     pub objects: Vec<BlobId>,
+    /// With `hide_only` and a range: the target to plan after these are hidden. Absent at the end.
+    pub next: Option<DeletionTarget>,
     /// Whether the caller may sign `anyone` for this target.
     pub is_admin: bool,
     /// Whether the statement must have `"pending": true`.

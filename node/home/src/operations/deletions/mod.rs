@@ -16,11 +16,13 @@ use quorate_authz::grant::GrantAction;
 use quorate_authz::standing::Role;
 use quorate_core::types::{AccountId, ChatId, StatementHash};
 use quorate_home::command::{DeletionStep, RecordDeletion, Reply};
+use quorate_home::deletion::own::list_own;
 use quorate_home::deletion::pending::{must_wait, pending_deletion};
 use quorate_home::deletion::plan::{PlanError, Selection, plan};
-use quorate_home::deletion::read::{deletion, deletions, rekey};
-use quorate_home::deletion::rows::{DeletionId, DeletionRow};
+use quorate_home::deletion::read::{deletion_for, deletions, rekey, replaced_epochs};
+use quorate_home::deletion::rows::DeletionRow;
 use quorate_home::deletion::status::KeyReport;
+use quorate_home::rows::table;
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::registry::Statement;
@@ -40,15 +42,24 @@ impl LeaderOperation for PlanDeletion {
         ShardRef::Chat(self.chat)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
-        let (chat, DeletionTarget { what, messages, range, objects, .. }) = (self.chat, self.body);
-        let account = leader.despite_takedown(GrantAction::Write, chat).await?.account();
-        let shard = leader.shard.clone();
+        let (chat, target, shard) = (self.chat, self.body, leader.shard.clone());
+        let who = deleter(leader, chat, target.hide_only).await?;
+        let (account, old) = (who.account(), who.grant.claims().old);
+        if target.hide_only && target.range.is_some() {
+            let list = move || shard.view(|kv| list_own(kv, (chat, account), &target));
+            return Ok((leader.index, blocking(list).await??));
+        }
+        let DeletionTarget { what, messages, range, objects, hide_only, .. } = target;
+        // The shard checks the authors when it gets the statement.
+        if hide_only {
+            return Ok((leader.index, DeletionPlan { messages, objects, ..Default::default() }));
+        }
         let ranges = messages.into_iter().map(|id| (id, id)).chain(range).collect();
-        let selection = Selection { chat, account, what, ranges, objects };
-        let now_ms = leader.cx.clock.wall();
+        let now_ms = leader.cx.clock.wall().max(shard.view(read::meta)?.time_ms);
+        let selection = Selection { chat, account, what, ranges, objects, hide_only, old, now_ms };
         let work = move || {
             shard.view(|kv| {
-                let (plan, now_ms) = (plan(kv, &selection)?, now_ms.max(read::meta(kv)?.time_ms));
+                let plan = plan(kv, &selection)?;
                 let pending =
                     plan.as_ref().map_or(Ok(false), |p| must_wait(kv, &selection, p, now_ms))?;
                 Ok((plan, pending, read::member(kv, &chat, &account)?))
@@ -57,14 +68,28 @@ impl LeaderOperation for PlanDeletion {
         let (plan, pending, member) = blocking(work).await??;
         let plan = match plan {
             Ok(plan) => plan,
-            Err(PlanError::NotFound) => return Err(nothing_to_delete(&chat)),
+            Err(PlanError::NotFound) => return Err(nothing_to_delete(&chat, what)),
             Err(why @ PlanError::TooLarge) => return Err(refused(StatementCode::TooLarge, why)),
         };
-        // Only `own` reaches the messages that an admin wrote during an earlier membership.
-        let needs_own = |joined| plan.foreign == 0 && plan.epochs.range(..joined).next().is_some();
-        let is_admin = member.is_some_and(|m| m.role >= Role::Admin && !needs_own(m.from_epoch));
-        Ok((leader.index, DeletionPlan { epochs: Vec::from_iter(plan.epochs), is_admin, pending }))
+        let is_admin = member.is_some_and(|m| m.role >= Role::Admin) && !plan.needs_own;
+        let (epochs, needs_ms) = (plan.rounds, plan.needs_ms);
+        Ok((
+            leader.index,
+            DeletionPlan { epochs, needs_ms, is_admin, pending, ..Default::default() },
+        ))
     }
+}
+
+/// Admits a member. With `hide_only`, it also admits an account that has left by itself.
+async fn deleter(leader: &Leader, chat: ChatId, hide_only: bool) -> Result<AuthorizedCaller> {
+    if hide_only {
+        let who = access::admit(&leader.access, &leader.caller, GrantAction::Write, None).await?;
+        access::require_chat(&who.grant, &chat)?;
+        if leader.shard.view(|kv| table::LEFT.contains(kv, (chat, who.account())))? {
+            return Ok(who);
+        }
+    }
+    leader.despite_takedown(GrantAction::Write, chat).await
 }
 
 impl LeaderOperation for SubmitDeletion {
@@ -75,7 +100,9 @@ impl LeaderOperation for SubmitDeletion {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, now) = (self.chat, self.body.now);
-        let who = leader.despite_takedown(GrantAction::Write, chat).await?;
+        let named = Mandate::read(&Envelope::from(&self.body.statement));
+        let hide_only = named.is_ok_and(|mandate| Selection::from(mandate.deletion()).hide_only);
+        let who = deleter(leader, chat, hide_only).await?;
         let (mandate, command) = command(&leader.cx, &who, chat, &self.body.statement, now)?;
         let step = Command::Deletion(DeletionStep::Record(command));
         let outcome = match leader.shard.refusal(&step).await? {
@@ -87,7 +114,7 @@ impl LeaderOperation for SubmitDeletion {
         };
         let (index, repeated) = match outcome {
             (index, Reply::DeletionRecorded { repeated, .. }) => (index, repeated),
-            (_, Reply::NotFound) => return Err(nothing_to_delete(&chat)),
+            (_, Reply::NotFound) => return Err(nothing_to_delete(&chat, mandate.deletion().what)),
             (_, other) => return Err(rejected("deletion", other)),
         };
         follow_up(&leader.data_keys, &who, &mandate, now, repeated);
@@ -147,7 +174,8 @@ pub fn command(
 
 /// Starts the work for a recorded deletion.
 ///
-/// The old keys are fetched now, because the caller may leave the chat within the window.
+/// Before a collection window, it fetches the old keys with the caller's grant: a removal or a
+/// revocation during the window would end the mandate.
 pub fn follow_up(
     data_keys: &DataKeys,
     who: &AuthorizedCaller,
@@ -159,16 +187,12 @@ pub fn follow_up(
     let (d, chat) = (mandate.deletion(), mandate.deletion().chat);
     metrics::counter!("quorate_home_deletions_total", "what" => d.what.name())
         .increment(u64::from(!repeated));
-    data_keys.deleters.insert(chat, who);
+    if now {
+        return data_keys.deleters.urgent.raise();
+    }
     let to_replace = data_keys.cx.shard(&chat).view(|kv| {
-        let epochs = match d.what {
-            DeletionScope::Clear => {
-                Vec::from_iter(read::header(kv, &chat, 0)?.map(|row| row.epoch))
-            }
-            _ => d.epochs.clone(),
-        };
         let mut keys = Vec::new();
-        for epoch in epochs {
+        for (epoch, _) in replaced_epochs(d) {
             if rekey(kv, &chat, epoch)?.pending.is_some() {
                 keys.extend(read::current_key(kv, &chat, epoch)?.map(|key_id| (key_id, epoch)));
             }
@@ -177,9 +201,6 @@ pub fn follow_up(
     });
     for (key_id, epoch) in to_replace.unwrap_or_default() {
         data_keys.prefetch(&who.held_grant(), KeyRef { chat, key_id }, epoch, Reason::Write);
-    }
-    if now || d.what.ends_epochs() {
-        data_keys.deleters.urgent.raise();
     }
 }
 
@@ -236,7 +257,7 @@ impl LeaderOperation for GetDeletionProof {
     }
 }
 
-/// Admits a caller who need not be a member any more. It sees only its account's deletions.
+/// Admits a caller who need not be a member any more.
 async fn signer(leader: &Leader, chat: &ChatId) -> Result<AccountId> {
     let who = access::admit(&leader.access, &leader.caller, GrantAction::Read, None).await?;
     access::require_chat(&who.grant, chat).map(|()| who.account())
@@ -248,7 +269,7 @@ async fn show(
     account: AccountId,
     hash: StatementHash,
 ) -> Result<DeletionProof> {
-    let row = cx.shard(&chat).view(|kv| deletion(kv, &chat, &DeletionId { account, hash }))?;
+    let row = cx.shard(&chat).view(|kv| deletion_for(kv, &chat, account, hash))?;
     let row = row.ok_or_else(|| not_found(format!("deletion {hash} of chat {chat}")))?;
     report(cx, &chat, &row).await
 }
@@ -309,6 +330,9 @@ fn refused(code: StatementCode, why: impl ToString) -> OperationError {
     HomeError::Statement { code, reason: why.to_string() }.into()
 }
 
-fn nothing_to_delete(chat: &ChatId) -> OperationError {
-    not_found(format!("a message or object to delete in chat {chat}"))
+fn nothing_to_delete(chat: &ChatId, what: DeletionScope) -> OperationError {
+    not_found(match what {
+        DeletionScope::Rekey => format!("a deletion to retry in chat {chat}"),
+        _ => format!("a message or object to delete in chat {chat}"),
+    })
 }

@@ -42,7 +42,7 @@ impl fmt::Display for DeletionLevel {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyStage {
-    /// The epoch is older than the signer's membership, so another member must name it.
+    /// The statement does not open this key, so a later one must name its epoch.
     AwaitingStatement,
     /// It works through the epochs of a cleared or deleted chat.
     Ending,
@@ -213,11 +213,13 @@ pub(super) fn obstacles(keys: &[OldKey], level: DeletionLevel) -> Vec<String> {
 
 fn step_awaited(stage: KeyStage) -> Option<&'static str> {
     Some(match stage {
-        KeyStage::AwaitingStatement => "any deletion or edit by a member who joined earlier",
+        KeyStage::AwaitingStatement => {
+            "the next deletion in that epoch, by a member who can read it"
+        }
         KeyStage::Ending => "the home to work through the chat's epochs",
         KeyStage::Collecting => "the end of the collection window",
         KeyStage::Opening => {
-            "enough custodians to release the old key and to accept a new one (after a day, a member must open the chat)"
+            "enough custodians to release the old key and to accept a new one (if they refuse, an admin can retry the deletion)"
         }
         KeyStage::Splitting => "enough custodians to store the new key",
         KeyStage::Replicating => {
