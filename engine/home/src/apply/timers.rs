@@ -71,7 +71,7 @@ fn delete_seen(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
     {
         // Even if the object is gone, only new keys end the statement's mandate.
         rounds::release(cx, &mandate)?;
-        let epochs = mandate.deletion().epochs.iter().map(|(epoch, _)| *epoch).collect();
+        let epochs = mandate.deletion().epoch_numbers().collect();
         deletions::carry_out(
             cx,
             Checked { mandate, plan: Plan { epochs, ..Plan::default() } },

@@ -60,8 +60,7 @@ impl From<&Deletion> for Selection {
     fn from(d: &Deletion) -> Self {
         let (ranges, objects) = (d.ranges().collect(), d.objects.clone());
         let Deletion { chat, account, what, old, at_ms: now_ms, .. } = *d;
-        let hide_only = what == DeletionScope::Own && d.epochs.is_empty();
-        Self { chat, account, what, ranges, objects, hide_only, old, now_ms }
+        Self { chat, account, what, ranges, objects, hide_only: d.only_hides(), old, now_ms }
     }
 }
 
@@ -166,8 +165,7 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
     let found = match s.what {
         DeletionScope::Chat => return Ok(Ok(plan)),
         DeletionScope::Clear => {
-            plan.epochs.extend(last);
-            plan.rounds.extend(last.map(|epoch| (epoch, 0)));
+            let plan = plan.naming_without_key(last);
             let cleared = read::cleared(kv, &s.chat)?.map(|row| row.last_epoch);
             return Ok(if cleared < last { Ok(plan) } else { Err(PlanError::NotFound) });
         }
@@ -192,27 +190,48 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
         return Ok(Err(PlanError::TooLarge));
     }
     if s.what == DeletionScope::Former && plan.epochs.is_empty() {
-        // An author may edit a message of an earlier membership, and a statement names an epoch.
-        plan.epochs.extend(last);
+        // A bot, or a member who has joined again, may not open the key. `former` names an epoch.
+        return Ok(Ok(plan.naming_without_key(last)));
     }
-    if plan.epochs.len() > DELETION_EPOCHS_MAX {
-        return Ok(Err(PlanError::TooLarge));
-    }
-    for &epoch in &plan.epochs {
-        let row = rekey(kv, &s.chat, epoch)?;
-        let needs_key = with_content.contains(&epoch) || row.covers < row.removals;
-        plan.rounds.push((epoch, if needs_key { row.round() } else { 0 }));
-        plan.needs_ms.extend(s.closed_date(kv, epoch)?.filter(|_| needs_key));
-    }
-    Ok(Ok(plan))
+    plan.add_rounds(kv, s, &with_content)?;
+    Ok(if plan.epochs.len() <= DELETION_EPOCHS_MAX { Ok(plan) } else { Err(PlanError::TooLarge) })
 }
 
 impl Plan {
+    fn naming_without_key(self, epoch: Option<EpochNo>) -> Self {
+        let rounds = Vec::from_iter(epoch.map(|epoch| (epoch, 0)));
+        Self { epochs: BTreeSet::from_iter(epoch), rounds, ..self }
+    }
+
+    fn add_rounds(
+        &mut self,
+        kv: &dyn KvRead,
+        s: &Selection,
+        with_content: &BTreeSet<EpochNo>,
+    ) -> KvResult<()> {
+        for epoch in std::mem::take(&mut self.epochs) {
+            let row = rekey(kv, &s.chat, epoch)?;
+            let needs_key = with_content.contains(&epoch) || row.covers < row.removals;
+            let closed_ms = s.closed_date(kv, epoch)?.filter(|_| needs_key);
+            // Tidying one's own view often spans years, and must not need their keys.
+            if closed_ms.is_some() && s.what == DeletionScope::Me {
+                self.out_of_reach.insert(epoch);
+                continue;
+            }
+            self.epochs.insert(epoch);
+            self.rounds.push((epoch, if needs_key { row.round() } else { 0 }));
+            self.needs_ms.extend(closed_ms);
+        }
+        Ok(())
+    }
+
     /// Returns whether any deletion is unfinished in the epochs that the account may replace.
     fn add_stalled(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<bool> {
         let is_admin = read::member(kv, &s.chat, &s.account)?.is_some_and(|m| m.administers());
         let end = if is_admin { PROFILE_EPOCH + 1 } else { PROFILE_EPOCH };
-        self.epochs = stalled_epochs(kv, &s.chat, s.first_epoch(kv)?..end)?;
+        let allowed = s.first_epoch(kv)?.min(end)..end;
+        self.epochs = stalled_epochs(kv, &s.chat, allowed.clone())?;
+        self.add_unnamed(kv, s, allowed, DELETED_AT_ONCE_MAX)?;
         Ok(!self.epochs.is_empty())
     }
 
@@ -313,16 +332,28 @@ impl Plan {
             self.out_of_reach.append(&mut self.epochs);
         }
         if !self.epochs.is_empty() {
-            let room = DELETION_EPOCHS_MAX.saturating_sub(self.epochs.len()).min(EXTRA_EPOCHS_MAX);
-            let unnamed = table::UNNAMED_EPOCH.between((s.chat, joined), (s.chat, PROFILE_EPOCH));
-            for (_, epoch) in unnamed.reverse().keys(kv, room)? {
-                // Other people's deletions must not make a user open more dates.
-                if s.closed_date(kv, epoch)?.is_none() {
-                    self.epochs.insert(epoch);
-                }
-            }
+            self.add_unnamed(kv, s, joined..PROFILE_EPOCH, EXTRA_EPOCHS_MAX)?;
         }
         Ok(true)
+    }
+
+    /// Adds some of the newest `read_max` epochs that wait for a statement.
+    fn add_unnamed(
+        &mut self,
+        kv: &dyn KvRead,
+        s: &Selection,
+        epochs: Range<EpochNo>,
+        read_max: usize,
+    ) -> KvResult<()> {
+        let most = DELETION_EPOCHS_MAX.min(self.epochs.len() + EXTRA_EPOCHS_MAX);
+        let unnamed = table::UNNAMED_EPOCH.between((s.chat, epochs.start), (s.chat, epochs.end));
+        for (_, epoch) in unnamed.reverse().keys(kv, read_max)? {
+            // Other people's deletions must not make a user open more dates.
+            if self.epochs.len() < most && s.closed_date(kv, epoch)?.is_none() {
+                self.epochs.insert(epoch);
+            }
+        }
+        Ok(())
     }
 }
 

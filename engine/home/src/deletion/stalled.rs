@@ -22,11 +22,9 @@ pub(super) fn stalled_epochs(
     chat: &ChatId,
     epochs: Range<EpochNo>,
 ) -> KvResult<BTreeSet<EpochNo>> {
-    let mut found = BTreeSet::new();
-    for index in [table::CHAT_REKEY, table::UNNAMED_EPOCH] {
-        let waiting = index.between((chat, epochs.start), (chat, epochs.end)).reverse();
-        found.extend(waiting.keys(kv, EXTRA_EPOCHS_MAX)?.into_iter().map(|(_, epoch)| epoch));
-    }
+    let waiting = table::CHAT_REKEY.between((chat, epochs.start), (chat, epochs.end)).reverse();
+    let waiting = waiting.keys(kv, EXTRA_EPOCHS_MAX)?;
+    let mut found = BTreeSet::from_iter(waiting.into_iter().map(|(_, epoch)| epoch));
     let mut custodians = BTreeSet::new();
     for policy in state::recent_policies(kv)? {
         custodians.extend(state::custodians(kv, &policy)?);

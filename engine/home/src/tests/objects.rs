@@ -70,6 +70,15 @@ fn complete(shard: &mut Shard, now: u64, upload: ObjectRef, changes: u64, chunks
     apply(shard, now, UploadStep::Complete(step))
 }
 
+/// Stores a whole object of account 1.
+pub(super) fn upload(shard: &mut Shard, now: u64, key: KeyRef, n: u8) -> BlobId {
+    let at = of(key.chat, n);
+    assert_eq!(begin(shard, now, new(key, n, &n.to_string(), 1)), begun(n, false));
+    store(shard, now, at, &[(0, 1)]);
+    assert_eq!(complete(shard, now, at, 1, 1), Reply::Upload(UploadReply::Complete));
+    at.blob
+}
+
 fn begun(n: u8, repeated: bool) -> Reply {
     let blob = BlobId([n; 16]);
     Reply::Upload(UploadReply::Begun { blob, repeated })

@@ -21,7 +21,7 @@ use quorate_home::deletion::Opener;
 use quorate_home::deletion::admin_list::UnsealedKeys;
 use quorate_home::deletion::list::Survivors;
 use quorate_home::deletion::read::{can_switch, deletion, due, rekey, suffice};
-use quorate_home::deletion::rows::PendingRekey;
+use quorate_home::deletion::rows::{DeletionId, PendingRekey};
 use quorate_home::opening::{self, EpochTarget};
 use quorate_home::rows::{EpochRow, LeafState, table};
 use quorate_home::{Command, read};
@@ -44,7 +44,9 @@ const ASK_MS_MAX: u64 = 3_600_000;
 const RESPLIT_MS: u64 = 60_000;
 
 /// For each old key, how often it was requested and when it may be requested again.
-type Attempts = Mutex<HashMap<KeyId, (u32, Mono)>>;
+///
+/// The count belongs to the newest cause, so that a retry need not wait for the next attempt.
+type Attempts = Mutex<HashMap<KeyId, (u32, Mono, Option<DeletionId>)>>;
 
 /// Returns to zero when this node stops leading, so that no alert stays on.
 struct LeaderGauge(metrics::Gauge);
@@ -86,7 +88,7 @@ impl Worker for Rekeyer {
         let (mut pass_ms, mut after) = (Some(cx.clock.wall()), None);
         let (mut pause, mut error) = (Box::pin(sleep_ms(PASS_MS)), None);
         let forget_old = || {
-            attempts.lock().retain(|_, (_, next)| cx.clock.mono() < *next + ASK_MS_MAX);
+            attempts.lock().retain(|_, (_, next, _)| cx.clock.mono() < *next + ASK_MS_MAX);
         };
         forget_old();
         urgent.take();
@@ -280,21 +282,20 @@ impl RekeyJob<'_> {
         let split = KeySplit::load(cx, old)?;
         let mut reachable = cx.leases.usable(&old.chat);
         reachable.retain(|custodian| cx.custodians.answers(custodian));
-        let (attempt, next) = attempts.lock().get(&old.key_id).copied().unwrap_or_default();
+        let newest = self.pending.causes.last().copied();
+        let known = attempts.lock().get(&old.key_id).copied();
+        let (attempt, next, _) = known.filter(|(.., cause)| *cause == newest).unwrap_or_default();
         // A mandate allows few releases, so do not spend them without a quorum.
         if !split.policy.satisfied_by(&reachable) || cx.clock.mono() < next {
             return Err(not_done("the old key cannot be requested now"));
         }
         let next = cx.clock.mono() + ASK_MS_MAX.min(PASS_MS << attempt.min(16));
-        attempts.lock().insert(old.key_id, (attempt + 1, next));
-        let terms = self.row.terms;
+        attempts.lock().insert(old.key_id, (attempt + 1, next, newest));
         let mandates = self.pending.causes.iter().rev().filter_map(|id| {
             let row = shard.view(|kv| deletion(kv, &old.chat, id)).ok()??;
             let d = Mandate::read(&row.statement).ok()?.deletion().clone();
-            let round = if d.pending { terms.pending_round } else { terms.round };
             // The causes of the previous key are still listed.
-            let opens = d.epochs.iter().any(|named| named.0 == epoch && round <= named.1);
-            opens.then_some(row.statement)
+            d.reach(epoch, &self.row.terms).is_ok().then_some(row.statement)
         });
         let mandate = Vec::from_iter(mandates).into_iter().cycle().nth(attempt as usize);
         let mandate = mandate.ok_or_else(|| not_done("an admin must retry a deletion"))?;

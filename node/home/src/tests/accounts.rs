@@ -137,7 +137,7 @@ impl Person {
             change,
         }))
     }
-    /// A deletion in the chat's first epoch.
+    /// A deletion in the chat's first epoch, before its key is replaced.
     pub fn deletion(self, chat: ChatId, what: DeletionScope, messages: &[u64]) -> Deletion {
         Deletion {
             deployment: DEPLOYMENT,
@@ -150,7 +150,8 @@ impl Person {
             range: None,
             pending: false,
             objects: Vec::new(),
-            epochs: vec![0],
+            epochs: vec![(0, u64::from(what != DeletionScope::Clear))],
+            old: None,
             at_ms: wall(),
             nonce: Nonce(rand::random()),
             retry: false,

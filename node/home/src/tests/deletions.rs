@@ -3,12 +3,11 @@
 use super::accounts::{ANNA, BORIS};
 use super::custodians::SPENT_NODE_BUDGET;
 use super::fixtures::{content, id, until, wall};
-use super::grants::{next, say};
+use super::search::planned;
 use super::world::{Mode, World, append, caller};
 use crate::access;
-use quorate_authz::deletion::{Deletion, DeletionScope, MANDATE_LIFE_MS};
+use quorate_authz::deletion::{Deletion, DeletionScope, RECORD_LIFE_MS};
 use quorate_authz::grant::GrantAction;
-use quorate_authz::membership::ChatChange;
 use quorate_core::types::{BlobId, ChatId};
 use quorate_custody::Held;
 use quorate_home::deletion::read::rekey;
@@ -128,16 +127,13 @@ async fn a_new_leader_uses_the_mandate_and_asks_again_after_a_lost_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mandate_opens_a_key_that_was_made_before_its_statement_arrived() {
+async fn a_statement_that_arrives_after_its_round_is_signed_again_and_opens_the_new_key() {
     let (w, chat) = written().await;
-    let late = of_messages(chat, &[1]);
     purge(&w, &of_messages(chat, &[2])).await;
-    // Neither a lease nor the deleter's grant may help.
+    let late = submit(&w, &of_messages(chat, &[1]), true).await.unwrap_err();
+    assert!(format!("{late:?}").contains("sign it again"), "{late:?}");
     w.drop_leases();
-    w.net.exhaust(&SPENT_NODE_BUDGET);
-    submit(&w, &late, true).await.unwrap();
-    w.elect(2);
-    wait_for(&w, &late, |shown| shown.level == DeletionLevel::Purged).await;
+    purge(&w, &planned(&w, chat, DeletionScope::Anyone, &[1]).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -147,7 +143,7 @@ async fn writers_and_readers_go_on_while_keys_are_replaced() {
     let is_done = std::sync::atomic::AtomicBool::new(false);
     let delete = async {
         for message in 1..=6 {
-            purge(&w, &of_messages(chat, &[message])).await;
+            purge(&w, &planned(&w, chat, DeletionScope::Anyone, &[message]).await).await;
         }
         is_done.store(true, Ordering::Relaxed);
     };
@@ -209,7 +205,7 @@ async fn objects_and_uploads_outlive_a_deletion_in_their_epoch_but_not_the_chat(
 async fn a_statement_must_be_the_callers_and_only_its_signer_sees_it() {
     let (w, chat) = written().await;
     let (hers, his) = (of_messages(chat, &[1]), BORIS.deletion(chat, DeletionScope::Own, &[1]));
-    let old = Deletion { at_ms: wall() - MANDATE_LIFE_MS, ..hers.clone() };
+    let old = Deletion { at_ms: wall() - RECORD_LIFE_MS, ..hers.clone() };
     let mut read_only = ANNA.claims(&[chat]);
     read_only.actions = vec![GrantAction::Read];
     for (caller, statement, why) in [
@@ -246,22 +242,6 @@ async fn a_request_that_outlives_its_nodes_leadership_leaves_no_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_mandate_any_read_by_a_member_brings_the_old_key() {
-    let (w, chat) = written().await;
-    w.drop_leases();
-    w.net.exhaust(&SPENT_NODE_BUDGET);
-    // A statement `clear` releases no key, and the new leader has not seen its signer's grant.
-    let d = ANNA.deletion(chat, DeletionScope::Clear, &[]);
-    submit(&w, &d, true).await.unwrap();
-    w.elect(2);
-    let deadline = wall() + WAIT_MS;
-    while wait_for(&w, &d, |_| true).await.keys[0].stage == KeyStage::Opening {
-        assert!(w.all(chat).await.is_empty() && wall() < deadline);
-        crate::shard::sleep_ms(10).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edit_that_races_its_messages_deletion_stays_out_of_the_raft_log() {
     let (w, chat) = written().await;
     let (parts, d) = (&w.homes[0].parts, of_messages(chat, &[1]));
@@ -284,46 +264,4 @@ async fn an_edit_that_races_its_messages_deletion_stays_out_of_the_raft_log() {
         tokio::join!(w.homes[0].delete(caller(), chat, request), edit, release);
     assert!(deleted.is_ok() && matches!(edited, Err(HomeError::NotFound { .. })), "{edited:?}");
     assert_eq!(parts.cx.shard(&chat).view(|kv| rekey(kv, &chat, 0)).unwrap().removals, 1);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscriber_cannot_take_the_key_that_a_deletion_waits_for() {
-    let (w, chat) = written().await;
-    for change in [ChatChange::SetPublic { public: true }, ChatChange::AllowSubscribers] {
-        say(&w, ANNA, chat, next(&w, ANNA, chat, change)).await.unwrap();
-    }
-    let parts = &w.home().parts;
-    let deleters = &parts.data_keys.deleters;
-    deleters.want(chat, 0, parts.cx.current_key(chat, 0).unwrap().key_id);
-    for (person, taken) in [(BORIS, 0), (ANNA, 1)] {
-        let caller = person.calls(&[chat]);
-        let who = access::admit(&parts.access, &caller, GrantAction::Read, Some(chat)).await;
-        assert_eq!(deleters.take_wanted(chat, &who.unwrap()).len(), taken);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_grant_suffices_is_asked_once_for_the_key_that_a_deletion_waits_for() {
-    let (w, chat) = written().await;
-    let parts = &w.home().parts;
-    let deleters = &parts.data_keys.deleters;
-    let want = || deleters.want(chat, 0, parts.cx.current_key(chat, 0).unwrap().key_id);
-    let show = |from, ceiling| {
-        let mut claims = ANNA.claims(&[chat]);
-        (claims.chats[0].from, claims.ceiling) = (from, ceiling);
-        w.home().chat(ANNA.shows(claims), chat, false)
-    };
-    let asked = |reply| match reply {
-        Ok(_) => None,
-        Err(HomeError::Denied { epochs, .. }) => epochs,
-        Err(e) => panic!("{e}"),
-    };
-    assert_eq!(asked(show(1, 8).await), None, "no key is wanted");
-    want();
-    assert_eq!(asked(show(1, 1).await), None, "this grant has no key to spare");
-    assert_eq!(asked(show(1, 8).await), Some(api::EpochRange::only(0)));
-    assert_eq!(asked(show(1, 8).await), None, "a client with a fixed grant can go on");
-    want();
-    assert_eq!(asked(show(0, 8).await), None);
-    assert_eq!(asked(show(1, 8).await), None, "the wider grant has taken the key");
 }

@@ -119,7 +119,7 @@ async fn refused_statements_take_no_lock_and_reach_neither_log_nor_custodians() 
     say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await.unwrap();
     let join = ChatChange::Join { invite: None, from_epoch: 0 };
     let outdated = BORIS.says(chat, 1, StatementHash([0; 32]), join);
-    let wrong = Deletion { epochs: vec![7], ..BORIS.deletion(chat, DeletionScope::Own, &[1]) };
+    let wrong = Deletion { epochs: vec![(7, 1)], ..BORIS.deletion(chat, DeletionScope::Own, &[1]) };
     let refuse = async || {
         assert_eq!(code(say(&w, BORIS, chat, outdated.clone()).await), "fork");
         let body = PostDeletion { statement: BORIS.sign_deletion(&wrong), now: false };

@@ -108,7 +108,7 @@ async fn close_epoch(w: &World, chat: ChatId) {
     shard.propose(Command::CloseEpoch(KeyRef { chat, key_id })).await.unwrap();
 }
 
-async fn planned(w: &World, chat: ChatId, what: DeletionScope, messages: &[u64]) -> Deletion {
+pub async fn planned(w: &World, chat: ChatId, what: DeletionScope, messages: &[u64]) -> Deletion {
     let request = PlanDeletion { chat, body: DeletionTarget::new(what, messages) };
     let plan = w.home().perform(caller(), request).await.unwrap().value;
     Deletion { epochs: plan.epochs, pending: plan.pending, ..ANNA.deletion(chat, what, messages) }

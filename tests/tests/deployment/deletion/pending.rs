@@ -11,7 +11,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const A_WHILE: Duration = Duration::from_secs(20);
 
 /// Returns a group of the tester, with the admin anna and the member boris, who wrote "a" and "b".
-fn group(world: &World) -> String {
+pub(super) fn group(world: &World) -> String {
     let chat = world.chat("team");
     for name in ["anna", "boris"] {
         world.quorate(&["login", "--name", name]);
@@ -23,7 +23,7 @@ fn group(world: &World) -> String {
     chat
 }
 
-fn users<'a>(world: &'a World, chat: &'a str) -> [User<'a>; 3] {
+pub(super) fn users<'a>(world: &'a World, chat: &'a str) -> [User<'a>; 3] {
     ["tester", "anna", "boris"].map(|name| User { world, name, chat })
 }
 
@@ -209,7 +209,6 @@ fn assert_ends_without_retry(signer: User<'_>, id: &str) {
     let show = format!("deletion show CHAT {id}");
     assert_eq!(signer.json(&show)["level"], "pending");
     skip(25 * HOUR);
-    signer.exits(0, "chat show CHAT");
     sleep(A_WHILE);
     skip(36 * HOUR);
     let ended = signer.json(&format!("{show} --wait unreadable"));
@@ -247,7 +246,6 @@ fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear()
     let result: serde_json::Value = serde_json::from_slice(&result).unwrap();
     assert!(result["records"].as_array().unwrap().iter().all(|record| record["message"] == 0));
 
-    // The profile has left the cleared epochs, so no member has to open the chat.
     skip(23 * HOUR);
     tester.exits(0, &format!("deletion show CHAT {id} --wait unreadable"));
 }

@@ -16,7 +16,7 @@ use crate::apply::context::Context;
 use crate::apply::messages;
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
 use crate::deletion::plan::{self, Plan, PlanError, Selection};
-use crate::deletion::read::{deletion, has_key_before, replaced_epochs};
+use crate::deletion::read::{deletion, has_key_before};
 use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, EndingKeys};
 use crate::events;
 use crate::objects::ObjectRef;
@@ -25,8 +25,7 @@ use crate::rows::rules::LogIndex;
 use crate::rows::{ChatRow, KvResult, Removal, table};
 use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
-use quorate_authz::membership::Member;
-use quorate_authz::standing::{DeviceStanding, MemberStanding};
+use quorate_authz::standing::DeviceStanding;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::refusal::require;
 use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, MessageId};
@@ -163,8 +162,7 @@ fn check_role(
 ) -> KvResult<Result<(), MandateRefusal>> {
     let d = mandate.deletion();
     let Some(member) = read::member(cx.kv, &d.chat, &d.account)? else {
-        let may_hide =
-            Selection::from(d).hide_only && table::LEFT.contains(cx.kv, (d.chat, d.account))?;
+        let may_hide = d.only_hides() && table::LEFT.contains(cx.kv, (d.chat, d.account))?;
         return Ok(require(may_hide, MandateRefusal::NotMember));
     };
     if d.what == DeletionScope::Rekey
@@ -173,9 +171,7 @@ fn check_role(
     {
         return Ok(Err(MandateRefusal::RoleMissing));
     }
-    let Member { role, from_epoch, since_ms, .. } = member;
-    let standing = MemberStanding::Member { role, from_epoch, since_ms };
-    Ok(mandate.decide_member(chat.summary.kind, standing).map(drop))
+    Ok(mandate.decide_member(chat.summary.kind, member.standing()).map(drop))
 }
 
 /// Checks a statement's signature, its signer's rights, and its list of epochs.
@@ -208,7 +204,7 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     }
     // An author may have written a message during an earlier membership.
     let is_limited = !d.what.ends_epochs() && d.what != DeletionScope::Own;
-    if is_limited && d.epochs.iter().any(|(epoch, _)| *epoch < joined) {
+    if is_limited && d.epoch_numbers().any(|epoch| epoch < joined) {
         return Ok(Err(refused(before_membership)));
     }
     let (code, why) = match plan::plan(cx.kv, &selection)? {
@@ -270,7 +266,7 @@ fn schedule_keys(
     for &epoch in plan.epochs.union(&plan.out_of_reach) {
         let row = cx.rekey(&d.chat, epoch)?;
         let mut removals = row.removals;
-        if replaced_epochs(d).any(|(named, _)| named == epoch) {
+        if d.round(epoch) > Some(0) {
             // The statement opens the key of the latest `Pause`, so that key must not stay.
             if removals == row.listed {
                 cx.count_removal(&d.chat, epoch, None)?;

@@ -36,10 +36,10 @@ pub(super) fn retry(
     }
     // A retry opens no key, so its dates and rounds mean nothing.
     let Deletion { account, device, old, at_ms, nonce, .. } = *new;
-    let numbers = |d: &Deletion| Vec::from_iter(d.epochs.iter().map(|(epoch, _)| *epoch));
     let is_same = |first: Mandate| {
         let (first, epochs) = (first.deletion().clone(), new.epochs.clone());
-        numbers(&first) == numbers(new)
+        let names_same = first.epoch_numbers().eq(new.epoch_numbers());
+        names_same
             && *new == Deletion { account, device, epochs, old, at_ms, nonce, retry: true, ..first }
     };
     if !Mandate::read(&row.statement).is_ok_and(is_same) {

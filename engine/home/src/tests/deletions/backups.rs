@@ -256,7 +256,7 @@ fn a_restore_repeats_each_kind_of_deletion_and_replaces_the_key() {
 fn a_restore_repeats_no_statement_that_an_honest_home_would_have_refused() {
     for (what, epoch) in [(Own, 0), (Former, 0), (Anyone, 1)] {
         let mut s = backed_up();
-        let d = Deletion { epochs: vec![epoch], ..s.statement(2, what, &[1]) };
+        let d = Deletion { epochs: vec![(epoch, 1)], ..s.statement(2, what, &[1]) };
         finish_restore(&mut s, &[d.sign(&signer(2)).unwrap()]);
         assert_eq!(s.texts(1)[1..], ["goes", "stays"], "{what:?}");
     }

@@ -79,7 +79,7 @@ fn a_deletion_loads_no_large_message_whether_it_is_refused_or_not() {
     let mut s = Scene::dialogue();
     fill(&mut s, &[MIB; 12]);
     let all = Vec::from_iter(1..=12);
-    let wrong = Deletion { epochs: vec![7], ..s.statement(1, DeletionScope::Anyone, &all) };
+    let wrong = Deletion { epochs: vec![(7, 1)], ..s.statement(1, DeletionScope::Anyone, &all) };
     let (refusal, bytes) = metered(&mut s, submit(&wrong));
     assert!(matches!(refusal, Reply::Refused(_)) && bytes < MIB / 16, "{refusal:?} {bytes}");
     assert_eq!(preview::refusal(&s.shard.kv, s.now + 1, submit(&wrong)), Some(refusal));

@@ -143,9 +143,9 @@ fn a_statement_names_no_epoch_whose_old_keys_are_purged_and_forgotten() {
     s.next_epoch();
     s.edit(&s.statement(1, Former, &[1]), (1, 0), "edited").unwrap();
     s.finish();
-    assert_eq!(s.statement(1, Anyone, &[1]).epochs, [0, 1]);
+    assert_eq!(s.statement(1, Anyone, &[1]).epochs, [(0, 0), (1, 1)]);
     pass(&mut s, METADATA_MS_MAX + 1);
-    assert_eq!(s.statement(1, Anyone, &[1]).epochs, [1]);
+    assert_eq!(s.statement(1, Anyone, &[1]).epochs, [(1, 1)]);
 }
 
 #[test]

@@ -3,11 +3,13 @@
 mod backups;
 mod bounds;
 mod closing;
+mod hiding;
 mod inbox;
 mod keys;
 mod moderation;
 mod moves;
 mod pending;
+mod rounds;
 mod scene;
 mod statements;
 mod tables;

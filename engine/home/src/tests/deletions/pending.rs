@@ -33,7 +33,7 @@ fn group(messages: u64) -> Scene {
 }
 
 /// Runs `act` as if the admins had used up their deletions for the day.
-fn over_the_limit<T>(s: &mut Scene, act: impl FnOnce(&mut Scene) -> T) -> T {
+pub(super) fn over_the_limit<T>(s: &mut Scene, act: impl FnOnce(&mut Scene) -> T) -> T {
     let key = (s.chat, s.now, quorate_core::types::StatementHash::default());
     table::FOREIGN_DELETED.put(&mut s.shard.kv, key, &FOREIGN_PER_DAY_MAX).unwrap();
     let result = act(s);
@@ -73,7 +73,7 @@ fn cancel_with(s: &mut Scene, (by, key): (u8, u8), id: DeletionId) -> Result<(),
     }
 }
 
-fn cancel(s: &mut Scene, by: u8, id: DeletionId) -> Result<(), String> {
+pub(super) fn cancel(s: &mut Scene, by: u8, id: DeletionId) -> Result<(), String> {
     cancel_with(s, (by, by), id)
 }
 

@@ -253,6 +253,7 @@ impl Scene {
         let (split, mut rng) =
             (self.split(epoch, None), ChaCha20Rng::seed_from_u64(self.shard.index));
         let key = data_key(split.key_id);
+        let split = EpochIntent { terms: survivors.terms, ..split };
         self.lists.push(survivors.seal(split, key, &mut rng));
         self.prepared = self.lists.last().cloned();
         true
@@ -409,7 +410,8 @@ fn statement(
         range: None,
         pending: false,
         objects: Vec::new(),
-        epochs: vec![0],
+        epochs: vec![(0, 1)],
+        old: None,
         at_ms: read::meta(&shard.kv).unwrap().time_ms,
         nonce: Nonce(u128::from(shard.index).to_be_bytes()),
         retry: false,
@@ -421,7 +423,7 @@ fn planned(shard: &Shard, d: Deletion) -> Deletion {
     match plan::plan(&shard.kv, &(&d).into()).unwrap() {
         Ok(plan) => {
             let pending = pending::must_wait(&shard.kv, &(&d).into(), &plan, d.at_ms).unwrap();
-            Deletion { epochs: Vec::from_iter(plan.epochs), pending, ..d }
+            Deletion { epochs: plan.rounds, pending, ..d }
         }
         Err(_) => d,
     }

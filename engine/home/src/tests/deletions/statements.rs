@@ -8,7 +8,7 @@ use crate::rows::{ChatEvent, table};
 use crate::tests::fixtures::*;
 use crate::{METADATA_MS_MAX, read};
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
-use quorate_authz::deletion::{Deletion, MANDATE_LIFE_MS};
+use quorate_authz::deletion::{Deletion, RECORD_LIFE_MS};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatChange, ChatKind, ChatPayload, ChatStatement};
 use quorate_authz::standing::Role;
@@ -18,7 +18,7 @@ use quorate_protocol::api::DeletionLevel::{Hidden, Purged};
 use quorate_protocol::api::KeyStage;
 
 /// A group with account 1's message "a" in epoch 0, then "b" of member 2 and "c" in epoch 1.
-fn group() -> Scene {
+pub(super) fn group() -> Scene {
     let mut s = Scene::new(ChatKind::Group);
     s.write(1, "a");
     change_members(
@@ -32,16 +32,20 @@ fn group() -> Scene {
 }
 
 pub(super) fn change_members(s: &mut Scene, change: ChatChange) {
+    change_as(s, 1, change);
+}
+
+pub(super) fn change_as(s: &mut Scene, by: u8, change: ChatChange) {
     let payload = ChatPayload::Statement(ChatStatement {
         chat: s.chat,
         number: s.row().summary.tip.number + 1,
         previous: s.row().summary.tip.hash,
         at_ms: s.now,
-        account: account(1),
-        device: device_id(&public(1)),
+        account: account(by),
+        device: device_id(&public(by)),
         change,
     });
-    s.apply(Command::ChatStatement(says(1, &payload)));
+    s.apply(Command::ChatStatement(says(by, &payload)));
 }
 
 pub(super) fn rows_of(s: &Scene, table: TableId) -> usize {
@@ -51,22 +55,24 @@ pub(super) fn rows_of(s: &Scene, table: TableId) -> usize {
 #[test]
 fn a_refused_statement_changes_nothing() {
     type Change = fn(&mut Deletion);
-    let rows: [(u8, Change, &str); 16] = [
+    let rows: [(u8, Change, &str); 18] = [
         (1, |d| d.messages = vec![1, 2, 3], "role_missing"),
         (1, |d| d.messages = vec![1, 3, 9], "NotFound"),
         (1, |d| d.objects = vec![BlobId([9; 16])], "NotFound"),
-        (1, |d| d.epochs = vec![0], "epochs"),
-        (1, |d| d.epochs = vec![0, 1, 2], "epochs"),
-        (1, |d| (d.what, d.messages, d.epochs) = (Clear, vec![], vec![0]), "epochs"),
+        (1, |d| d.epochs.truncate(1), "epochs"),
+        (1, |d| d.epochs[0].1 = 0, "epochs"),
+        (1, |d| d.epochs[0].1 = 2, "epochs"),
+        (1, |d| d.epochs.push((2, 1)), "epochs"),
+        (1, |d| (d.what, d.messages, d.epochs) = (Clear, vec![], vec![(0, 0)]), "epochs"),
         (1, |d| d.what = Former, "form"),
         (1, |d| d.chat = ChatId([9; 32]), "NotFound"),
         (1, |d| d.home = HomeId::new("zz").unwrap(), "other_home"),
-        (1, |d| d.at_ms += MANDATE_LIFE_MS, "not_yet_valid"),
+        (1, |d| d.at_ms += RECORD_LIFE_MS, "not_yet_valid"),
         (1, |d| d.account = account(2), "device_unknown"),
         (1, |d| d.device = device_id(&public(2)), "device_unknown"),
         (2, |d| d.what = Anyone, "role_missing"),
         (2, |_| (), "role_missing"),
-        (2, |d| (d.messages, d.epochs) = (vec![2], vec![0, 1]), "epochs"),
+        (2, |d| d.messages = vec![2], "epochs"),
         (3, |_| (), "not_member"),
     ];
     let mut s = group();
@@ -98,7 +104,7 @@ fn repeated_statements_and_writes_get_their_first_answer_and_bring_nothing_back(
     assert_eq!((s.level(&id), s.write(2, "b")), (Purged, 2));
     assert_eq!(s.texts(1), ["profile", "a", "c"]);
     assert_eq!(s.submit(&s.statement(1, Anyone, &[2]), true).unwrap_err(), "NotFound");
-    s.now += 2 * MANDATE_LIFE_MS;
+    s.now += 2 * RECORD_LIFE_MS;
     let late = s.step(DeletionStep::Record(signed(&d, 1, false)));
     assert_eq!(late, Reply::DeletionRecorded { at_ms: d.at_ms, repeated: true });
 }
@@ -258,7 +264,7 @@ fn an_earlier_members_statement_completes_the_deletion_of_a_later_one() {
     s.finish();
     assert!(s.old_keys(&id).iter().any(|key| key.stage == KeyStage::AwaitingStatement));
     let other = s.write(2, "d");
-    assert_eq!(s.statement(3, Anyone, &[other]).epochs, [2]);
+    assert!(s.statement(3, Anyone, &[other]).epoch_numbers().eq([2]));
     s.delete(2, Own, &[other]);
     s.finish();
     assert_eq!((s.level(&id), rows_of(&s, table::UNNAMED_EPOCH.id)), (Purged, 0));

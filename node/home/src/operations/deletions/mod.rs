@@ -101,7 +101,7 @@ impl LeaderOperation for SubmitDeletion {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, now) = (self.chat, self.body.now);
         let named = Mandate::read(&Envelope::from(&self.body.statement));
-        let hide_only = named.is_ok_and(|mandate| Selection::from(mandate.deletion()).hide_only);
+        let hide_only = named.is_ok_and(|mandate| mandate.deletion().only_hides());
         let who = deleter(leader, chat, hide_only).await?;
         let (mandate, command) = command(&leader.cx, &who, chat, &self.body.statement, now)?;
         let step = Command::Deletion(DeletionStep::Record(command));
