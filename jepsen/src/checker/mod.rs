@@ -155,7 +155,6 @@ pub(crate) const EXTRA: &[Checker] = &[
     logs::audit::CHECKER,
     logs::audit_before_release::CHECKER,
     logs::audit_truth::CHECKER,
-    keys::ceilings::CHECKER,
     convergence::CHECKER,
     keys::create_atomicity::CHECKER,
     keys::deletion_permanence::CHECKER,

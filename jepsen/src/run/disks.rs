@@ -213,14 +213,6 @@ fn logs(dumps: &[Dump], at_ms: u64, records: &mut Records) -> anyhow::Result<()>
         if forgot.contains(name) {
             continue;
         }
-        let left = |e: &&Value| e["kind"] == "release" && e["released"] != 0;
-        for entry in dump.with("entry").filter(left) {
-            let line = json!({
-                "custodian": name, "authority": entry["authority"], "request": entry["request"],
-                "keys": entry["released"],
-            });
-            records.line("released", &line)?;
-        }
         for entry in dump.with("entry") {
             if let Some(what) = about_freezes(entry) {
                 let line = json!({"custodian": name, "entry": entry["entry"], "what": what, "keys": entry["released"]});

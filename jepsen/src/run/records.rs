@@ -20,11 +20,10 @@ const EVERY_RUN: [&str; 7] = [
 ];
 
 /// Pairs of a workload or fault, and a checker that it enables.
-const SOME_RUNS: [(&str, &str); 11] = [
+const SOME_RUNS: [(&str, &str); 10] = [
     ("custody", "late-nodes"),
     ("custody", "deletion-permanence"),
     ("deletion", "unreadable"),
-    ("grants", "ceilings"),
     ("eio", "fsync-discipline"),
     ("freeze", "frozen-releases"),
     ("freeze-all", "frozen-releases"),

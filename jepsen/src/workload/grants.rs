@@ -5,13 +5,10 @@
 //! | `:show [chat form]`: a message is read under a grant of that form | `[chat form :text]`, or the code of the refusal |
 //! | `:read-as device`: by a device of the account | `[device :text]`, or the code |
 //! | `:revoke device` | once custodians know |
-//! | `:spend ceiling`: five chats are read under one grant for so many keys | `[grant ceiling]` |
 
 use super::{Completion, Environment, Invocation, Keys, PROGRAM_MAX, Workload, content, malformed};
 use crate::history::Value;
-use crate::workload::client::{
-    ChatAccess, Client, Failure, Signer, limited_grant, open_keystore, unusual_grant,
-};
+use crate::workload::client::{ChatAccess, Client, Failure, Signer, open_keystore, unusual_grant};
 use anyhow::Context;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -20,22 +17,10 @@ use std::sync::{Arc, OnceLock};
 /// Chats in use at a time, and operations on one.
 const WINDOW: i64 = 4;
 const USES: u32 = 60;
-/// Chats that only `:spend` reads, so that their keys are usually not leased.
-const COLD: std::ops::Range<i64> = 10_000..10_005;
-const CEILING_MAX: i64 = 3;
 /// Devices that are revoked in the course of a run.
 pub const DEVICES: i64 = 4;
-pub const FORMS: [&str; 9] = [
-    "good",
-    "over",
-    "early",
-    "stretched",
-    "elsewhere",
-    "other-home",
-    "later-epochs",
-    "nothing",
-    "bare",
-];
+pub const FORMS: [&str; 8] =
+    ["good", "over", "early", "stretched", "elsewhere", "other-home", "nothing", "bare"];
 
 pub struct Grants {
     env: Environment,
@@ -69,18 +54,6 @@ impl Grants {
             revoking: tokio::sync::Mutex::default(),
         }
     }
-
-    async fn spend(&self, client: &mut Client, ceiling: i64) -> Completion {
-        let accesses: Vec<ChatAccess> = COLD.map(|key| self.keys.planned(key)).collect();
-        let chats = accesses.iter().map(|access| access.id).collect();
-        let (grant, hash) =
-            limited_grant(&accesses[0].signer, chats, ceiling as u32).map_err(Failure::certain)?;
-        for access in &accesses {
-            // The checker takes the results from the custodians' logs.
-            let _ = client.message_under(access, 1, &grant).await;
-        }
-        Ok(Value::List(vec![Value::Text(hash), Value::Int(ceiling)]))
-    }
 }
 
 #[async_trait::async_trait]
@@ -96,9 +69,6 @@ impl Workload for Grants {
         }
         let _ = self.devices.set(devices);
         self.own.access(0, client).await?;
-        for key in COLD {
-            self.keys.access(key, client).await?;
-        }
         Ok(())
     }
 
@@ -107,7 +77,6 @@ impl Workload for Grants {
         let (f, value) = match rng.random_range(0..200) {
             0 | 1 => ("revoke", device),
             2..40 => ("read-as", device),
-            40..60 => ("spend", Value::Int(rng.random_range(1..=CEILING_MAX))),
             _ => {
                 let form = match rng.random_bool(0.4) {
                     true => "good",
@@ -129,9 +98,6 @@ impl Workload for Grants {
             return read_outcome(vec![Value::Int(*key), Value::keyword(form)], read);
         }
         let n = of.value.as_int().ok_or_else(malformed)?;
-        if of.f == "spend" {
-            return self.spend(client, n).await;
-        }
         let device = self.devices.get().and_then(|all| all.get(n as usize));
         let (id, signer) = device.ok_or_else(malformed)?;
         if of.f == "revoke" {

@@ -35,7 +35,7 @@ impl Workload for Moves {
 
     async fn perform(&self, client: &mut Client, of: &Invocation) -> Completion {
         match of.f {
-            "show" | "read-as" | "revoke" | "spend" => self.grants.perform(client, of).await,
+            "show" | "read-as" | "revoke" => self.grants.perform(client, of).await,
             _ => self.deletions.perform(client, of).await,
         }
     }
@@ -45,6 +45,6 @@ impl Workload for Moves {
     }
 
     fn successes_min(&self, f: &str) -> usize {
-        if ["revoke", "spend"].contains(&f) { 1 } else { self.deletions.successes_min(f) }
+        if f == "revoke" { 1 } else { self.deletions.successes_min(f) }
     }
 }

@@ -10,14 +10,13 @@ use std::collections::BTreeMap;
 pub const CHECKER: Checker = Checker::new("grants", judge);
 
 /// The expected problem code for each form of invalid grant.
-const REFUSALS: [(&str, &str); 8] = [
+const REFUSALS: [(&str, &str); 7] = [
     ("over", "grant_expired"),
     ("early", "grant_not_yet"),
     ("stretched", "grant_signature"),
     ("elsewhere", "grant_chat"),
     ("nothing", "grant_chat"),
     ("other-home", "grant_other_home"),
-    ("later-epochs", "grant_epoch"),
     ("bare", "grant_secret"),
 ];
 

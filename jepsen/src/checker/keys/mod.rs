@@ -1,6 +1,5 @@
 //! Checkers for who can obtain shares and keys, and for their deletion.
 
-pub(crate) mod ceilings;
 pub(crate) mod create_atomicity;
 pub(crate) mod deletion_permanence;
 pub(crate) mod disclosures;

@@ -4,7 +4,6 @@ use super::{ChatId, Signer};
 use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_authz::grant::GrantHash;
 use quorate_client::now_ms;
 use quorate_client::operation::Access;
 use quorate_core::types::HomeId;
@@ -18,9 +17,8 @@ pub fn unusual_grant(signer: &Signer, form: &str, chat: ChatId) -> anyhow::Resul
         "over" | "stretched" => (claims.not_before_s, claims.expires_s) = (now_s - 600, ended_s),
         "early" => (claims.not_before_s, claims.expires_s) = (now_s + 120, now_s + 900),
         "nothing" => claims.chats.clear(),
-        "elsewhere" => claims.chats[0].chat = ChatId(rand::random()),
+        "elsewhere" => claims.chats[0] = ChatId(rand::random()),
         "other-home" => claims.home = HomeId::new("elsewhere")?,
-        "later-epochs" => claims.chats[0].from = 1_000_000,
         _ => {}
     }
     let token = signer.sign_token(claims)?;
@@ -29,19 +27,6 @@ pub fn unusual_grant(signer: &Signer, form: &str, chat: ChatId) -> anyhow::Resul
         "bare" => Ok(token.grant().to_owned()),
         _ => Ok(token.expose().to_string()),
     }
-}
-
-/// Signs a grant for at most `ceiling` keys per custodian. Also returns its hash in hex.
-pub fn limited_grant(
-    signer: &Signer,
-    chats: Vec<ChatId>,
-    ceiling: u32,
-) -> anyhow::Result<(String, String)> {
-    let mut claims = signer.claims(&Access::read(chats));
-    claims.ceiling = ceiling;
-    let token = signer.sign_token(claims)?;
-    let hash = hex::encode(GrantHash::of(token.grant()).0);
-    Ok((token.expose().to_string(), hash))
 }
 
 /// Changes a grant's expiry, but keeps the old signature and the secret after it.

@@ -46,7 +46,9 @@ impl Client {
         let tip = tip.map_err(Failure::without_effect)?;
         let account = who.account();
         let signed = match change {
-            Change::Add => ChatChange::Add { account, role: Role::Member, from_epoch: 0 },
+            Change::Add => {
+                ChatChange::Add { account, role: Role::Member, from_epoch: 0, history: true }
+            }
             Change::Remove => ChatChange::Remove { account },
         };
         let statement =

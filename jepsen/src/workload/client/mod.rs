@@ -4,7 +4,7 @@ mod grants;
 pub mod log;
 mod members;
 
-pub use grants::{limited_grant, unusual_grant};
+pub use grants::unusual_grant;
 pub use members::Change;
 pub use quorate_client::Signer;
 pub use quorate_core::types::{ChatId, Outcome};
