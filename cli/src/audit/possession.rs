@@ -14,7 +14,7 @@ use quorate_client::client::Client;
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_core::policy::Policy;
-use quorate_core::types::{ChatId, CustodianId, HomeId, KeyId};
+use quorate_core::types::{ChatId, CustodianId, Dates, HomeId, KeyId};
 use quorate_log::HexBytes;
 use quorate_platform::join_few;
 use quorate_protocol::api::drills::ShareAnswer;
@@ -140,6 +140,8 @@ impl PossessionCheck {
         policies: &[Policy],
         ended: &BTreeSet<CustodianId>,
     ) -> Result<Vec<DecoyShare>, Failure> {
+        // Decoys stay for years, and hold nothing secret.
+        let client = client.with_old(&Vec::from_iter(decoys.iter().copied()), Dates::ALL);
         let mut shares = Shares::new();
         let mut left: BTreeSet<CustodianId> =
             policies.iter().flat_map(Policy::custodians).collect();

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::{ClientError, ClientOptions, Deployment, Signer};
+use quorate_core::types::{ChatId, Dates};
 use quorate_home::FEED_GRACE_MS;
 use quorate_node::embedded::Embedded;
 use quorate_protocol::api::operator::{FreezeRequest, FreezeShares};
@@ -78,9 +79,10 @@ impl Readers {
     fn start(drill: &FreezeDrill) -> Result<Self, Failure> {
         let mut readers = Self { nodes: Arc::default(), tasks: JoinSet::new() };
         let once = ClientOptions { attempts_max: 1, attempt_ms_max: 10_000, ..Default::default() };
+        let id: ChatId = drill.chat.parse().map_err(failed)?;
         let nodes = drill.deployment.client_of_each(Some(&drill.user))?;
         for (index, client) in nodes.iter().enumerate() {
-            let client = client.with_options(once);
+            let client = client.with_options(once).with_old(&[id], Dates::ALL);
             let (nodes, chat, message) = (readers.nodes.clone(), drill.chat.clone(), drill.message);
             nodes.lock().push(NodeReads::default());
             readers.tasks.spawn(async move {

@@ -11,7 +11,7 @@ use crate::progress::Progress;
 use crate::sample::new_chat;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_core::types::{ChatId, CustodianId, HomeId, PolicyId};
+use quorate_core::types::{ChatId, CustodianId, Dates, HomeId, PolicyId};
 use quorate_protocol::api::drills::{DrilledKey, PostDrill, ShareAnswer};
 use quorate_protocol::api::{Content, Message};
 use quorate_review::{
@@ -27,7 +27,7 @@ const MESSAGES_MAX: usize = 256;
 
 #[derive(Debug, clap::Args)]
 pub struct DrillArgs {
-    /// A chat of the keystore in use [default: a new one, at the account's home or at --home]
+    /// A chat of the keystore in use. The drill opens all its dates to the home [default: a new one, at the account's home or at --home]
     #[arg(long, value_name = "CHAT")]
     chat: Option<ChatArg>,
     /// Save the result in the directory of `audit run`, for the next audit
@@ -117,6 +117,7 @@ async fn perform(
             id
         }
     };
+    let client = client.with_old(&[id], Dates::ALL);
     let (chat, made_ms) = (id.to_string(), now_ms());
     let written = client.page(&chat, 1, MESSAGES_MAX).await?.messages;
     // An unrestricted read shows which policies the keys were split under.

@@ -34,7 +34,7 @@ pub struct FreezeDrillArgs {
     /// How often to measure each case
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// A chat that you may read, on a running deployment
+    /// A chat that you may read, on a running deployment. The drill opens all its dates to the home
     #[arg(long, value_name = "CHAT", requires_all = ["at", "reason"])]
     chat: Option<ChatArg>,
     /// The message to read
