@@ -3,7 +3,7 @@
 //! Every claim is checked against the running deployment. The home restarts before a step reads, which
 //! wipes its leases, so each read needs a quorum of custodians.
 
-use super::attacks::{self, Attack, search};
+use super::attacks::{self, AGES_DAYS, Attack, DAY_S, search};
 use super::{READY_WAIT, create_from, failed, log_in, restart_home};
 use crate::output::Output;
 use crate::progress::Progress;
@@ -206,10 +206,12 @@ impl Demo {
         self.end(hits == 0 && control == needles.len() && files > 20, &format!("found {seen}"))?;
 
         let why = "The list says who tries what, and what they get. A control is an attempt that must succeed:\n\
-                   it shows that the attacker's tools work.";
+                   it shows that the attacker's tools work. To have old history, the demo first lets the home\n\
+                   backdate two keys of a new chat, by one and by two years.";
         self.begin("Attack the chats", why)?;
+        let old_chat = self.write_old_chat().await?;
         self.embedded.stop_cluster(&layout.home().name).await.map_err(failed)?;
-        let mut rows = attacks::run(&layout, passphrase, user, &self.chats).await?;
+        let mut rows = attacks::run(&layout, passphrase, user, &self.chats, old_chat).await?;
         restart_home(&mut self.embedded).await.map_err(failed)?;
         rows.extend(attacks::replay_grant(&self.client, user, &self.chats[0]).await?);
         let mut previous = "";
@@ -225,15 +227,33 @@ impl Demo {
         self.end(rows.iter().all(|row| row.held), &seen)
     }
 
+    async fn write_old_chat(&self) -> Result<ChatId, Failure> {
+        let [first, later @ ..] = AGES_DAYS.map(|days| days * DAY_S * 1000);
+        self.embedded.backdate_keys(first);
+        let chat = new_chat(&self.client, "Diary", "the first entry").await?;
+        for age_ms in later {
+            self.embedded.backdate_keys(age_ms);
+            self.send(&chat, "a year later").await?;
+        }
+        // A custodian without its share would refuse for the wrong reason.
+        self.until(|s| s.outbox == 0).await?;
+        chat.parse().map_err(failed)
+    }
+
+    /// Sends a message, and returns its id.
+    async fn send(&self, chat: &str, text: &str) -> Result<u64, Failure> {
+        let content = Content::from_iter([("text".to_owned(), text.into())]);
+        let message = NewMessage { idempotency_key: idempotency_key(), content };
+        Ok(self.client.append(chat, vec![message]).await?.messages[0].id)
+    }
+
     async fn delete(&mut self) -> Result<(), Failure> {
         let why = "Backups still contain a deleted message. So the home gives the other messages a new key,\n\
                    and the custodians destroy their shares of the old one, and sign that they did.";
         self.begin("Delete a message for good", why)?;
         let id = &self.chats[0];
         let chat = id.parse().map_err(failed)?;
-        let note = Content::from_iter([("text".to_owned(), "sent by mistake".into())]);
-        let note = NewMessage { idempotency_key: idempotency_key(), content: note };
-        let sent = self.client.append(id, vec![note]).await?.messages[0].id;
+        let sent = self.send(id, "sent by mistake").await?;
         let newest = async || self.client.page(id, sent.saturating_sub(50).max(1), 51).await;
         let mut others = newest().await?.messages;
         others.retain(|message| message.id != sent);

@@ -7,7 +7,9 @@ use quorate_core::crypto::subkeys::{Subkeys, key_check_holds};
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
 use quorate_core::types::kv::{KvError, KvRead};
-use quorate_core::types::{ChatId, CustodianId, DeploymentId, EpochNo, KeyId, MessageId, Share};
+use quorate_core::types::{
+    ChatId, CustodianId, DeploymentId, EpochNo, KeyId, MessageId, PROFILE_EPOCH, Share,
+};
 use quorate_deployment::config::Config;
 use quorate_deployment::pki::Descriptor;
 use quorate_home::read;
@@ -81,10 +83,18 @@ impl StolenDisk {
         }
     }
 
-    /// The key split of a chat's newest epoch.
+    /// The key splits of a chat's messages, oldest epoch first.
+    pub fn splits_of(&self, chat: &ChatId) -> Vec<&KeySplit> {
+        let all = self.splits.values();
+        let mut own =
+            Vec::from_iter(all.filter(|s| s.key.chat == *chat && s.epoch != PROFILE_EPOCH));
+        own.sort_by_key(|split| split.epoch);
+        own
+    }
+
+    /// The key split of a chat's newest messages.
     pub fn split_of(&self, chat: &ChatId) -> Option<&KeySplit> {
-        let of = self.splits.values().filter(|d| d.key.chat == *chat);
-        of.max_by_key(|d| d.epoch)
+        self.splits_of(chat).pop()
     }
 
     /// Counts the records of this key split that the shares can decrypt.

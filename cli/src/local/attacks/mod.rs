@@ -17,20 +17,25 @@ use quorate_authz::grant::split_token;
 use quorate_authz::identity::{AccountChange, account_id};
 use quorate_authz::unlock::Passphrase;
 use quorate_client::accounts::enrolment::{LocalAuthorities, device_expiry_ms, sign_statement};
-use quorate_client::{Client, ClientError, Failure, Signer};
+use quorate_client::{Client, ClientError, Failure, Signer, now_ms};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{AccountId, CustodianId, PublicKey, Share};
+use quorate_core::types::{AccountId, ChatId, CustodianId, Dates, PublicKey, Share};
 use quorate_deployment::config::Config;
 use quorate_deployment::layout::Layout;
 use quorate_node::embedded::Vault;
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::operation::Access;
 use quorate_protocol::peer::Reason;
+use quorate_review::counted;
 use std::collections::BTreeSet;
 
 const THIEF: &str = "a thief with the home's disks";
 const INTRUDER: &str = "an intruder with root access at the home";
 const AUTHORITY: &str = "a compromised identity authority";
+
+pub(super) const DAY_S: u64 = 24 * 60 * 60;
+/// The ages of the epochs in the chat that [`run`] calls `old_chat`.
+pub(super) const AGES_DAYS: [u64; 3] = [730, 365, 0];
 
 #[derive(serde::Serialize)]
 pub struct Attack {
@@ -45,12 +50,15 @@ pub struct Attack {
 
 type HeldShares = Vec<(CustodianId, Share)>;
 
-/// Runs all attacks on two of the user's `chats`. The home must be stopped, so that its disk can be read.
+/// Runs all attacks on two of the user's `chats`, and on one with old history.
+///
+/// The home must be stopped, so that its disk can be read.
 pub async fn run(
     layout: &Layout,
     passphrase: &Passphrase,
     user: &Signer,
     chats: &[String],
+    old_chat: ChatId,
 ) -> Result<Vec<Attack>, Failure> {
     let disk = StolenDisk::read(&layout.home().nodes[0].config)?;
     let mut splits = chats.iter().filter_map(|chat| disk.split_of(&chat.parse().ok()?));
@@ -65,6 +73,7 @@ pub async fn run(
     let node = HomeNode::with(&config).map_err(failed)?;
     let mut attacker = Attacker { node, disk: &disk, target, rows };
     let shares = attacker.misuse_grants(user, other).await?;
+    attacker.take_history(user, old_chat).await?;
     attacker.combine_shares(&shares);
     attacker.force_authority(&LocalAuthorities::of(layout)?, user.account()).await?;
     Ok(attacker.rows)
@@ -170,7 +179,6 @@ impl Attacker<'_> {
         let invented = self.own_grant(user.account(), SigningKey::generate(&mut rand::rng()))?;
         let mut claims = user.claims(&Access::read(vec![chat]));
         let valid = user.sign_token(claims.clone()).map_err(failed)?.expose().to_string();
-        claims.id.0 = rand::random();
         claims.not_before_s -= 3_600;
         claims.expires_s -= 3_600;
         let expired = user.sign_token(claims).map_err(failed)?.expose().to_string();
@@ -199,12 +207,40 @@ impl Attacker<'_> {
             shares.len(),
             reasons,
         );
-        let (shares, _) = self.ask_all(target, &valid).await;
-        let opened = self.disk.open(target, &shares);
-        let tried = "takes the chat that a user is reading right now";
-        let got = format!("read {opened} messages; Quorate does not protect against this");
+        Ok(self.take("takes the chat that a user is reading right now", target, &valid).await)
+    }
+
+    /// Records a control in which the intruder must get a key, and returns its shares.
+    async fn take(&mut self, tried: &'static str, split: &KeySplit, grant: &str) -> HeldShares {
+        let (shares, _) = self.ask_all(split, grant).await;
+        let opened = self.disk.open(split, &shares);
+        let got =
+            format!("read {}; Quorate does not protect against this", counted(opened, "message"));
         self.rows.push(Attack { who: INTRUDER, tried, got, control: true, held: opened > 0 });
-        Ok(shares)
+        shares
+    }
+
+    /// Uses the grants of a user who opens `chat`, and then asks for one month of last year.
+    async fn take_history(&mut self, user: &Signer, chat: ChatId) -> Result<(), Failure> {
+        let disk = self.disk;
+        let [oldest, last_year, newest] = disk.splits_of(&chat)[..] else {
+            return Err(failed("the chat with old history does not have three epochs"));
+        };
+        let sign = |old| {
+            let token = user.token(&Access { old, ..Access::read(vec![chat]) });
+            token.map(|token| token.expose().to_string()).map_err(failed)
+        };
+        let opening = sign(None)?;
+        self.take("takes this week of a long chat that a user opens", newest, &opening).await;
+        let (shares, reasons) = self.ask_all(last_year, &opening).await;
+        self.refused(INTRUDER, "asks for last year with the same grant", shares.len(), reasons);
+
+        let from = now_ms() / 1000 - (AGES_DAYS[1] + 15) * DAY_S;
+        let month = sign(Some(Dates { from, to: from + 30 * DAY_S }))?;
+        self.take("takes a month of last year that the user asks for", last_year, &month).await;
+        let (shares, reasons) = self.ask_all(oldest, &month).await;
+        self.refused(INTRUDER, "asks for the year before with that grant", shares.len(), reasons);
+        Ok(())
     }
 
     fn combine_shares(&mut self, shares: &HeldShares) {

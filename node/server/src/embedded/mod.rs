@@ -189,6 +189,13 @@ impl Embedded {
         Ok(())
     }
 
+    /// Lets the running homes date new keys `by_ms` in the past, so that chats have old history.
+    ///
+    /// A restart, or a call with 0, ends that.
+    pub fn backdate_keys(&self, by_ms: u64) {
+        self.nodes.values().filter_map(Node::home).for_each(|home| home.backdate_keys(by_ms));
+    }
+
     pub fn node(&self, cluster: &str, node: u64) -> Option<&Node> {
         self.nodes.get(&(cluster.to_owned(), node))
     }
