@@ -58,8 +58,9 @@ impl Custody {
 
     async fn shred(&self, chat: &str, of: &Invocation) -> Completion {
         let keys = self.log.keys_of(chat).await.map_err(Failure::without_effect)?;
-        if keys.is_empty() {
-            return Err(Failure::precondition("nothing was stored for it"));
+        // The profile has a key of its own, which reaches the log before that of the message.
+        if keys.len() < 2 {
+            return Err(Failure::precondition("the log lacks a key of it"));
         }
         let named: Vec<String> = keys.iter().map(|key| format!("{chat}:{key}")).collect();
         let quorate = self.env.quorate.clone();
