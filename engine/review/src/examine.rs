@@ -159,6 +159,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     }
     find_overdue(&logs, now_ms, &mut notes.found);
     crate::replay::devices::compare(&logs, &mut notes.found);
+    crate::replay::terms::compare(&logs, &mut notes.found);
     crate::replay::moves::compare(&logs, now_ms, &mut notes.found);
     crate::replay::homes::find_wrong_homes(&logs, &mut notes.found);
     let whole = !notes.inconclusive.iter().any(|u| Check::Entries.needs(u.check));

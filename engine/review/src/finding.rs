@@ -121,7 +121,7 @@ codes! {
     /// A grant or mandate was used after its maximum lifetime.
     AuthorityOutlived: "authority_outlived", Breach, Proven,
         "the custodian runs modified software: have it frozen and inspected";
-    /// A mandate released shares to too many lease keys, or of a key made after its deletion.
+    /// A mandate released shares to too many lease keys, or of a key of a later round.
     MandateExceeded: "mandate_exceeded", Breach, Proven,
         "freeze the custodian and compare its software with the version it declares";
     /// A release went to an unknown or revoked device, or to a non-member.
@@ -130,6 +130,9 @@ codes! {
     /// A release went to a device whose enrolment is in no other custodian's log.
     DeviceUnconfirmed: "device_unconfirmed", Warning, Attested,
         "ask the account's owner whether the device is theirs, and the custodian's officers for its signed enrolment; without one, the custodian signed the grant itself";
+    /// Logs disagree on a key's date or rounds. The home or a custodian has lied.
+    TermsDiffer: "terms_differ", Warning, Attested,
+        "ask the custodian's officers and the home's operator to explain, because one of them runs modified software; do not rely on the dates of this custodian's releases";
     ReleaseFrozen: "release_while_frozen", Breach, Proven,
         "the freeze failed: treat the frozen chats as exposed";
     ReleaseDestroyed: "release_after_destruction", Breach, Proven,

@@ -17,9 +17,13 @@ pub(super) struct Accounts {
     chats: BTreeMap<ChatId, u64>,
     /// `false` means revoked.
     devices: BTreeMap<(AccountId, DeviceId), bool>,
+    /// The devices that only the closing of their account has revoked.
+    ended_by_closing: BTreeSet<(AccountId, DeviceId)>,
     members: BTreeSet<(ChatId, AccountId)>,
     /// Members that left or were removed. A settlement can discard that statement.
     former: BTreeSet<(ChatId, AccountId)>,
+    /// Accounts that left by themselves, and were not removed since.
+    left: BTreeSet<(ChatId, AccountId)>,
     /// Accounts that were added as bots, and whether they still are. They are not in `members`.
     bots: BTreeMap<(ChatId, AccountId), bool>,
     /// Chats that have allowed subscribers, and whether they still do.
@@ -100,7 +104,9 @@ impl Accounts {
         }
         if is_new && *change == LoggedName::Close {
             let all = (account, DeviceId([0; 32]))..=(account, DeviceId([0xff; 32]));
-            self.devices.range_mut(all).for_each(|(_, live)| *live = false);
+            for (device, live) in self.devices.range_mut(all) {
+                self.ended_by_closing.extend(std::mem::take(live).then_some(*device));
+            }
         }
         let live = match change {
             LoggedName::Genesis
@@ -236,7 +242,10 @@ impl Accounts {
             (Some(who), true) => drop(self.members.insert((chat, who))),
             (Some(who), false) => {
                 self.bots.entry((chat, who)).and_modify(|is_bot| *is_bot = false);
-                self.former.extend(self.members.take(&(chat, who)));
+                let member = self.members.take(&(chat, who));
+                self.former.extend(member);
+                self.left.remove(&(chat, who));
+                self.left.extend(member.filter(|_| *change == LoggedName::Leave));
             }
         }
         true
@@ -244,15 +253,18 @@ impl Accounts {
 
     /// Returns the reason if the log proves that a device may not act for an account.
     ///
-    /// With `is_complete`, the log has a statement of each live device.
+    /// With `is_complete`, the log has a statement of each live device. A mandate outlasts the
+    /// closing of its account.
     pub(super) fn refusal(
         &self,
         account: &AccountId,
         device: &DeviceId,
         is_complete: bool,
+        is_mandate: bool,
     ) -> Option<&'static str> {
         match self.devices.get(&(*account, *device)) {
-            _ if self.closed.contains(account) => Some("a closed account"),
+            _ if is_mandate && self.ended_by_closing.contains(&(*account, *device)) => None,
+            _ if !is_mandate && self.closed.contains(account) => Some("a closed account"),
             Some(true) => None,
             Some(false) => Some("a revoked device"),
             None if !is_complete => None,
@@ -287,6 +299,10 @@ impl Accounts {
         self.subscribers.get(chat) == Some(&true)
             && !self.is_bot(chat, account)
             && self.members_of(*chat).next().is_some()
+    }
+
+    pub(super) fn has_left(&self, chat: &ChatId, account: &AccountId) -> bool {
+        self.left.contains(&(*chat, *account))
     }
 
     /// Whether the log proves that an account is not a member of a chat.

@@ -5,7 +5,7 @@
 use crate::finding::Severity;
 use crate::replay::changes::list;
 use crate::words::{counted, of_home, time};
-use quorate_authz::budget::{ACCOUNT_BUDGET, ReleaseBudget, SEARCH_BUDGET};
+use quorate_authz::budget::{ACCOUNT_BUDGET, ReleaseBudget};
 use quorate_core::types::{AccountId, HomeId, KeyId, WallMs};
 use quorate_log::{Entry, Event, KeyLine, KeyOutcome, LoggedName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -176,6 +176,7 @@ fn is_refusal(line: &KeyLine) -> bool {
             | O::RequestMismatch
             | O::Conflict
             | O::TimerMismatch
+            | O::TermsMismatch
             | O::PolicyNotApproved
             | O::HomeNotApproved
             | O::AccountBudget
@@ -291,7 +292,7 @@ impl Alarms {
     /// Looks at the budgets that a release for `account` has just been charged to.
     pub(super) fn release(&mut self, entry: &Entry, account: &AccountId, budget: &ReleaseBudget) {
         for (of, percent) in budget.used_percent().filter(|(_, percent)| *percent > 50) {
-            let (kind, name, is_new) = if of.is(ACCOUNT_BUDGET) || of.is(SEARCH_BUDGET) {
+            let (kind, name, is_new) = if of.is(ACCOUNT_BUDGET) {
                 let is_new = is_new(&mut self.accounts, entry.time_ms / HOUR_MS, *account);
                 (AlarmKind::AccountBudget, format!("\"{}\"", of.name), is_new)
             } else {

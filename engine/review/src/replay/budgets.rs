@@ -6,8 +6,8 @@ use quorate_authz::budget::{BucketRow, ReleaseBudget, change_budget, set_overall
 use quorate_authz::officers::{Action, EXTRA_BUDGET_MS_MAX};
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::table::{Key, Table};
-use quorate_core::types::{AccountId, DeviceId, WallMs};
-use quorate_log::{Entry, EntryKind, LoggedName, RESTORE_DRILL, Release, SEARCH};
+use quorate_core::types::{AccountId, DeviceId, KeyAge, WallMs};
+use quorate_log::{Entry, EntryKind, KeyLine, LoggedName, RESTORE_DRILL, Release, SEARCH};
 use std::collections::BTreeMap;
 
 const SANE: &str = "only the replay writes these in-memory rows";
@@ -80,7 +80,7 @@ impl Replay {
         &mut self,
         (entry, release): (&Entry, &Release),
         (account, device): (AccountId, DeviceId),
-        keys: usize,
+        lines: &[&KeyLine],
     ) {
         let Some(home) = &entry.home else { return };
         // From here on, only decisions change it.
@@ -99,7 +99,6 @@ impl Replay {
         let ordinary = || ReleaseBudget::open(kv, at_ms, &account, home, node);
         let budget = match (reason, release.extra_budget) {
             (Some(RESTORE_DRILL), _) => ReleaseBudget::open_for_drill(kv, at_ms, &account, home),
-            (Some(SEARCH), _) => ReleaseBudget::open_for_search(kv, at_ms, &account, home, node),
             (Some(_), _) if is_excused => ordinary().map(ReleaseBudget::without_account),
             (Some(reason), Some(decided)) => {
                 let reader = Some(device).filter(|_| reason == "read");
@@ -108,7 +107,13 @@ impl Replay {
             _ => ordinary(),
         };
         let mut budget = budget.expect(SANE);
-        let spent = (0..keys).find_map(|_| budget.take().err());
+        let charged_as = |line: &KeyLine| match reason {
+            Some(SEARCH) => KeyAge::Old,
+            Some(_) => self.age_of(line, at_ms).unwrap_or(KeyAge::Recent),
+            // A mandate may use the whole budget.
+            None => KeyAge::Recent,
+        };
+        let spent = lines.iter().find_map(|line| budget.take(charged_as(line)).err());
         budget.save(&mut self.budgets.rows).expect(SANE);
         self.tally.alarms.release(entry, &account, &budget);
         if let Some(spent) = spent {

@@ -8,6 +8,7 @@ use super::disclosed_fields::DisclosedFields;
 use super::tally::DAY_MS;
 use super::{Replay, ReplayedLogs};
 use crate::finding::{Code, Findings};
+use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::identity::DEVICE_LIFE_MS_MAX;
 use quorate_core::types::{AccountId, DeviceId, WallMs};
 use quorate_log::{Entry, EntryKind};
@@ -52,10 +53,13 @@ impl Replay {
 
     /// Checks that the device which got shares could act for the account.
     pub(super) fn check_device(&mut self, entry: &Entry, account: AccountId, device: DeviceId) {
-        let is_complete = self.devices.are_known_at(entry.time_ms);
-        if let Some(why) = self.accounts.refusal(&account, &device, is_complete) {
+        let is_mandate = entry.kind() == EntryKind::MandateRelease;
+        // A mandate's device may have expired since it signed.
+        let live_ms = entry.time_ms.saturating_sub(if is_mandate { ERASURE_LIFE_MS } else { 0 });
+        let is_complete = self.devices.are_known_at(live_ms);
+        if let Some(why) = self.accounts.refusal(&account, &device, is_complete, is_mandate) {
             self.find(Code::ReleaseToStranger, entry, format!("shares were released to {why}"));
-        } else if self.devices.are_known_at(entry.time_ms.saturating_sub(SPREAD_MS_MAX)) {
+        } else if self.devices.are_known_at(live_ms.saturating_sub(SPREAD_MS_MAX)) {
             self.devices.served.entry((account, device)).or_insert((entry.index, entry.time_ms));
         }
     }

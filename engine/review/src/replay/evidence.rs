@@ -1,7 +1,7 @@
 //! Runs a custodian's own checks on the grants and deletion statements in its log.
 //!
 //! The first entry that uses a statement has its evidence. Later ones name it by its hash. The log
-//! does not say which role a member has, or from which epoch it may read, so these are not checked.
+//! does not say which role a member has, or how much history it may read, so these are not checked.
 
 use super::Replay;
 use super::disclosed_fields::DisclosedFields;
@@ -10,18 +10,19 @@ use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{Mandate, MandateContext, MandateRefusal};
 use quorate_authz::evidence::{self, Proven};
 use quorate_authz::grant::{
-    self, GRANT_LIFE_S_MAX, Grant, GrantAction, GrantContext, GrantRefusal,
+    self, GRANT_LIFE_S_MAX, Grant, GrantAction, GrantContext, GrantRefusal, KeyFacts,
 };
 use quorate_authz::membership::ChatKind;
 use quorate_authz::standing::{MemberStanding, Role};
-use quorate_core::types::{AccountId, DeviceId, GrantId, KeyId, RequestId, WallMs};
+use quorate_core::types::{AccountId, ChatId, DeviceId, WallMs};
 use quorate_log::{Entry, EntryKind, Hash, KeyLine, Release, SEARCH};
 use quorate_protocol::erasure::DELETION_EVIDENCE_MS;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The member with the most rights, for the facts that the log does not have.
-const ANY_MEMBER: MemberStanding = MemberStanding::Member { role: Role::Creator, from_epoch: 0 };
+const ANY_MEMBER: MemberStanding =
+    MemberStanding::Member { role: Role::Creator, from_epoch: 0, since_ms: 0 };
 
 /// What a log shows of one signed statement.
 #[derive(Clone, Debug)]
@@ -82,8 +83,6 @@ impl<T: Clone> Recent<T> {
 pub(super) struct Statements {
     grants: Recent<Grant>,
     deletions: Recent<Mandate>,
-    /// The releases under each grant, by its expiry and id. An entry can give a grant any hash.
-    spent: BTreeMap<(WallMs, DeviceId, GrantId), BTreeSet<(RequestId, KeyId)>>,
 }
 
 /// A finding's code, and the reason why a statement does not allow a release.
@@ -101,8 +100,11 @@ impl From<GrantRefusal> for Code {
 
 impl From<MandateRefusal> for Code {
     fn from(why: MandateRefusal) -> Self {
-        let is_late = why == MandateRefusal::HorizonOver;
-        if is_late { Self::AuthorityOutlived } else { Self::ReleaseUnjustified }
+        match why {
+            MandateRefusal::HorizonOver => Self::AuthorityOutlived,
+            MandateRefusal::KeyTooNew => Self::MandateExceeded,
+            _ => Self::ReleaseUnjustified,
+        }
     }
 }
 
@@ -176,9 +178,7 @@ impl Replay {
             let found = self.statements.grants.find((entry, fields), (hash, life_ms), read);
             let (evidence, first) = found.unwrap_or_else(|| self.missing_evidence(entry, life_ms));
             let checked = match evidence {
-                Evidence::Valid(proven) => self
-                    .decide_grant(entry, &proven, lines, fields)
-                    .and_then(|()| self.spend(entry, release, &proven.statement, lines)),
+                Evidence::Valid(proven) => self.decide_grant(entry, &proven, lines, fields),
                 Evidence::Unavailable => Ok(()),
                 Evidence::Invalid(why) => Err(unjustified(why)),
             };
@@ -218,36 +218,22 @@ impl Replay {
         grant::decide_grant(grant, &shown).map_err(object)?;
         for line in lines {
             let Some(chat) = self.chat_of(line, fields) else { continue };
-            match self.shares.get(&line.key) {
-                Some(share) => {
-                    grant::decide_key(grant, ANY_MEMBER, &chat, share.epoch).map_err(object)?
+            match self.key_facts(line, chat)? {
+                Some(key) => {
+                    grant::decide_key(grant, ANY_MEMBER, &key, entry.time_ms).map_err(object)?;
                 }
-                None if grant.claims().chats.iter().any(|range| range.chat == chat) => {}
+                None if grant.claims().chats.contains(&chat) => {}
                 None => return Err(object(GrantRefusal::ChatNotGranted)),
             }
         }
         Ok(())
     }
 
-    /// Counts the keys against the grant's ceiling. A repeated request is free, as at a custodian.
-    fn spend(
-        &mut self,
-        entry: &Entry,
-        release: &Release,
-        grant: &Grant,
-        lines: &[&KeyLine],
-    ) -> Result<(), Objection> {
-        let all = &mut self.statements.spent;
-        while all.first_key_value().is_some_and(|((end_ms, ..), _)| *end_ms <= entry.time_ms) {
-            all.pop_first();
-        }
-        let claims = grant.claims();
-        let spent = all.entry((grant.expires_ms(), *grant.device(), claims.id)).or_default();
-        spent.extend(lines.iter().map(|line| (release.request, line.key)));
-        match spent.len() as u64 <= claims.ceiling.into() {
-            true => Ok(()),
-            false => Err(object(GrantRefusal::CeilingSpent)),
-        }
+    /// Returns what the log says about a key, or `None` if no entry that was read stored it.
+    fn key_facts(&self, line: &KeyLine, chat: ChatId) -> Result<Option<KeyFacts>, Objection> {
+        let Some(share) = self.shares.get(&line.key) else { return Ok(None) };
+        let terms = share.terms.ok_or_else(|| unjustified("the log leaves out the key's terms"))?;
+        Ok(Some(KeyFacts { chat, epoch: share.epoch, terms }))
     }
 
     fn decide_mandate(
@@ -266,14 +252,17 @@ impl Replay {
         if self.deletions.is_cancelled(mandate.id().0) {
             return Err(unjustified("an admin had cancelled it"));
         }
-        mandate.decide(&MandateContext { deployment, home, device, now_ms }).map_err(object)?;
+        let frozen_ms = self.mandate_pause_ms(Some(d.chat), (d.at_ms, now_ms));
+        mandate
+            .decide(&MandateContext { deployment, home, device, now_ms }, frozen_ms)
+            .map_err(object)?;
         for line in lines {
             let chat = self.chat_of(line, fields).unwrap_or(d.chat);
-            match self.shares.get(&line.key) {
+            match self.key_facts(line, chat)? {
                 // This kind of chat allows every scope.
-                Some(share) => mandate
-                    .decide_key(ChatKind::Own, ANY_MEMBER, &chat, share.epoch)
-                    .map_err(object)?,
+                Some(key) => {
+                    _ = mandate.decide_key(ChatKind::Own, ANY_MEMBER, &key).map_err(object)?
+                }
                 None if chat == d.chat => {}
                 None => return Err(object(MandateRefusal::ChatNotNamed)),
             }

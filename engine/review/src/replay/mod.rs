@@ -17,6 +17,7 @@ pub(crate) mod orders;
 mod permissions;
 pub(crate) mod set_back;
 pub(crate) mod tally;
+pub(crate) mod terms;
 pub(crate) mod unfinished;
 
 use crate::checks::programs::NodeStart;
@@ -30,13 +31,13 @@ pub(crate) use homes::RegisterRecord;
 use homes::TakeoverRecord;
 use orders::{DateMatch, OrderState, StoredKey, dates};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
-use quorate_authz::deletion::{MANDATE_LIFE_MS, MANDATE_RELEASES_MAX, is_made_after};
+use quorate_authz::deletion::{ERASURE_LIFE_MS, MANDATE_RELEASES_MAX};
 use quorate_authz::grant::GRANT_LIFE_S_MAX;
 use quorate_authz::officers::Order;
 use quorate_authz::orders::EPOCH_RUN_MS_MAX;
 use quorate_core::types::{
-    AccountId, ChatId, CheckpointRef, CustodianId, DeploymentId, DeviceId, HomeId, KeyEpoch, KeyId,
-    OrderId, PolicyId, RequestId, WallMs,
+    AccountId, ChatId, CheckpointRef, CustodianId, Dates, DeploymentId, DeviceId, HomeId, KeyAge,
+    KeyEpoch, KeyId, KeyTerms, OrderId, PolicyId, RequestId, WallMs,
 };
 use quorate_log::{
     DisclosedField, Entry, EntryKind, Event, Hash, HexBytes, KeyLine, KeyOutcome, LoggedName,
@@ -54,6 +55,8 @@ pub(crate) struct Share {
     /// The entry that destroyed it.
     pub(crate) destroyed: Option<u64>,
     pub(crate) epoch: KeyEpoch,
+    /// `None` if its entry leaves them out. No grant or mandate opens it then.
+    terms: Option<KeyTerms>,
     /// The policy that the home split it under. `None` if it came with a move or a repair.
     policy: Option<PolicyId>,
     /// From when it may be destroyed, by its expiry or by a deletion.
@@ -95,8 +98,8 @@ fn is_drill_release(entry: &Entry) -> bool {
 struct AuthorityUse {
     first_ms: WallMs,
     who: (AccountId, DeviceId),
-    /// The lease keys that each share was released to. Tracked only for mandates.
-    served: BTreeMap<KeyId, BTreeSet<[u8; 32]>>,
+    /// The lease keys that each share was released to on each day. Tracked only for mandates.
+    served: BTreeMap<(KeyId, u64), BTreeSet<[u8; 32]>>,
 }
 
 /// A freeze or thaw of one chat, or of all chats if `chat` is `None`.
@@ -153,8 +156,6 @@ pub struct Replay {
     /// Until this time, shares may have been stored whose chat is not known.
     unknown_stores_ms: Option<WallMs>,
     deletions: unfinished::Deletions,
-    /// When each deletion statement removed its content, if its entry says so.
-    removed_ms: BTreeMap<HexBytes<32>, WallMs>,
     /// When each key was first erased for a deletion, and its home.
     deleted: BTreeMap<KeyId, (WallMs, u16)>,
     /// Keys that were refused for their expiry and not stored later: the home, and the first entry.
@@ -409,10 +410,7 @@ impl Replay {
                 let what = format!("disclosed fields of {} entries were erased", entries.len());
                 self.governance.erasures.push(Change::of(entry, what));
             }
-            Event::Deletion { authority, removed_ms, .. } => {
-                self.removed_ms.extend(removed_ms.map(|ms| (*authority, ms)));
-                self.check_deletion(entry, &fields, authority);
-            }
+            Event::Deletion { authority, .. } => self.check_deletion(entry, &fields, authority),
             Event::DeletionCancelled { cancels, .. } => {
                 self.cancel_deletion(entry, &fields, cancels)
             }
@@ -486,6 +484,7 @@ impl Replay {
                 stored_ms: entry.time_ms,
                 destroyed: None,
                 epoch,
+                terms: line.terms,
                 policy: None,
                 due_ms: line.due_ms,
                 erased: false,
@@ -616,6 +615,10 @@ impl Replay {
         }
         for line in &lines {
             self.check_share(entry, line, fields);
+            let is_counted = seen.order.is_none() && self.period.has(entry.time_ms);
+            let age = self.age_of(line, entry.time_ms).filter(|_| is_counted);
+            self.tally.released_old += u64::from(age == Some(KeyAge::Old));
+            self.tally.released_undated += u64::from(age == Some(KeyAge::Undated));
         }
         match entry.kind() {
             EntryKind::OrderRelease => self.check_order(entry, &lines, fields),
@@ -639,6 +642,17 @@ impl Replay {
     fn chat_of(&self, line: &KeyLine, fields: &DisclosedFields) -> Option<ChatId> {
         let stored = || self.shares.get(&line.key)?.chat;
         fields.chat(line.chat.into()).or_else(stored)
+    }
+
+    /// Returns the age of a key, unless the log lacks its terms.
+    fn age_of(&self, line: &KeyLine, now_ms: WallMs) -> Option<KeyAge> {
+        self.shares.get(&line.key)?.terms?.reach(now_ms, Some(Dates::ALL))
+    }
+
+    /// Returns how much longer than 60 days a mandate may have lasted, because of freezes.
+    fn mandate_pause_ms(&self, chat: Option<ChatId>, period: (WallMs, WallMs)) -> u64 {
+        // A pruned entry may have begun a freeze.
+        if self.from > 0 { u64::MAX } else { self.frozen_ms(chat, period) }
     }
 
     /// Checks the rules that apply to every kind of release.
@@ -686,27 +700,19 @@ impl Replay {
             self.find(Code::ReleaseUnjustified, entry, what);
             return;
         }
+        let first_ms = self.used.get(&release.authority.0).map_or(entry.time_ms, |u| u.first_ms);
         let life_ms = match mandate {
             // Its device's clock may have been ahead.
-            true => MANDATE_LIFE_MS + STATEMENT_AHEAD_MS_MAX,
+            true => (ERASURE_LIFE_MS + STATEMENT_AHEAD_MS_MAX)
+                .saturating_add(self.mandate_pause_ms(fields.chat(0), (first_ms, entry.time_ms))),
             false => GRANT_LIFE_S_MAX * 1000,
         };
-        let first_ms = self.used.get(&release.authority.0).map(|used| used.first_ms);
-        let age_ms = first_ms.map_or(0, |first_ms| entry.time_ms.saturating_sub(first_ms));
+        let age_ms = entry.time_ms.saturating_sub(first_ms);
         if age_ms >= life_ms {
             let what = format!("an expired grant or mandate was used, {age_ms} ms after first use");
             self.find(Code::AuthorityOutlived, entry, what);
         } else {
             self.check_evidence((entry, release), lines, fields);
-        }
-        let removed_ms = self.removed_ms.get(&release.authority).filter(|_| mandate);
-        let is_too_new = |line: &&KeyLine| {
-            let known = self.shares.get(&line.key).zip(removed_ms);
-            known.is_some_and(|(share, ms)| is_made_after(line.key, share.stored_ms, *ms))
-        };
-        if lines.iter().any(is_too_new) {
-            let what = "a mandate released a key that was made after its deletion";
-            self.find(Code::MandateExceeded, entry, what);
         }
         // The fields have been erased, so the account cannot be checked.
         let (Some(account), Some(device)) = (fields.account(0), fields.device(0)) else {
@@ -714,13 +720,16 @@ impl Replay {
         };
         self.check_device(entry, account, device);
         let chats: BTreeSet<_> = lines.iter().filter_map(|l| self.chat_of(l, fields)).collect();
-        // A subscriber only reads, so its deletion statements release nothing.
-        let is_open = |chat: &ChatId| !mandate && self.accounts.may_subscribe(chat, &account);
+        // A subscriber's deletion statements release nothing. Those of a member outlast its leaving.
+        let is_open = |chat: &ChatId| match mandate {
+            true => self.accounts.has_left(chat, &account),
+            false => self.accounts.may_subscribe(chat, &account),
+        };
         if chats.iter().any(|c| self.accounts.is_non_member(c, &account) && !is_open(c)) {
             let what = "shares were released to an account that was not a member of the chat";
             self.find(Code::ReleaseToStranger, entry, what);
         }
-        self.charge((entry, release), (account, device), lines.len());
+        self.charge((entry, release), (account, device), lines);
         let fresh = AuthorityUse {
             first_ms: entry.time_ms,
             who: (account, device),
@@ -730,7 +739,8 @@ impl Replay {
         let (stolen, mut exceeded) = (used.who != (account, device), false);
         if mandate {
             for line in lines {
-                let served = used.served.entry(line.key).or_default();
+                let served =
+                    used.served.entry((line.key, entry.time_ms / tally::DAY_MS)).or_default();
                 exceeded |=
                     !served.insert(release.lease_key.0) || served.len() > MANDATE_RELEASES_MAX;
             }
@@ -740,7 +750,8 @@ impl Replay {
             self.find(Code::ReleaseUnjustified, entry, what);
         }
         if exceeded {
-            let what = "a mandate was used twice for one lease key, or for more than eight";
+            let what =
+                "a mandate was used twice for one lease key, or for more than eight in a day";
             self.find(Code::MandateExceeded, entry, what);
         }
     }

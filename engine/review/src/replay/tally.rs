@@ -34,6 +34,10 @@ pub struct Tally {
     /// First and last entry of the period.
     pub entries: Option<(u64, u64)>,
     pub released: ByReason,
+    /// Shares released without an order, of keys dated over 30 days earlier.
+    pub released_old: u64,
+    /// The same for keys without a date: those of profiles and settings.
+    pub released_undated: u64,
     pub refused: u64,
     pub stored: u64,
     pub destroyed: u64,

@@ -245,9 +245,14 @@ impl Replay {
         let asked_ms = due.and_then(|due| due.asked_ms).map(|ms| ms.saturating_add(RENEW_MS));
         let since_ms = since_ms.max(asked_ms.unwrap_or(0));
         let chat = due.and_then(|due| due.chat).or(stored.and_then(|share| share.chat));
-        let freezes = [&self.freeze_events, &self.deletions.inherited_freezes];
-        let frozen = freezes.map(|events| frozen_ms(events, chat, (since_ms, now_ms)));
-        frozen.into_iter().fold(since_ms, u64::saturating_add).saturating_add(OVERDUE_MS) < now_ms
+        let frozen_ms = self.frozen_ms(chat, (since_ms, now_ms));
+        since_ms.saturating_add(frozen_ms).saturating_add(OVERDUE_MS) < now_ms
+    }
+
+    /// Adds up this custodian's own and inherited freezes of a chat within a period.
+    pub(super) fn frozen_ms(&self, chat: Option<ChatId>, period: (WallMs, WallMs)) -> u64 {
+        let inherited_ms = frozen_ms(&self.deletions.inherited_freezes, chat, period);
+        frozen_ms(&self.freeze_events, chat, period).saturating_add(inherited_ms)
     }
 }
 

@@ -204,6 +204,10 @@ impl Figures<'_> {
         self.topic = Topic::Shares;
         self.sum("stored", "shares stored", Proven, |t| t.stored);
         self.sum("released", "shares released", Proven, |t| t.released.values().sum());
+        let what = "… without an order, for content older than 30 days";
+        self.sum("released_old", what, Attested, |t| t.released_old);
+        let what = "… without an order, for titles and settings, which have no date";
+        self.sum("released_undated", what, Attested, |t| t.released_undated);
         let ordered = |t: &Tally| t.released.get("order").copied().unwrap_or(0);
         self.sum("released_order", "… under orders", Proven, ordered);
         let what = "… under orders, for keys that also cover other dates";

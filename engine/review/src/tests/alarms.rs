@@ -118,7 +118,7 @@ fn many_destroyed_keys_raise_an_alarm_and_expired_ones_do_not() {
 #[test]
 fn more_than_half_of_a_release_budget_raises_an_alarm() {
     let mut watch = Watch::new();
-    let half = |log: &mut Made| (0..4).for_each(|_| _ = log.read(LATE, 9, &[1; 256]));
+    let half = |log: &mut Made| (0..8).for_each(|_| _ = log.read(LATE, 9, &[1; 256]));
     assert_eq!(watch.kinds(half), [""; 0]);
     let events = watch.round(|log| _ = log.read(LATE, 9, &[1]));
     assert_eq!((events.len(), events[0].kind.as_str()), (1, "account_budget"));

@@ -2,7 +2,7 @@
 
 use super::super::*;
 use super::world::*;
-use quorate_authz::budget::{ACCOUNT_BUDGET, SEARCH_BUDGET};
+use quorate_authz::budget::ACCOUNT_BUDGET;
 use quorate_core::types::*;
 use quorate_log::publish::{TlogPolicy, log_vkey, witness_vkey};
 use quorate_log::{Event, *};
@@ -433,20 +433,6 @@ fn releases_to_a_restore_drill_need_no_receipt_and_are_listed_and_checked() {
 }
 
 #[test]
-fn searches_count_against_their_own_budget() {
-    let searched = |keys: u64| {
-        after(|w| {
-            for _ in 0..keys / 4 {
-                w.logs[0].release(LATE, (EntryKind::Release, "search"), 7, (CHAT, &[1, 2, 3, 4]));
-            }
-            w.logs[0].read(LATE, 9, &[1]);
-        })
-    };
-    assert_eq!(searched(SEARCH_BUDGET.capacity), [""; 0]);
-    assert_eq!(searched(SEARCH_BUDGET.capacity + 4), ["budget_exceeded"]);
-}
-
-#[test]
 fn a_result_contradicts_a_log_only_after_the_time_for_publishing_its_entry() {
     let w = World::honest();
     let judged = |entry: usize, made_ms| {
@@ -482,13 +468,13 @@ fn releases_are_judged_by_the_budgets_that_officers_decided() {
     let small = Action::SetReleaseBudget { keys_per_hour: 8_192 };
     // The decisions, whether they are readable, pruned or erased, and the keys that may follow.
     for (n, (decisions, fate, allowed)) in [
-        (vec![], "readable", Some(2_048)),
-        (vec![export(PHONE)], "readable", Some(2_560)),
-        (vec![export(DeviceId([99; 32]))], "readable", Some(2_048)),
-        (vec![raise.clone()], "readable", Some(2_560)),
-        (vec![raise.clone(), withdraw], "readable", Some(2_048)),
+        (vec![], "readable", Some(4_096)),
+        (vec![export(PHONE)], "readable", Some(4_608)),
+        (vec![export(DeviceId([99; 32]))], "readable", Some(4_096)),
+        (vec![raise.clone()], "readable", Some(4_608)),
+        (vec![raise.clone(), withdraw], "readable", Some(4_096)),
         (vec![raise.clone()], "erased", None),
-        (vec![raise.clone()], "erased, and used by another account", Some(2_048)),
+        (vec![raise.clone()], "erased, and used by another account", Some(4_096)),
         (vec![raise], "pruned", None),
         (vec![small.clone()], "readable", Some(1_024)),
         (vec![small.clone()], "pruned", Some(1_024)),
@@ -525,7 +511,7 @@ fn releases_are_judged_by_the_budgets_that_officers_decided() {
             });
         }
         let (first, is_small) = (log.lines.len() as u64, decisions.contains(&small));
-        for _ in 0..12 {
+        for _ in 0..20 {
             log.read(LATE, 9, &[1; 256]);
             let Event::Release(release) = &mut log.last().entry.event else { panic!("a release") };
             release.extra_budget = (!is_small).then_some(decided);

@@ -5,7 +5,7 @@ use super::signing::*;
 use super::world::*;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::evidence;
-use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
+use quorate_authz::grant::{Claims, Grant, GrantAction};
 use quorate_authz::identity::device_id;
 use quorate_authz::officers::{
     self, Action, Decision, ProposalId, ShredKey, Statement, ThawScope, Verdict, Waits,
@@ -44,7 +44,7 @@ fn assert_found(code: &str, cases: &[Case]) {
 
 /// Logs the release of keys 1 and 2 under a grant with these changes.
 fn read_under(log: &mut Made, change: impl FnOnce(&mut Claims)) {
-    let mut claims = claims(LATE, 7);
+    let mut claims = claims(LATE);
     change(&mut claims);
     log.read(LATE, 7, &[1, 2]);
     log.last().attach_grant(claims);
@@ -52,9 +52,9 @@ fn read_under(log: &mut Made, change: impl FnOnce(&mut Claims)) {
 
 #[test]
 fn a_release_needs_a_grant_that_the_user_signed_and_that_allows_it() {
-    assert_eq!(after(|l| read_under(l, |c| c.ceiling = 2)), NONE);
+    assert_eq!(after(|l| read_under(l, |c| c.old = None)), NONE);
     let signed_by = |log: &mut Made, shown: u8| {
-        let grant = Grant::sign(PHONE, &kit::key(66), claims(LATE, 7)).unwrap();
+        let grant = Grant::sign(PHONE, &kit::key(66), claims(LATE)).unwrap();
         log.read(LATE, 7, &[1]);
         log.last().attach(evidence::of_grant(&grant, &kit::key(shown).public()));
     };
@@ -70,28 +70,21 @@ fn a_release_needs_a_grant_that_the_user_signed_and_that_allows_it() {
                 l.read(LATE, 7, &[1]);
                 l.last().detach();
             }),
-            (&text(R::ChatNotGranted), &|l| read_under(l, |c| c.chats[0].chat = OTHER)),
-            (&text(R::EpochAfterRange), &|l| read_under(l, |c| c.chats[0].to = Some(1))),
+            (&text(R::ChatNotGranted), &|l| read_under(l, |c| c.chats[0] = OTHER)),
             (&text(R::OtherHome), &|l| read_under(l, |c| c.home = HomeId::new("zz").unwrap())),
             (&text(R::ActionNotGranted), &|l| {
                 read_under(l, |c| c.actions = vec![GrantAction::Search])
             }),
-            (&text(R::NotYetValid), &|l| read_under(l, |c| *c = claims(LATE + HOUR, 7))),
+            (&text(R::NotYetValid), &|l| read_under(l, |c| *c = claims(LATE + HOUR))),
             ("another account", &|l| read_under(l, |c| c.account = AccountId([1; 32]))),
             // A later entry is checked against the grant in the first one.
             (&text(R::ChatNotGranted), &|l| {
                 l.read(LATE, 7, &[1]);
                 l.release(LATE, (EntryKind::Release, "read"), 7, (OTHER, &[50]));
             }),
-            // Another hash for the same grant does not begin a new ceiling.
-            (&text(R::CeilingSpent), &|l| {
-                read_under(l, |c| c.ceiling = 2);
-                l.read(LATE, 8, &[3]);
-                l.last().attach_grant(Claims { ceiling: 2, ..claims(LATE, 7) });
-            }),
         ],
     );
-    assert_eq!(after(|l| read_under(l, |c| *c = claims(LATE - HOUR, 7))), ["authority_outlived"]);
+    assert_eq!(after(|l| read_under(l, |c| *c = claims(LATE - HOUR))), ["authority_outlived"]);
 }
 
 #[test]
@@ -137,10 +130,7 @@ fn evidence_is_disclosed_or_its_erasure_is_logged() {
 
 #[test]
 fn the_auditors_expiry_covers_the_grants() {
-    let w = world_after(|l| {
-        let chats = [CHAT, OTHER].map(|chat| ChatRange { chat, from: 0, to: None });
-        read_under(l, |c| c.chats = chats.into());
-    });
+    let w = world_after(|l| read_under(l, |c| c.chats = vec![CHAT, OTHER]));
     let (line, size) = (w.logs[0].lines.last().unwrap(), w.logs[0].lines.len() as u64);
     let expiry = Expiry { before_ms: NOW, size, ..Expiry::default() };
     let expired = expiry.commitments(&w.files(), &custodian("ch"));
@@ -164,7 +154,7 @@ fn an_erasure_needs_a_statement_that_the_user_signed_for_that_key() {
     assert_found(
         "destroyed_without_cause",
         &[
-            (words, &|l| erase_under(l, "clear", &Deletion { epochs: vec![2], ..clear() })),
+            (words, &|l| erase_under(l, "clear", &Deletion { epochs: vec![(2, 0)], ..clear() })),
             (words, &|l| erase_under(l, "clear", &Deletion { chat: OTHER, ..clear() })),
             (words, &|l| erase_under(l, "clear", &Deletion { pending: true, ..clear() })),
             (words, &|l| {
@@ -183,8 +173,9 @@ fn an_erasure_needs_a_statement_that_the_user_signed_for_that_key() {
                 l.last().detach();
             }),
             (words, &|l| {
-                erase_under(l, "clear", &Deletion { epochs: vec![2], ..clear() });
-                let text = l.last().disclosed_fields.last().unwrap().text.replace("[2]", "[99]");
+                erase_under(l, "clear", &Deletion { epochs: vec![(2, 0)], ..clear() });
+                let text =
+                    l.last().disclosed_fields.last().unwrap().text.replace("[2,0]", "[99,0]");
                 l.last().attach_deletion(&clear());
                 l.last().attach(text);
             }),
@@ -201,13 +192,12 @@ fn a_release_for_a_deletion_needs_a_statement_that_names_the_epoch() {
     let own = || deletion(DeletionScope::Own, NOW - DAY);
     assert_eq!(after(|l| release(l, own())), NONE);
     for other in [
-        Deletion { epochs: vec![2, 4], ..own() },
+        Deletion { epochs: vec![(2, 1), (4, 1)], ..own() },
         Deletion { chat: OTHER, ..own() },
         deletion(DeletionScope::Clear, NOW - DAY),
     ] {
         assert_eq!(after(|l| release(l, other)), ["release_unjustified"]);
     }
-    assert_eq!(after(|l| release(l, Deletion { at_ms: LATE, ..own() })), ["authority_outlived"]);
 }
 
 fn hold(log: &mut Made, at_ms: u64, action: &str) {
@@ -428,7 +418,7 @@ fn read_with_own_device(log: &mut Made, at_ms: u64) {
     line.disclosed_fields.clear();
     line.person(ANNA, own_device());
     line.chat(CHAT);
-    let grant = Grant::sign(own_device(), &kit::key(66), claims(at_ms, 7)).unwrap();
+    let grant = Grant::sign(own_device(), &kit::key(66), claims(at_ms)).unwrap();
     line.attach(evidence::of_grant(&grant, &kit::key(66).public()));
 }
 

@@ -17,6 +17,7 @@ mod retention;
 mod signing;
 mod subscribers;
 mod tenure;
+mod terms;
 mod unfinished;
 mod verdicts;
 mod world;

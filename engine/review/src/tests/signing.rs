@@ -4,7 +4,7 @@ use super::world::{ANNA, CHAT, D, DAY, Line, PHONE, home};
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::evidence;
-use quorate_authz::grant::{ChatRange, Claims, Grant, GrantAction};
+use quorate_authz::grant::{Claims, Grant, GrantAction};
 use quorate_authz::officers::{
     Action, ChatBranch, ErasureScope, Proposal, ShredKey, Statement, ThawScope, testkit as kit,
 };
@@ -18,17 +18,16 @@ pub(super) fn phone_key() -> SigningKey {
 }
 
 /// Anna's grant for everything in one chat, valid for 15 minutes.
-pub(super) fn claims(at_ms: WallMs, id: u8) -> Claims {
+pub(super) fn claims(at_ms: WallMs) -> Claims {
     Claims {
         account: ANNA,
         deployment: D,
         home: home(),
         actions: vec![GrantAction::Write],
-        chats: vec![ChatRange { chat: CHAT, from: 0, to: None }],
-        ceiling: u32::MAX,
+        chats: vec![CHAT],
+        old: Some(Dates::ALL),
         not_before_s: at_ms / 1000,
         expires_s: at_ms / 1000 + 900,
-        id: GrantId([id; 16]),
         secret_hash: Default::default(),
         secret_public: Default::default(),
     }
@@ -48,9 +47,10 @@ pub(super) fn deletion(what: DeletionScope, at_ms: WallMs) -> Deletion {
         objects: Vec::new(),
         epochs: match what {
             DeletionScope::Chat => Vec::new(),
-            DeletionScope::Clear => vec![99],
-            _ => (0..100).collect(),
+            DeletionScope::Clear => vec![(99, 0)],
+            _ => (0..100).map(|epoch| (epoch, 1)).collect(),
         },
+        old: None,
         pending: false,
         at_ms,
         nonce: Nonce([0; 16]),
@@ -166,8 +166,8 @@ impl Line {
                     .iter()
                     .all(|line| line.entry.event.authority() != self.entry.event.authority())
                 {
-                    let chats = vec![ChatRange { chat, from: 0, to: None }];
-                    self.attach_grant(Claims { home, account, chats, ..claims(at_ms, id) });
+                    let chats = vec![chat];
+                    self.attach_grant(Claims { home, account, chats, ..claims(at_ms) });
                 }
                 return;
             }

@@ -10,7 +10,7 @@ const BO: AccountId = AccountId([0xbb; 32]);
 /// Returns the findings if Anna gets a share after Bo has replaced her and signed `changes`.
 fn findings(changes: &[&str], kind: EntryKind) -> Vec<&'static str> {
     let mut w = World::honest();
-    let start = [(BO, "join"), (ANNA, "leave")];
+    let start = [(BO, "join"), (BO, "remove")];
     let all = start.into_iter().chain(changes.iter().map(|change| (BO, *change)));
     for (number, (signer, change)) in (1..).zip(all) {
         w.logs[0].put(Event::ChatStatement(link(number, change)), LATE, |l| {

@@ -13,12 +13,7 @@ const STATEMENT: HexBytes<32> = HexBytes([8; 32]);
 /// Logs a deletion that covers key 3.
 fn deletion(log: &mut Made, at_ms: u64, is_pending: bool) -> &mut Line {
     let pending_until_ms = is_pending.then_some(at_ms + DAY);
-    let event = Event::Deletion {
-        what: "own".into(),
-        authority: STATEMENT,
-        pending_until_ms,
-        removed_ms: None,
-    };
+    let event = Event::Deletion { what: "own".into(), authority: STATEMENT, pending_until_ms };
     log.put(event, at_ms, |l| {
         l.entry.home = Some(home());
         l.person(ANNA, PHONE);
@@ -232,27 +227,4 @@ fn an_invented_cancellation_names_its_custodian_and_excuses_nothing() {
         assert_eq!(named(Code::DeletionInvented), NAMES[..2], "{n}");
         assert_eq!(named(Code::DeletionUnfinished), ["ae"], "{n}");
     }
-}
-
-#[test]
-fn an_audit_finds_a_mandate_that_released_a_later_key() {
-    let is_found = |reported_ms| {
-        let mut w = World::honest();
-        let log = &mut w.logs[0];
-        let event = &mut deletion(log, LATE, false).entry.event;
-        let Event::Deletion { removed_ms, .. } = event else { panic!() };
-        *removed_ms = Some(reported_ms);
-        let statement = event.authority().unwrap();
-        log.store(LATE + 1, CHAT, &[103]);
-        log.release(
-            LATE + 2,
-            (quorate_log::EntryKind::MandateRelease, "deletion"),
-            8,
-            (CHAT, &[103]),
-        );
-        let Event::MandateRelease(release) = &mut log.last().entry.event else { panic!() };
-        release.authority = statement;
-        w.codes().contains(&"mandate_exceeded")
-    };
-    assert!(is_found(LATE) && !is_found(LATE + 1));
 }

@@ -101,7 +101,12 @@ impl Line {
             // Keys from 100 on replace those with the same last two digits.
             let epoch =
                 (outcome == KeyOutcome::Stored).then_some(KeyEpoch::Content(u32::from(*k) % 100));
-            self.entry.keys.push(KeyLine { epoch, ..KeyLine::new(key(*k), chat, outcome, None) });
+            let terms = epoch.map(|_| KeyTerms::first(Some(T0)));
+            self.entry.keys.push(KeyLine {
+                epoch,
+                terms,
+                ..KeyLine::new(key(*k), chat, outcome, None)
+            });
         }
     }
     pub(super) fn officers(&mut self) -> &mut OfficersStatement {
