@@ -16,8 +16,7 @@ pub(crate) fn compare(logs: &ReplayedLogs<'_>, found: &mut Findings) {
             for (key, share) in log.shares_of(home) {
                 let Some(own) = share.terms else { continue };
                 let holders = logs.iter().filter_map(|(name, (other, _))| {
-                    let share = other.shares.get(key).filter(|s| other.home_of(s) == Some(home))?;
-                    Some((*name, share.terms?))
+                    Some((*name, other.share_of(home, key)?.terms?))
                 });
                 let (same, differing): (Vec<_>, Vec<_>) = holders.partition(|held| held.1 == own);
                 if same.len() <= differing.len() {
