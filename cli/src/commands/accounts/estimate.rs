@@ -7,6 +7,7 @@ use super::session::Session;
 use crate::commands::Context;
 use crate::output::{list, remark};
 use futures::StreamExt;
+use quorate_authz::budget::ACCOUNT_BUDGET;
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::HomeLimits;
@@ -22,8 +23,8 @@ use std::time::{Duration, Instant};
 const PAGE: usize = 200;
 /// The requests for a chat's version, members, deletions and counts, which need no key.
 const KEYLESS_REQUESTS_PER_CHAT: u32 = 4;
-/// The requests for its profile, first messages and objects, and one to learn the profile's epoch.
-const OTHER_REQUESTS_PER_CHAT: u32 = 4;
+/// The requests for its profile, first messages and objects.
+const OTHER_REQUESTS_PER_CHAT: u32 = 3;
 const SAMPLE_CHATS_MAX: usize = 128;
 const SAMPLE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Keys for what the device reads beside the export, on top of a quarter for repeated requests.
@@ -35,7 +36,7 @@ const LIMITS: HomeLimits = HomeLimits { time: Duration::from_secs(180), megabyte
 struct Estimate {
     chats: u64,
     messages: u64,
-    /// One for each epoch. Leased keys and deleted epochs make the real number smaller.
+    /// One for each epoch and profile. Leased keys and deleted epochs make the real number smaller.
     keys: u64,
     /// The time for requests, key releases and the chats' folders, without that for media files.
     transfer_s: u64,
@@ -67,7 +68,7 @@ impl Workload {
             let page = collector.list_chats(after.as_deref(), PAGE, false).await?;
             for chat in &page.chats {
                 this.chats += 1;
-                this.keys += u64::from(chat.epochs);
+                this.keys += u64::from(chat.epochs) + 1;
                 this.messages =
                     this.messages.saturating_add(chat.messages.saturating_sub(chat.deleted));
                 // Ids are hashes, so the first chats are a random sample.
@@ -117,7 +118,9 @@ async fn read_without_keys(client: &Client, chat: ChatId) {
 
 /// Returns the seconds until a custodian has released `keys` to `device`.
 fn wait_s(budget: &AccountAllowance, device: &DeviceId, keys: u64) -> u64 {
-    let (mut at_once, mut per_hour) = (budget.keys, budget.keys_per_hour);
+    // Old keys must leave a quarter of the budget.
+    let usable = budget.keys.saturating_sub(ACCOUNT_BUDGET.capacity / 4);
+    let (mut at_once, mut per_hour) = (usable, budget.keys_per_hour);
     for extra in &budget.extra {
         if extra.export_device.as_ref().is_none_or(|own| *own == device.to_string()) {
             at_once = at_once.saturating_add(extra.keys);
@@ -270,9 +273,9 @@ mod tests {
         let (request, none) = (Duration::from_micros(200), Duration::ZERO);
         let work = Workload { chats: 5_000, keys: 5_000, request, ..Workload::default() };
         let seconds = |round_trip, folder| work.seconds(3, round_trip, folder).round() as u64;
-        assert_eq!(seconds(none, none), 11);
-        assert_eq!(seconds(none, Duration::from_micros(400)), 13);
-        assert_eq!(seconds(Duration::from_millis(160), none), 61);
+        assert_eq!(seconds(none, none), 10);
+        assert_eq!(seconds(none, Duration::from_micros(400)), 12);
+        assert_eq!(seconds(Duration::from_millis(160), none), 60);
     }
 
     #[test]
@@ -283,7 +286,7 @@ mod tests {
             let account = String::new();
             let extra =
                 ExtraBudgetView { account, export_device, keys, keys_per_hour, until_ms: 0 };
-            let budget = AccountAllowance { keys: 2_048, keys_per_hour: 1_024, extra: vec![extra] };
+            let budget = AccountAllowance { keys: 3_072, keys_per_hour: 1_024, extra: vec![extra] };
             wait_s(&budget, &own, 5_120)
         };
         assert_eq!(wait(Some(other), 9_000, 0), 3 * 3_600);
