@@ -3,9 +3,9 @@
 use super::read::rekey;
 use super::stalled::stalled_epochs;
 use super::withheld::{hidden_range, hides};
+use crate::dates::OpenDates;
 use crate::limits::{
     COMMAND_BYTES_MAX, DELETED_AT_ONCE_MAX, EPOCH_AGE_MS_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX,
-    RECENT_SLACK_MS,
 };
 use crate::objects::ObjectRef;
 use crate::read;
@@ -44,9 +44,8 @@ pub struct Selection {
 impl Selection {
     /// Returns the date of an epoch's key, if the statement does not open it.
     fn closed_date(&self, kv: &dyn KvRead, epoch: EpochNo) -> KvResult<Option<WallMs>> {
-        let now_ms = self.now_ms.saturating_add(RECENT_SLACK_MS);
-        let terms = read::epoch(kv, &self.chat, epoch)?.map(|row| row.terms);
-        Ok(terms.filter(|terms| terms.reach(now_ms, self.old).is_none()).and_then(|t| t.date_ms))
+        let dates = OpenDates::new(self.now_ms, self.old);
+        Ok(read::epoch(kv, &self.chat, epoch)?.and_then(|row| dates.closed_ms(&row.terms)))
     }
 
     /// Returns the first epoch that the account may read, or 0 if it is no member.

@@ -58,6 +58,7 @@ pub async fn seal(
             commitment,
             origin,
             sealed,
+            terms: target.terms,
             expires_ms,
             exemption: None,
         };

@@ -505,13 +505,13 @@ pub async fn edit(
         author.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
         let (row, what) = (shard.chat(&chat)?, Writing::Again(id));
         let exemption = row.summary.timer.map(|_| &former.statement);
-        // An edit that will be refused must not open an epoch that is exempt from the timer.
-        if exemption.is_some() {
+        let (target, now_ms) = ((chat, id, revision), cx.clock.wall());
+        let refusal = || shard.view(|kv| preview::edit_refusal(kv, now_ms, target, &former));
+        // An edit that will be refused must not open an epoch that is exempt from the timer. Nor
+        // should its statement reach the raft log, because no new key would end its mandate.
+        if exemption.is_some() || refusal()?.is_some() {
             shard.read_index().await?;
-            let (target, now_ms) = ((chat, id, revision), cx.clock.wall());
-            if let Some(reply) =
-                shard.view(|kv| preview::edit_refusal(kv, now_ms, target, &former))?
-            {
+            if let Some(reply) = refusal()? {
                 match shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
                     Some(_) => continue,
                     None => return Err(edit_refused(&chat, id, reply)),

@@ -53,7 +53,7 @@ fn a_deletion_outlasts_the_closing_of_its_signers_account() {
         assert_eq!(boris.json(&show)["keys"][0]["stage"], "opening");
     });
     assert_eq!(boris.json(&show)["keys"][0]["shares"]["ch"]["state"], "destroyed");
-    tester.exits(5, "deletion retry CHAT --yes");
+    assert_eq!(tester.json("deletion retry CHAT --yes")["stalled"], false);
 }
 
 #[test]
