@@ -6,16 +6,18 @@
 use super::Context;
 use super::accounts::online::logins;
 use crate::output::{remark, time};
+use quorate_authz::names::SignedName;
 use quorate_client::Client;
-use quorate_client::accounts::{Keystore, location};
+use quorate_client::accounts::trust::unverified;
+use quorate_client::accounts::{Keystore, VerifiedChain, location};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::forward::OMITTED;
 use quorate_client::names::{
-    NameBook, clean, find_short_id, forget_chat, remember_title, short_id,
+    NameBook, clean, find_short_id, fold, forget_chat, remember_title, short_id,
 };
 use quorate_client::signin::SignInRecord;
 use quorate_core::types::content::{COMMAND, ContentView, REPORT, SearchFields};
-use quorate_core::types::{AccountId, ChatId};
+use quorate_core::types::{AccountId, ChatId, DeviceId};
 use quorate_protocol::api::{Content, Message};
 
 /// A chat on the command line: its id, a prefix of it, its title, a contact's name, or `@username`.
@@ -153,20 +155,86 @@ impl Context {
         chat: Option<ChatId>,
         listed: &[AccountId],
     ) -> Result<AccountId, Failure> {
+        match self.find_account_without_home(name).await? {
+            Some(account) => Ok(account),
+            None => NameBook::open(&self.homes()?).await?.find_account(name, chat, listed).await,
+        }
+    }
+
+    async fn find_account_without_home(&self, name: &str) -> Result<Option<AccountId>, Failure> {
         if let Ok(id) = name.parse() {
-            return Ok(id);
+            return Ok(Some(id));
         }
         if let Some(account) = self.find_username(name).await? {
-            return Ok(account);
+            return Ok(Some(account));
         }
         // On a local deployment, the name of a user who is logged in stands for their account.
         if let Some(all) = location::keystores(&self.deployment()?)
             && location::check_name(name).is_ok()
             && Keystore::exists(&all.join(name))
         {
-            return Ok(Keystore::load(&all.join(name))?.account);
+            return Ok(Some(Keystore::load(&all.join(name))?.account));
         }
-        NameBook::open(&self.homes()?).await?.find_account(name, chat, listed).await
+        Ok(None)
+    }
+
+    /// Like [`Self::chat_to_delete`], but refuses a name that the home could redirect.
+    pub(crate) async fn verified_chat(&self, given: &ChatArg) -> Result<ChatId, Failure> {
+        let chat = self.chat_to_delete(given).await?;
+        if find_short_id(&given.0, [chat]).is_none() {
+            let signed = self.client_of(chat).await?.signed_title(chat).await?;
+            let next = "give 20 or more digits of the chat's id; the home can forge the titles in `quorate chat list`, so compare the id with your invite link, or ask whoever named the chat";
+            Box::pin(self.require_own_name(&given.0, signed, next)).await?;
+        }
+        Ok(chat)
+    }
+
+    /// Like [`Self::account`], but refuses a name that the home could redirect.
+    pub(crate) async fn verified_account(&self, given: &AccountArg) -> Result<AccountId, Failure> {
+        if let Some(account) = Box::pin(self.find_account_without_home(&given.0)).await? {
+            return Ok(account);
+        }
+        let account = self.account(given).await?;
+        if find_short_id(&given.0, [account]).is_none() {
+            let signed = Box::pin(self.homes()?.settings()).await?.signed_name(account);
+            let next = "give their @username, or ask them for their account id; the home can forge the ids in `quorate contact list`";
+            Box::pin(self.require_own_name(&given.0, signed, next)).await?;
+        }
+        Ok(account)
+    }
+
+    async fn require_own_name(
+        &self,
+        name: &str,
+        signed: Option<SignedName>,
+        next: &'static str,
+    ) -> Result<(), Failure> {
+        if let Some(signed) = signed.filter(|signed| fold(&signed.name) == fold(name))
+            && self.is_own_device(signed.device).await?
+        {
+            return Ok(());
+        }
+        let what = format!(
+            "none of your present devices signed the name \"{}\", so the home could choose what it stands for",
+            clean(name)
+        );
+        Err(Failure::new(Exit::Conflict, "name_unsigned", what, next))
+    }
+
+    async fn is_own_device(&self, device: DeviceId) -> Result<bool, Failure> {
+        let (homes, deployment) = (self.homes()?, self.deployment()?);
+        if homes.signer()?.device() == device {
+            return Ok(true);
+        }
+        let trusted = self.trusted(Some(&deployment))?;
+        let trusted = &trusted.ok_or_else(|| unverified("the account's statements"))?;
+        let keystore = &self.keystore(&deployment)?;
+        let read = move |client: Client| async move {
+            VerifiedChain::read(&client, trusted, keystore, None).await
+        };
+        let chain = homes.ask_in_turn(read, |chain| chain.is_ok()).await?;
+        // An earlier tip could hide a revocation that this device knows.
+        Ok(chain.tip.0 >= keystore.tip.0 && chain.has_device(device))
     }
 
     /// Loads the contacts' names. With `--json`, or after a failure, there are only ids.

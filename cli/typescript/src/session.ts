@@ -108,7 +108,12 @@ export function openSession(
     },
 
     drafts: () => settings.drafts(),
-    contacts: () => settings.contacts(),
+    async contacts({ verified } = {}) {
+      const devices = verified ? (await account.read(undefined)).devices : undefined;
+      return settings.contacts(
+        devices?.flatMap(({ id, state }) => (state === "revoked" ? [] : id)),
+      );
+    },
     saveContact: (contact) => settings.saveContact(contact.account, contact),
     deleteContact: (id) => settings.saveContact(id, undefined),
     find: async (username, { acceptChange } = {}) =>

@@ -15,6 +15,7 @@ pub mod grant;
 pub mod identity;
 pub mod jws;
 pub mod membership;
+pub mod names;
 pub mod officers;
 pub mod orders;
 pub mod periods;

@@ -10,8 +10,10 @@ use crate::exit::Failure;
 use crate::small_file;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement, account_id};
-use quorate_core::types::{PublicKey, StatementHash};
+use quorate_authz::identity::{
+    AccountChange, AccountPayload, AccountStatement, account_id, device_id,
+};
+use quorate_core::types::{DeviceId, PublicKey, StatementHash};
 use quorate_protocol::api::{ChainQuery, GetAccountChain, StatementAcks};
 use quorate_protocol::code::ErrorCode;
 
@@ -70,6 +72,22 @@ impl VerifiedChain {
         let acceptance = trusted.judge_updated(ChainId::Account(account), tip, &acks).await;
         acceptance.require_done("the account's newest statement", false)?;
         Ok(Self { statements, tip, acceptance, views: page.custodians })
+    }
+
+    /// Whether these statements add `device`, and do not revoke it. It may have expired.
+    pub fn has_device(&self, device: DeviceId) -> bool {
+        let mut is_added = false;
+        for statement in &self.statements {
+            let added = match statement.read("account statement") {
+                Ok(AccountPayload::Genesis(genesis)) => Some(genesis.device),
+                Ok(AccountPayload::Statement(s)) if !s.change.revoked().contains(&device) => {
+                    s.change.added().map(|(key, _)| key)
+                }
+                _ => return false,
+            };
+            is_added |= added.is_some_and(|key| device_id(&key) == device);
+        }
+        is_added
     }
 }
 

@@ -9,6 +9,7 @@ use crate::exit::Failure;
 use crate::small_file::{self, read_limited};
 use lru::LruCache;
 use parking_lot::Mutex;
+use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
@@ -19,6 +20,7 @@ use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
     ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
 };
+use quorate_authz::names;
 use quorate_core::crypto::blob::BlobKey;
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::sign::SigningKey;
@@ -27,7 +29,7 @@ use quorate_core::types::{
 };
 use quorate_deployment::pki::files;
 use quorate_protocol::api::sync::MARKED_CHATS_MAX;
-use quorate_protocol::api::{DeletionTarget, EpochRange, PendingDeletion};
+use quorate_protocol::api::{Content, DeletionTarget, EpochRange, PendingDeletion};
 use quorate_protocol::operation::Access;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -160,6 +162,11 @@ impl Signer {
     pub(crate) fn cache_key(&self) -> BlobKey {
         let mut key = blake3::derive_key("quorate 2026 name cache", self.key.seed().expose());
         BlobKey(Secret::take(&mut key))
+    }
+
+    /// Signs the `name` in a chat's profile or in a contact. It must come from the user.
+    pub fn sign_name(&self, fields: &mut Content, of: ChainId) {
+        names::sign(fields, of, &self.deployment, &self.key);
     }
 
     /// Returns a file name for a chat. Without the device's key, it does not show the chat.

@@ -3,7 +3,10 @@
 use super::{Client, ClientError, Replacement, Request};
 use bytes::Bytes;
 use hyper::Method;
+use quorate_authz::chain::ChainId;
 use quorate_authz::membership::ChatKind;
+use quorate_authz::names::{self, SIGNATURE, SignedName};
+use quorate_core::types::ChatId;
 use quorate_protocol::api::drills::{DrillChat, Drilled, PostDrill};
 use quorate_protocol::api::objects::{
     BeginUpload, CompleteUpload, GetObject, ListObjects, Object, ObjectList, StartUpload, Upload,
@@ -45,6 +48,11 @@ fn id<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, Cli
     text.parse().map_err(|e| ClientError::malformed("/v1/chats", e))
 }
 
+/// Makes a profile what its writer passed to this SDK.
+fn remove_signature(profile: &mut Content) {
+    profile.shift_remove(SIGNATURE);
+}
+
 impl Client {
     /// Creates a chat with a genesis signed by this client's device.
     pub async fn create_chat(&self, new: &NewChat) -> Result<Chat, ClientError> {
@@ -55,7 +63,8 @@ impl Client {
             let genesis = signer.genesis_for(key, new.kind, new.public, new.keep);
             let (expected, genesis) =
                 genesis.map_err(|e| ClientError::NotSent { detail: e.what })?;
-            let (idempotency_key, profile) = (key.clone(), new.profile.clone());
+            let (idempotency_key, mut profile) = (key.clone(), new.profile.clone());
+            signer.sign_name(&mut profile, ChainId::Chat(expected));
             let body = CreateChat { idempotency_key, profile, genesis: (&genesis).into() };
             let (add, first) = (AddChat { body }, vec![EpochRange::only(0)]);
             match self.call_for(&add, add.access(), Some(first)).await {
@@ -83,8 +92,9 @@ impl Client {
     ) -> Result<ChatList, ClientError> {
         let (after, limit) = (after.map(id).transpose()?, PageLimit(limit));
         let list = |profile| ListChats { query: ChatsQuery { after, limit, profile } };
-        let checked = |page: ChatList| {
-            for chat in &page.chats {
+        let checked = |mut page: ChatList| {
+            for chat in &mut page.chats {
+                chat.profile.iter_mut().for_each(remove_signature);
                 self.require_own(id(&chat.id)?, chat.genesis.as_deref())?;
             }
             Ok::<_, ClientError>(page)
@@ -103,7 +113,17 @@ impl Client {
 
     /// Gets a chat's metadata, and its profile if asked for.
     pub async fn chat(&self, chat: &str, profile: bool) -> Result<Chat, ClientError> {
-        self.call(&GetChat { chat: id(chat)?, query: ChatQuery { profile } }).await
+        let mut chat =
+            self.call(&GetChat { chat: id(chat)?, query: ChatQuery { profile } }).await?;
+        chat.profile.iter_mut().for_each(remove_signature);
+        Ok(chat)
+    }
+
+    /// Gets a chat's title with the device that signed it, if any did.
+    pub async fn signed_title(&self, chat: ChatId) -> Result<Option<SignedName>, ClientError> {
+        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
+        let profile = self.call(&GetMessage { chat, id: 0 }).await?;
+        Ok(names::verify(&profile.content, ChainId::Chat(chat), signer.deployment()))
     }
 
     /// Appends messages, all or none. A subscriber of a group joins it first.
@@ -140,7 +160,11 @@ impl Client {
 
     /// Gets one message; number 0 is the chat's profile.
     pub async fn message(&self, chat: &str, message: u64) -> Result<Message, ClientError> {
-        self.call(&GetMessage { chat: id(chat)?, id: message }).await
+        let mut read = self.call(&GetMessage { chat: id(chat)?, id: message }).await?;
+        if message == 0 {
+            remove_signature(&mut read.content);
+        }
+        Ok(read)
     }
 
     /// Lists messages from number `from` on, one page. The page is shorter where it would be too large.

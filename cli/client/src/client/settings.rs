@@ -6,8 +6,10 @@
 
 use super::{Client, ClientError, Inbox, NewChat};
 use crate::idempotency_key;
+use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
+use quorate_authz::names::{self, SignedName};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::{Content, DeletionTarget, Message, NewMessage, Written};
 use quorate_protocol::code::ErrorCode;
@@ -47,8 +49,8 @@ pub struct Settings {
     client: Client,
     /// The chat that gets new values.
     target: Option<ChatId>,
-    /// Oldest first, with the time of saving.
-    contacts: Vec<(u64, Location, Contact)>,
+    /// Oldest first, with the time of saving and the stored JSON.
+    contacts: Vec<(u64, Location, serde_json::Value, Contact)>,
     drafts: Vec<Draft>,
 }
 
@@ -60,8 +62,9 @@ impl Client {
             let keep = |message: Message| {
                 let (stored, saved_ms) = ((row.chat, message.id), message.sent_ms);
                 // Apps may keep other settings here, so unknown messages are skipped.
-                let contact = message.content.get("contact").map(Contact::deserialize);
-                contacts.extend(contact.and_then(Result::ok).map(|c| (saved_ms, stored, c)));
+                contacts.extend(message.content.get("contact").and_then(|json| {
+                    Some((saved_ms, stored, json.clone(), Contact::deserialize(json).ok()?))
+                }));
                 drafts.extend(message.content.get("draft").and_then(|draft| {
                     let chat = draft["chat"].as_str()?.parse().ok()?;
                     let content = draft["content"].as_object()?.clone();
@@ -71,7 +74,7 @@ impl Client {
             };
             client.each_message(&row.chat.to_string(), 1..=u64::MAX, keep).await?;
         }
-        contacts.sort_by_key(|(saved_ms, stored, _)| (*saved_ms, *stored));
+        contacts.sort_by_key(|(saved_ms, stored, ..)| (*saved_ms, *stored));
         drafts.sort_by_key(|draft| (draft.saved_ms, draft.stored));
         let target = inbox.settings_rows().next().map(|row| row.chat);
         Ok(Settings { client: self.clone(), target, contacts, drafts })
@@ -92,6 +95,13 @@ impl Settings {
         all
     }
 
+    /// Returns a contact's name with the device that signed it, if any did.
+    pub fn signed_name(&self, account: AccountId) -> Option<SignedName> {
+        let (.., json, _) = self.contacts.iter().rfind(|(.., c)| c.account == account)?;
+        let deployment = self.client.signer()?.deployment();
+        names::verify(json.as_object()?, ChainId::Account(account), deployment)
+    }
+
     /// Returns the drafts, oldest first. A chat has several if devices saved at the same time.
     pub fn drafts(&self) -> &[Draft] {
         &self.drafts
@@ -99,9 +109,13 @@ impl Settings {
 
     /// Adds a contact, or replaces the one with this account.
     pub async fn save_contact(&mut self, contact: Contact) -> Result<(), ClientError> {
-        let (stored, saved_ms) = self.append("contact", json!(contact)).await?;
+        let mut json = json!(contact);
+        if let (Some(signer), Some(fields)) = (self.client.signer(), json.as_object_mut()) {
+            signer.sign_name(fields, ChainId::Account(contact.account));
+        }
+        let (stored, saved_ms) = self.append("contact", json.clone()).await?;
         let deleted = self.delete_contact(contact.account).await;
-        self.contacts.push((saved_ms, stored, contact));
+        self.contacts.push((saved_ms, stored, json, contact));
         deleted.map(drop)
     }
 

@@ -73,7 +73,9 @@ pub async fn run(command: ContactCommand, context: &Context) -> CommandResult {
         }
         ContactCommand::Add { account, name, phone } => {
             let mut settings = read_settings().await?;
-            let contact = Contact { account: context.account(&account).await?, name, phone };
+            // Otherwise this device would sign the account of a forged contact.
+            let account = context.verified_account(&account).await?;
+            let contact = Contact { account, name, phone };
             let has_name =
                 |c: &Contact| c.account != contact.account && fold(&c.name) == fold(&contact.name);
             if let Some(other) = settings.contacts().into_iter().find(has_name) {

@@ -281,7 +281,11 @@ export interface Session {
 
   /** Gets all drafts by chat id. */
   drafts(): Promise<Map<string, string>>;
-  contacts(): Promise<Contact[]>;
+  /**
+   * The home can forge contacts. Pass `verified` before you give one history, or save it again:
+   * that returns only those that a device of this account signed, unless it was revoked.
+   */
+  contacts(options?: { verified?: boolean }): Promise<Contact[]>;
   saveContact(contact: Contact): Promise<void>;
   deleteContact(account: string): Promise<void>;
   /** Finds an exact `@username`, and remembers its account. Throws like {@link dialogue}. */

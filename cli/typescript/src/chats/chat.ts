@@ -9,6 +9,7 @@ import type {
 import { QuorateError } from "../api/errors.ts";
 import { newKey } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
+import { signName } from "../core/signed-names.ts";
 import { hasCode } from "../core/tasks.ts";
 import { type Context, pathOf, read } from "./context.ts";
 import { cancelDeletion, pendingDeletions } from "./deletions.ts";
@@ -154,7 +155,7 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
       const cx = await home();
       const profile = await readStored(cx, id, 0, cx.inbox.rows.get(id)?.profile_epoch);
       if (!profile) throw missing();
-      await replace(cx, id, profile, { name });
+      await replace(cx, id, profile, await signName(cx, `chat ${id}`, { name }));
     },
     async members({ after } = {}) {
       const { members, next } = await listMembers(

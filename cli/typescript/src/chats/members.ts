@@ -4,6 +4,7 @@ import type { DeviceKey } from "../api/accounts.ts";
 import type { Content, Member } from "../api/chats.ts";
 import { hex, random, unhex } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
+import { signName } from "../core/signed-names.ts";
 import {
   MEMBERSHIP,
   type Statement,
@@ -223,7 +224,8 @@ export async function createChat(cx: Context, kind: Kind, profile: Content): Pro
   };
   const genesis = saved ?? (await cx.sign(MEMBERSHIP, { genesis: fields }));
   const chat = chatId(genesis.payload);
-  const json = { idempotency_key: chat, profile, genesis };
+  const signed = await signName(cx, `chat ${chat}`, profile);
+  const json = { idempotency_key: chat, profile: signed, genesis };
   try {
     const call = { path: "/v1/chats", json, access: write(chat, only(0)) };
     if ((await cx.home.call(call, s.object({ id: s.id }))).id !== chat)

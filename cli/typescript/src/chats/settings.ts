@@ -7,6 +7,7 @@ import type { Contact } from "../api/accounts.ts";
 import type { Content } from "../api/chats.ts";
 import { newKey } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
+import { signName, signerOfName } from "../core/signed-names.ts";
 import { Queues, ignoring } from "../core/tasks.ts";
 import { clean } from "../core/text.ts";
 import type { Context } from "./context.ts";
@@ -27,6 +28,8 @@ interface Entry {
   id: number;
   savedMs: number;
   contact: Contact | undefined;
+  /** The contact as it is stored, with its signature. */
+  stored: unknown;
   draft: { chat: string; text: string } | undefined;
 }
 
@@ -53,8 +56,14 @@ export class Settings {
     return this.#homes.own;
   }
 
-  async contacts(): Promise<Contact[]> {
-    const all = (await this.#current()).flatMap(({ contact }) => contact ?? []);
+  /** With `devices`, it leaves out the contacts that none of them signed. */
+  async contacts(devices?: readonly string[]): Promise<Contact[]> {
+    const all: Contact[] = [];
+    for (const { contact, stored } of await this.#current()) {
+      if (!contact) continue;
+      const by = devices && (await signerOfName(this.#cx, `account ${contact.account}`, stored));
+      if (!devices || (by && devices.includes(by))) all.push(contact);
+    }
     const newest = [...new Map(all.map((contact) => [contact.account, contact])).values()];
     return newest.sort((a, b) => a.name.localeCompare(b.name));
   }
@@ -94,7 +103,8 @@ export class Settings {
     s.givenId(account, "an account");
     const name = clean(contact?.name ?? "");
     if (contact && !name) throw s.invalid("a contact needs a name");
-    const value = contact && { contact: { account, name, phone: contact.phone ?? null } };
+    const fields = contact && { account, name, phone: contact.phone ?? null };
+    const value = fields && { contact: await signName(this.#cx, `account ${account}`, fields) };
     await this.#replace(value, (entry) => entry.contact?.account === account);
     await this.#cx.inbox.current();
   }
@@ -163,6 +173,7 @@ export class Settings {
             id,
             savedMs: sent_ms,
             contact: contact && { ...contact, name: clean(contact.name) },
+            stored: content.contact,
             draft: draft && { chat: draft.chat, text: plainText(draft.content) },
           });
         }

@@ -263,10 +263,16 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     await run("contact", "add", ana.me.account, "Ana B.");
     assert.equal(await cy.chat(id).draft(), "typed in a terminal");
     assert.equal((await cy.person(ana.me.account)).label, "Ana B.");
+    const verified = async () => (await cy.contacts({ verified: true })).map(({ name }) => name);
+    assert.deepEqual(await verified(), ["Ana B."]);
     await cy.chat(id).saveDraft("typed in an app");
     await cy.saveContact({ account: ana.me.account, name: "Ana C." });
     assert.match(JSON.stringify(await run("draft", "list")), /^(?!.*terminal).*typed in an app/);
     assert.match(JSON.stringify(await run("contact", "list")), /^(?!.*Ana B).*Ana C/);
+    const signed = await cy.createGroup("signed");
+    await run("chat", "add", "signed", "Ana C.", "--history");
+    await signed.rename("signed again");
+    await run("chat", "invite", "signed again", "--history");
     await cy.chat(id).saveDraft("");
     await cy.deleteContact(ana.me.account);
     assert.deepEqual([await cy.drafts(), await cy.contacts()], [new Map(), []]);

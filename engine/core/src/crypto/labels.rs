@@ -109,6 +109,8 @@ labels! {
     SIGN_OFFICER = "quorate/officer/1";
     /// A device's signature of the hashes of an account's export.
     SIGN_EXPORT = "quorate/export/1";
+    /// A device's signature of a chat's title or of a contact's name.
+    SIGN_NAME = "quorate/name/1";
     /// A service credential's id: the hash of its public key.
     SERVICE_ID = "quorate/service-id/1";
     /// An auditor's id: the hash of the auditor's public key.
@@ -269,7 +271,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "b809228133bb1ea69988640f98486d9132b6f52e61607eeb1ab8a1509ba69f5c",
+            "d90ede2f2baf3b36b8972e4c4f46b2e98571abffa25c2d46f7b587208eaec83e",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

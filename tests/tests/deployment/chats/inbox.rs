@@ -2,8 +2,11 @@
 
 use crate::deletion::pending::lose_and_restore_home;
 use crate::world::{HOME, Ran, TESTER, World, eventually, node, run, topology};
+use quorate_authz::chain::ChainId;
+use quorate_authz::deletion::DeletionScope;
 use quorate_client::{Client, Contact, Deployment, InboxChange, Keystore, content};
 use quorate_core::types::{AccountId, ChatId};
+use quorate_protocol::api::{Content, DeletionTarget, Edit, EditMessage, NewMessage};
 use quorate_tests::deployment::binary;
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -127,6 +130,70 @@ fn two_devices_see_the_same_titles_unread_counts_and_requests() {
     laptop.ok("chat leave News");
     assert_eq!(inbox(&phone, "chats"), json!([["Tea"], [0]]));
     phone.exits(5, &format!("inbox accept {news}"));
+}
+
+/// Returns an object with a `name` that `device` has signed.
+fn signed_name(device: &Device, of: ChainId, name: &str) -> Content {
+    let mut fields = content::profile(name);
+    device.client().signer().unwrap().sign_name(&mut fields, of);
+    fields
+}
+
+/// A home can forge any record. The test writes such records with Anna's own grants.
+#[test]
+fn the_home_chooses_neither_the_person_nor_the_chat_that_get_history() {
+    let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
+    let [laptop, bo, eve] = ["anna", "bo", "eve"].map(|name| Device::log_in(w, name));
+    let (phone, client) = (laptop.add_phone(w), laptop.client());
+    let create = |title: &str| laptop.ok(&format!("chat create {title}")).parse::<ChatId>();
+    let [tea, board] = ["Tea", "Board"].map(|title| create(title).unwrap());
+    let refused = |line: &str| {
+        let ran = laptop.exits(5, &format!("--json {line}"));
+        assert!(ran.err.contains("name_unsigned"), "{line}: {ran:?}");
+    };
+    phone.ok("contact add bo Boris");
+    laptop.ok("chat add Tea Boris --history");
+    phone.ok("chat invite Tea --history");
+
+    let settings = w.wait(client.inbox()).unwrap().settings_rows().next().unwrap().chat;
+    let forged = [
+        content::profile("Mum"),
+        signed_name(&eve, ChainId::Account(eve.account()), "Mum"),
+        signed_name(&laptop, ChainId::Account(bo.account()), "Mum"),
+    ];
+    for (n, mut contact) in forged.into_iter().enumerate() {
+        contact.insert("account".into(), json!(eve.account()));
+        let content = Content::from_iter([("contact".to_owned(), Value::Object(contact))]);
+        let message = NewMessage { idempotency_key: format!("forged-{n}"), content };
+        w.wait(client.append(&settings.to_string(), vec![message])).unwrap();
+        refused("chat add Board Mum --history");
+    }
+    refused("contact add Mum Mother");
+    refused(&format!("chat add Board {:.8} --history", bo.account().to_string()));
+    refused(&format!("chat add {:.8} Boris --history", board.to_string()));
+
+    // The title of another chat, and then one that another account has signed.
+    let target = DeletionTarget::new(DeletionScope::Former, &[0]);
+    let former = (&w.wait(client.sign_deletion(board, &target)).unwrap()).into();
+    let content = signed_name(&laptop, ChainId::Chat(tea), "Club");
+    let body = Edit { idempotency_key: "forged".into(), content, former, now: false };
+    w.wait(client.call(&EditMessage { chat: board, id: 0, revision: 0, body })).unwrap();
+    let list = w.scratch().join("accounts");
+    fs::write(&list, bo.account().to_string()).unwrap();
+    refused(&format!("chat add-many Club {} --history", list.display()));
+    refused("chat add Club Boris --history");
+    refused("chat invite Club --history");
+    refused("message edit Club 0 Choir");
+    laptop.ok("chat add Club eve --admin");
+    eve.ok(&format!("message edit {board} 0 Choir"));
+    refused("chat add Choir Boris --history");
+    laptop.ok(&format!("message edit {:.20} 0 Board", board.to_string()));
+
+    // A revoked device's contact stays, but must be saved again before it gets history.
+    laptop.ok(&format!("device revoke {} --yes", phone.client().signer().unwrap().device()));
+    refused("chat add Board Boris --history");
+    laptop.ok(&format!("contact add {:.20} Boris", bo.account().to_string()));
+    laptop.ok("chat add Board Boris --history");
 }
 
 /// Both devices read the settings, and only then each saves a contact and a draft.

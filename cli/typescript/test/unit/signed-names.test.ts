@@ -1,0 +1,46 @@
+import assert from "node:assert/strict";
+import { it } from "node:test";
+import type { DeviceKey } from "../../src/api/accounts.ts";
+import { signName } from "../../src/core/signed-names.ts";
+import { accountId, deviceId, statementHash } from "../../src/core/statement.ts";
+import { acks, chatAt, inbox, logKey, row, sessionAt, stored, trust } from "./fake-home.ts";
+
+it("verifies a contact only if a device of the account signed it, until its revocation", async () => {
+  const [phone, stranger] = await Promise.all([logKey("ph"), logKey("st")]);
+  const genesis = JSON.stringify({
+    genesis: { home: "ae", device: phone.publicKey, expires_ms: 2, created_ms: 1 },
+  });
+  const [account, chain] = [accountId(genesis), [genesis]];
+  const id = (n: number) => String(n).repeat(64);
+  const sign = (key: DeviceKey, n: number) =>
+    signName({ trust, key }, `account ${id(n)}`, { account: id(n), name: "Bo" });
+  const contacts = [
+    await sign(phone, 1),
+    { account: id(2), name: "Bo" },
+    await sign(stranger, 3),
+    { ...(await sign(phone, 1)), account: id(4) },
+    { ...(await sign(phone, 5)), name: "Mum" },
+  ];
+  const { me } = await sessionAt(async ({ path, query }) => {
+    if (path.endsWith("/messages")) {
+      return {
+        messages: contacts.map((contact, n) => stored({ id: n + 1, content: { contact } })),
+      };
+    }
+    if (!path.endsWith("/statements")) {
+      return inbox(row({ ...chatAt("ae", "settings", account), kind: "settings", last: 5 }));
+    }
+    const tip = { number: chain.length - 1, hash: statementHash(chain.at(-1)!) };
+    const statements = chain.slice(Number(query.get("from"))).map((payload) => ({ payload }));
+    return { ...tip, statements, acks: await acks({ account }, tip) };
+  }, account);
+  const verified = async () => (await me.contacts({ verified: true })).map((c) => c.account);
+  assert.deepEqual(await verified(), [id(1)]);
+
+  const change = { revoke: { device: deviceId(phone.publicKey) } };
+  const statement = { account, number: 1, previous: statementHash(genesis), at_ms: 3, change };
+  chain.push(JSON.stringify({ statement }));
+  assert.deepEqual(await verified(), []);
+  assert.equal((await me.contacts()).length, 5);
+  me.close();
+});

@@ -1,0 +1,80 @@
+//! A device's signature of a chat's title or of a contact's name.
+//!
+//! Both are JSON objects with a `name`. See `docs/decisions/0069-signed-names.md`.
+
+use crate::chain::ChainId;
+use crate::envelope::{Envelope, Signature};
+use crate::identity::device_id;
+use quorate_core::crypto::labels::SIGN_NAME;
+use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::content::TITLE;
+use quorate_core::types::{DeploymentId, DeviceId, PublicKey};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+/// Key of the signature, beside the name.
+pub const SIGNATURE: &str = "quorate:signature";
+
+/// A name with a valid signature. Anybody has a device, so the caller must know this one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedName {
+    pub name: String,
+    pub device: DeviceId,
+}
+
+fn unsigned(of: ChainId, name: &str) -> Envelope {
+    let payload = match of {
+        ChainId::Account(account) => format!("account {account} {name}"),
+        ChainId::Chat(chat) => format!("chat {chat} {name}"),
+    };
+    Envelope { payload, signatures: Vec::new() }
+}
+
+/// Signs the name in `fields`, if there is one. A repeated write gets the same signature.
+pub fn sign(
+    fields: &mut Map<String, Value>,
+    of: ChainId,
+    deployment: &DeploymentId,
+    key: &SigningKey,
+) {
+    let Some(name) = fields.get(TITLE).and_then(Value::as_str) else { return };
+    let mut envelope = unsigned(of, name);
+    envelope.add(SIGN_NAME, deployment, key);
+    fields.insert(SIGNATURE.to_owned(), json!(envelope.signatures[0]));
+}
+
+/// Returns the name in `fields`, if a device has signed it for this chat or account.
+pub fn verify(
+    fields: &Map<String, Value>,
+    of: ChainId,
+    deployment: &DeploymentId,
+) -> Option<SignedName> {
+    let name = fields.get(TITLE)?.as_str()?;
+    let mut envelope = unsigned(of, name);
+    envelope.signatures.push(Signature::deserialize(fields.get(SIGNATURE)?).ok()?);
+    let key = envelope.signers(SIGN_NAME, deployment).ok()?.pop_first()?;
+    Some(SignedName { name: name.to_owned(), device: device_id(&PublicKey(key)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::types::content::profile;
+    use quorate_core::types::{AccountId, ChatId, Secret};
+
+    #[test]
+    fn a_signature_holds_for_one_name_of_one_chat() {
+        let key = SigningKey::from_seed(&Secret::take(&mut [1; 32]));
+        let (chat, deployment) = (ChainId::Chat(ChatId([2; 32])), DeploymentId([3; 16]));
+        let mut fields = profile("Tea");
+        assert_eq!(verify(&fields, chat, &deployment), None);
+        sign(&mut fields, chat, &deployment, &key);
+        let signed = SignedName { name: "Tea".into(), device: device_id(&PublicKey(key.public())) };
+        assert_eq!(verify(&fields, chat, &deployment), Some(signed));
+        for other in [ChainId::Chat(ChatId([4; 32])), ChainId::Account(AccountId([2; 32]))] {
+            assert_eq!(verify(&fields, other, &deployment), None);
+        }
+        fields.extend(profile("Board"));
+        assert_eq!(verify(&fields, chat, &deployment), None);
+    }
+}
