@@ -2,7 +2,7 @@
 
 use super::bans::{self, BansCommand};
 use super::content;
-use super::deletion::{WholeChatArgs, whole_chat};
+use super::deletion::{WholeChatArgs, hide_own, whole_chat};
 use super::members::{self, MembersCommand};
 use super::timers::{self, TimersCommand};
 use crate::commands::Context;
@@ -19,7 +19,6 @@ use quorate_client::names::{NameBook, clean};
 use quorate_core::types::content::{ContentView, TITLE};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_platform::join_few;
-use quorate_protocol::api::EpochRange;
 use quorate_protocol::api::{Chat, ChatList, Content};
 use serde_json::json;
 
@@ -73,6 +72,16 @@ pub enum ChatCommand {
     Clear(WholeChatArgs),
     /// Delete the chat for everyone; its id can never be used again
     Delete(WholeChatArgs),
+    /// Hide all your messages and files for everyone, also after you have left
+    ///
+    /// This opens no key. The next deletion in each epoch destroys them.
+    HideOwn {
+        /// The chat; its full id if you have left
+        chat: ChatArg,
+        /// Confirm it: nobody can undo this
+        #[arg(long)]
+        yes: bool,
+    },
     #[command(flatten)]
     Members(MembersCommand),
     #[command(flatten)]
@@ -125,10 +134,9 @@ async fn find_dialogue(
     let mut book = NameBook::open(&context.homes()?).await?;
     for id in book.untitled_dialogues(with).await? {
         let client = context.client_of(id).await?;
-        let narrow = client.with_key_ceiling(id, EpochRange::NONE, 1)?;
-        let chat = narrow.chat(&id.to_string(), false).await?;
+        let chat = client.chat(&id.to_string(), false).await?;
         if chat.pending_until_ms.is_none() {
-            narrow.mark_read(id, 0).await?;
+            client.mark_read(id, 0).await?;
             client.use_home();
             return at_home(Chat { id: id.to_string(), ..chat }, &client).map(Some);
         }
@@ -170,6 +178,7 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
         }
         ChatCommand::Clear(args) => whole_chat(DeletionScope::Clear, args, context).await,
         ChatCommand::Delete(args) => whole_chat(DeletionScope::Chat, args, context).await,
+        ChatCommand::HideOwn { chat, yes } => hide_own(&chat, yes, context).await,
         ChatCommand::Members(command) => members::run(command, context).await,
         ChatCommand::Bans(command) => bans::run(command, context).await,
         ChatCommand::Timers(command) => timers::run(command, context).await,
