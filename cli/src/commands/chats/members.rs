@@ -177,6 +177,13 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
     let chat = match &command {
         M::Join { link } => return join(link, context).await,
         M::Leave { chat } => context.chat_to_delete(chat).await?,
+        M::Add { member: Member { chat, .. }, reads, .. }
+        | M::AddMany { chat, reads, .. }
+        | M::Invite { chat, reads, .. }
+            if reads.history =>
+        {
+            context.verified_chat(chat).await?
+        }
         M::Add { member, .. } | M::Remove(member) | M::Role { member, .. } => {
             context.chat(&member.chat).await?
         }
@@ -203,7 +210,10 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             return context.done(&all, || table(header, rows) + &more(all.next.as_deref()));
         }
         M::Add { member, admin, reads } => {
-            let account = context.account(&member.account).await?;
+            let account = match reads.history {
+                true => context.verified_account(&member.account).await?,
+                false => context.account(&member.account).await?,
+            };
             let from_epoch = session.first_epoch(chat, reads).await?;
             let role = if admin { Role::Admin } else { Role::Member };
             let change = ChatChange::Add { account, role, from_epoch, history: reads.history };
