@@ -2,7 +2,6 @@
 
 use super::{Client, ClientError};
 use crate::accounts::Tip;
-use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::{DeletionScope, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::ChatChange;
@@ -32,7 +31,8 @@ pub struct Replacement {
     pub revision: u32,
     /// 1 to 64 printable characters.
     pub idempotency_key: String,
-    /// The whole new content. The device signs a title in it, so that must come from the user.
+    /// The whole new content. Sign a title that the user has given with
+    /// [`Signer::sign_name`](crate::accounts::Signer::sign_name).
     pub content: Content,
     /// Replace the key of the former content at once.
     pub now: bool,
@@ -153,10 +153,7 @@ impl Client {
         let mut races = 0..RACES_MAX;
         loop {
             let former = self.sign_deletion(chat, &target).await?;
-            let Replacement { id, revision, idempotency_key, mut content, now } = new.clone();
-            if let (0, Some(signer)) = (id, self.signer()) {
-                signer.sign_name(&mut content, ChainId::Chat(chat));
-            }
+            let Replacement { id, revision, idempotency_key, content, now } = new.clone();
             let body = Edit { idempotency_key, content, former: (&former).into(), now };
             let result = self.call(&EditMessage { chat, id, revision, body }).await;
             if !plan_changed(&result) || races.next().is_none() {

@@ -12,6 +12,7 @@ use crate::commands::args::DatesArgs;
 use crate::commands::names::{ChatArg, forget_title, remember_profile};
 use crate::commands::transfer::object;
 use crate::output::{remark, time};
+use quorate_authz::chain::ChainId;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::{self, Source};
 use quorate_client::{Replacement, idempotency_key};
@@ -198,6 +199,9 @@ async fn edit(
     match &body.text {
         Some(title) if id == 0 => message.extend(profile(title)),
         _ => body.add_text_to(&mut message),
+    }
+    if let (0, Some(signer)) = (id, client.signer()) {
+        signer.sign_name(&mut message, ChainId::Chat(chat));
     }
     let key = body.key.unwrap_or_else(idempotency_key);
     let tracker = Tracker::new(&client, chat, former.until, context)?;

@@ -9,7 +9,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_client::objects::{self, OpenFile, Source};
 use quorate_client::{Client, Dates, idempotency_key};
 use quorate_core::types::Secret;
-use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message};
+use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, GetMessage, Message};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::Value;
@@ -107,9 +107,10 @@ impl MediaUploader {
         if self.mode != MediaMode::Upload || files.is_empty() {
             return self.upload_all(chat, files).map(drop);
         }
-        let stored = Handle::current()
-            .block_on(self.client_for(chat).message(chat, id))
-            .map_err(Failure::from);
+        // Unlike `Client::message`, this keeps the signature of a title.
+        let get = GetMessage { chat: chat.parse::<ChatId>().map_err(Failure::bad_answer)?, id };
+        let stored =
+            Handle::current().block_on(self.client_for(chat).call(&get)).map_err(Failure::from);
         // Repeating an import must not bring back the files of a deleted message.
         if stored.as_ref().is_err_and(|e| e.code == ErrorCode::NotFound) {
             return Ok(());
