@@ -8,7 +8,7 @@ use quorate_client::directory::{Directory, escape, unescape};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::objects::{self, OpenFile, Source};
 use quorate_client::{Client, Dates, idempotency_key};
-use quorate_core::types::Secret;
+use quorate_core::types::{ChatId, Secret};
 use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, GetMessage, Message};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
