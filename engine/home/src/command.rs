@@ -15,7 +15,8 @@ use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::table::StartsWith;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, HomeId, KeyEpoch, KeyId,
-    MessageId, PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash, WallMs,
+    KeyTerms, MessageId, PolicyId, PublicKey, Revision, ServiceId, SessionId, StatementHash,
+    WallMs,
 };
 use quorate_log::publish::PathHashes;
 use quorate_protocol::api::moves::MovePace;
@@ -76,7 +77,6 @@ pub enum Command {
     CloseEpoch(KeyRef),
     /// Appends records atomically.
     WriteMessages(WriteMessages),
-    ResealProfile(ResealProfile),
     Deletion(DeletionStep),
     /// Adds custodians' receipts to the journal.
     Journal(Vec<Receipt>),
@@ -134,7 +134,6 @@ impl Command {
             Self::WriteMessages(c) => new_content(c.key),
             Self::Deletion(DeletionStep::Edit(c, _)) => new_content(c.key),
             Self::Upload(UploadStep::Begin(c)) => new_content(c.key),
-            Self::ResealProfile(c) => Footprint { adds_data: false, sealed_under: Some(c.key) },
             Self::ChatStatement(c) => {
                 let payload = c.statement.read("chat statement");
                 let is_free =
@@ -350,7 +349,7 @@ pub enum DeletionStep {
     Record(RecordDeletion),
     /// An edit, with the statement that deletes the former content.
     Edit(Box<EditMessage>, RecordDeletion),
-    /// Stops writes under this key until the switch.
+    /// Stops writes under this key until the switch, and begins the epoch's next round.
     Pause(KeyRef),
     /// Must commit before any share of the new key is sent. Replaces an earlier intent.
     Intent(RekeyIntent),
@@ -393,7 +392,7 @@ pub struct SealedRecordKey {
 pub struct RekeyIntent {
     /// Its `previous` is the key that is replaced.
     pub split: EpochIntent,
-    /// The epoch's number of removals when the list was made.
+    /// The epoch's number of removals at the latest `Pause`.
     pub removals: u64,
     pub list: Vec<ListPart>,
 }
@@ -445,6 +444,7 @@ pub struct EpochIntent {
     pub check: [u8; 32],
     /// One per leaf of the policy, in canonical order.
     pub leaves: Vec<SplitLeaf>,
+    pub terms: KeyTerms,
     /// When custodians destroy the shares.
     pub expires_ms: Option<WallMs>,
     /// The edit or deletion for which the expiry may differ from the chat's timer.
@@ -495,8 +495,9 @@ impl EpochAck {
     pub fn add(&mut self, custodian: CustodianId, outcome: StoreOutcome) {
         match outcome {
             StoreOutcome::Stored | StoreOutcome::AlreadyStored => self.acked.push(custodian),
-            // The share stays in the outbox until the custodian has the chat's newest statements.
-            StoreOutcome::TimerMismatch => {}
+            // The share stays in the outbox until the custodian has the chat's newest statements,
+            // or the right time.
+            StoreOutcome::TimerMismatch | StoreOutcome::TermsMismatch => {}
             refused => self.lost.push((custodian, refused)),
         }
     }
@@ -505,7 +506,7 @@ impl EpochAck {
 /// New records of one chat with consecutive ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteMessages {
-    /// Must be the key of the chat's open epoch.
+    /// Must be the key of the chat's open epoch, or for record 0 the profile's key.
     pub key: KeyRef,
     /// Must be the chat's next message id.
     pub first: MessageId,
@@ -544,19 +545,6 @@ pub struct EditMessage {
     /// The expected current revision. The edit increments it.
     pub revision: Revision,
     pub record: NewRecord,
-}
-
-/// The unchanged profile, encrypted under the chat's open epoch.
-///
-/// Unlike an edit, it does not make `admin` the author of what somebody else wrote.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ResealProfile {
-    pub key: KeyRef,
-    pub admin: AccountId,
-    /// The expected current revision, which stays.
-    pub revision: Revision,
-    #[serde(with = "serde_bytes")]
-    pub sealed: Vec<u8>,
 }
 
 /// The result of a command. `repeated` means that an identical command was applied before.

@@ -3,19 +3,21 @@
 use super::{Client, ClientError, Replacement, Request};
 use bytes::Bytes;
 use hyper::Method;
+use quorate_authz::chain::ChainId;
 use quorate_authz::membership::ChatKind;
+use quorate_authz::names::{self, SIGNATURE, SignedName};
+use quorate_core::types::ChatId;
 use quorate_protocol::api::drills::{DrillChat, Drilled, PostDrill};
 use quorate_protocol::api::objects::{
-    BeginUpload, CompleteUpload, GetObject, ListObjects, Object, ObjectList, StartUpload, Upload,
+    BeginUpload, CompleteUpload, GetObject, Object, StartUpload, Upload,
 };
 use quorate_protocol::api::{
     AddChat, Append, AppendMessages, Appended, Availability, Chat, ChatList, ChatQuery, ChatsQuery,
-    Content, CreateChat, EpochRange, GetChat, GetDeployment, GetMessage, GetStatus, ListChats,
-    ListMembers, ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status,
-    Written,
+    Content, CreateChat, GetChat, GetDeployment, GetMessage, GetStatus, ListChats, ListMembers,
+    ListMessages, Members, MembersQuery, Message, NewMessage, Page, PageQuery, Status, Written,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
-use quorate_protocol::operation::{Access, Operation, PAGE_ITEMS_MAX, PageLimit};
+use quorate_protocol::operation::{Access, PAGE_ITEMS_MAX, PageLimit};
 use std::ops::RangeInclusive;
 
 /// A chat that is to be created.
@@ -45,6 +47,17 @@ fn id<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, Cli
     text.parse().map_err(|e| ClientError::malformed("/v1/chats", e))
 }
 
+/// Makes a profile what its writer passed to this SDK.
+fn remove_signature(profile: &mut Content) {
+    profile.shift_remove(SIGNATURE);
+}
+
+/// Fails if a page that goes forwards lacks a message up to `last` because of its date.
+pub fn require_open(page: &Page, last: u64) -> Result<(), ClientError> {
+    let closed = page.closed.iter().chain(&page.beyond).filter(|closed| closed.id <= last);
+    ClientError::unless_closed(&Vec::from_iter(closed.map(|closed| closed.date_ms)))
+}
+
 impl Client {
     /// Creates a chat with a genesis signed by this client's device.
     pub async fn create_chat(&self, new: &NewChat) -> Result<Chat, ClientError> {
@@ -55,10 +68,10 @@ impl Client {
             let genesis = signer.genesis_for(key, new.kind, new.public, new.keep);
             let (expected, genesis) =
                 genesis.map_err(|e| ClientError::NotSent { detail: e.what })?;
-            let (idempotency_key, profile) = (key.clone(), new.profile.clone());
+            let (idempotency_key, mut profile) = (key.clone(), new.profile.clone());
+            signer.sign_name(&mut profile, ChainId::Chat(expected));
             let body = CreateChat { idempotency_key, profile, genesis: (&genesis).into() };
-            let (add, first) = (AddChat { body }, vec![EpochRange::only(0)]);
-            match self.call_for(&add, add.access(), Some(first)).await {
+            match self.call(&AddChat { body }).await {
                 Ok(chat) if chat.id != expected.to_string() => {
                     return Err(ClientError::malformed("/v1/chats", "it names another chat"));
                 }
@@ -83,8 +96,9 @@ impl Client {
     ) -> Result<ChatList, ClientError> {
         let (after, limit) = (after.map(id).transpose()?, PageLimit(limit));
         let list = |profile| ListChats { query: ChatsQuery { after, limit, profile } };
-        let checked = |page: ChatList| {
-            for chat in &page.chats {
+        let checked = |mut page: ChatList| {
+            for chat in &mut page.chats {
+                chat.profile.iter_mut().for_each(remove_signature);
                 self.require_own(id(&chat.id)?, chat.genesis.as_deref())?;
             }
             Ok::<_, ClientError>(page)
@@ -95,15 +109,22 @@ impl Client {
         }
         // The home opens only profiles of chats that the grant names, so their ids come first.
         let chats = bare.chats.iter().map(|c| id(&c.id)).collect::<Result<_, _>>()?;
-        let epochs =
-            bare.chats.iter().map(|c| c.profile_epoch.map_or(EpochRange::NONE, EpochRange::only));
-        let (access, epochs) = (Access::read(chats), epochs.collect());
-        checked(self.call_for(&list(true), Some(access), Some(epochs)).await?)
+        checked(self.call_under(&list(true), Some(Access::read(chats))).await?)
     }
 
     /// Gets a chat's metadata, and its profile if asked for.
     pub async fn chat(&self, chat: &str, profile: bool) -> Result<Chat, ClientError> {
-        self.call(&GetChat { chat: id(chat)?, query: ChatQuery { profile } }).await
+        let mut chat =
+            self.call(&GetChat { chat: id(chat)?, query: ChatQuery { profile } }).await?;
+        chat.profile.iter_mut().for_each(remove_signature);
+        Ok(chat)
+    }
+
+    /// Gets a chat's title with the device that signed it, if any did.
+    pub async fn signed_title(&self, chat: ChatId) -> Result<Option<SignedName>, ClientError> {
+        let signer = self.signer().ok_or(ClientError::NoKeystore)?;
+        let profile = self.call(&GetMessage { chat, id: 0 }).await?;
+        Ok(names::verify(&profile.content, ChainId::Chat(chat), signer.deployment()))
     }
 
     /// Appends messages, all or none. A subscriber of a group joins it first.
@@ -140,7 +161,11 @@ impl Client {
 
     /// Gets one message; number 0 is the chat's profile.
     pub async fn message(&self, chat: &str, message: u64) -> Result<Message, ClientError> {
-        self.call(&GetMessage { chat: id(chat)?, id: message }).await
+        let mut read = self.call(&GetMessage { chat: id(chat)?, id: message }).await?;
+        if message == 0 {
+            remove_signature(&mut read.content);
+        }
+        Ok(read)
     }
 
     /// Lists messages from number `from` on, one page. The page is shorter where it would be too large.
@@ -174,6 +199,8 @@ impl Client {
     }
 
     /// Passes the messages with these ids to `visit`. Returns how many precede the membership.
+    ///
+    /// Fails with [`ClientError::Closed`] if one is outside the grant's dates.
     pub async fn each_message(
         &self,
         chat: &str,
@@ -184,6 +211,7 @@ impl Client {
         while let Some(from) = next.filter(|from| ids.contains(from)) {
             let limit = (ids.end() - from).min(PAGE_ITEMS_MAX as u64 - 1) + 1;
             let page = self.page(chat, from, limit as usize).await?;
+            require_open(&page, *ids.end())?;
             page.messages.into_iter().filter(|m| ids.contains(&m.id)).try_for_each(&mut visit)?;
             skipped += page.skipped;
             next = page.next.filter(|next| *next > from);
@@ -249,17 +277,6 @@ impl Client {
     /// Gets an object's metadata.
     pub async fn object(&self, chat: &str, object: &str) -> Result<Object, ClientError> {
         self.call(&GetObject { chat: id(chat)?, object: id(object)? }).await
-    }
-
-    /// Lists a chat's objects, one page, with the names that the account may read.
-    pub async fn list_objects(&self, list: &ListObjects) -> Result<ObjectList, ClientError> {
-        let page = self.call(list).await?;
-        if page.objects.iter().all(|object| object.opened) {
-            return Ok(page);
-        }
-        // The home leaves out the names in epochs that the grant lacks.
-        let epochs = EpochRange::spanning(page.objects.iter().map(|object| object.epoch));
-        self.call_for(list, list.access(), epochs.map(|epochs| vec![epochs])).await
     }
 
     /// Downloads an object's bytes from offset `from` up to, but not including, `to`.

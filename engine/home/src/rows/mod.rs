@@ -16,7 +16,7 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::table::{AsKey, Key, KeyPart};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyEpoch, KeyId,
-    MessageId, PolicyId, Revision, SessionId, StatementHash, WallMs,
+    KeyTerms, MessageId, PROFILE_EPOCH, PolicyId, Revision, SessionId, StatementHash, WallMs,
 };
 use quorate_log::publish::PathHashes;
 use quorate_protocol::peer::{Receipt, StoreOutcome};
@@ -116,9 +116,9 @@ pub struct ChatRow {
     pub next: MessageId,
     /// Messages that were deleted for everyone, have expired, or were lost in a restore.
     pub deleted: u64,
-    /// The epoch that accepts writes.
+    /// The epoch that accepts messages and objects.
     pub open: Option<OpenEpoch>,
-    /// The last epoch that was opened.
+    /// The last epoch that was opened for them.
     pub last: Option<(EpochNo, KeyId)>,
     /// The epoch that is being opened.
     pub intent: Option<(EpochNo, KeyId)>,
@@ -133,7 +133,8 @@ impl ChatRow {
 
     /// Returns the first epoch that has no key yet, and so can follow a new timer.
     pub fn first_unsplit_epoch(&self) -> EpochNo {
-        self.next_epoch().max(self.intent.map_or(0, |(epoch, _)| epoch.saturating_add(1)))
+        let intent = self.intent.filter(|(epoch, _)| *epoch != PROFILE_EPOCH);
+        self.next_epoch().max(intent.map_or(0, |(epoch, _)| epoch.saturating_add(1)))
     }
 }
 
@@ -181,6 +182,7 @@ pub struct OpenEpoch {
     pub epoch: EpochNo,
     pub key_id: KeyId,
     pub opened_ms: WallMs,
+    pub date_ms: Option<WallMs>,
     pub expires_ms: Option<WallMs>,
     /// Records encrypted under its key, edits included.
     pub records: u32,
@@ -251,6 +253,7 @@ pub struct EpochRow {
     pub intent: [u8; 32],
     /// One per leaf, in canonical order.
     pub leaves: Vec<LeafRow>,
+    pub terms: KeyTerms,
     /// When custodians destroy the shares.
     pub expires_ms: Option<WallMs>,
     pub intent_ms: WallMs,
@@ -373,6 +376,7 @@ pub struct OutboxRow {
     pub origin: Origin,
     #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
+    pub terms: KeyTerms,
     pub expires_ms: Option<WallMs>,
     pub exemption: Option<quorate_authz::envelope::Envelope>,
 }

@@ -15,7 +15,7 @@ use crate::limits::{
 use crate::read;
 use crate::rows::{EpochRow, KvResult, OpenEpoch, missing, table};
 use quorate_core::crypto::message::record_keys::PART_BYTES_MAX;
-use quorate_core::types::{ChatId, EpochNo};
+use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH};
 use quorate_protocol::peer::KeyRef;
 
 /// Statements that are remembered as the causes of one replacement.
@@ -50,6 +50,18 @@ pub fn schedule(
     put_pending(cx, chat, epoch, row, pending)
 }
 
+/// Ends the collection window, unless the epoch's key covers `removals` already.
+pub(super) fn hurry(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    (epoch, removals): (EpochNo, u64),
+) -> KvResult<()> {
+    let mut row = cx.rekey(chat, epoch)?;
+    let Some(mut pending) = take_pending(cx, chat, epoch, &mut row)? else { return Ok(()) };
+    pending.urgent = pending.urgent.max(removals.min(pending.removals));
+    put_pending(cx, chat, epoch, row, pending)
+}
+
 /// Keeps the newest deletion of each account, for up to [`CAUSES_MAX`] accounts.
 pub(super) fn add_cause(causes: &mut Vec<DeletionId>, cause: DeletionId) {
     causes.retain(|other| other.account != cause.account);
@@ -73,6 +85,7 @@ fn take_pending(
 ) -> KvResult<Option<PendingRekey>> {
     if let Some(pending) = &row.pending {
         table::REKEY_DUE.delete(cx.kv, (pending.due_ms, chat, epoch))?;
+        table::CHAT_REKEY.delete(cx.kv, (chat, epoch))?;
     }
     Ok(row.pending.take())
 }
@@ -91,10 +104,15 @@ fn put_pending(
         row.window_ms = 0;
     }
     table::REKEY_DUE.insert(cx.kv, (pending.due_ms, chat, epoch))?;
+    table::CHAT_REKEY.insert(cx.kv, (chat, epoch))?;
     cx.put_rekey(chat, epoch, &RekeyRow { pending: Some(pending), ..row })
 }
 
 pub fn pause(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
+    if let Some((PROFILE_EPOCH, row)) = read::epoch_of(cx.kv, &key)? {
+        let closed = EpochRow { closed_ms: Some(cx.now), ..row };
+        table::EPOCH.put(cx.kv, (key.chat, PROFILE_EPOCH), &closed)?;
+    }
     let open = cx.chat(&key.chat)?.and_then(|chat| chat.open);
     if let Some(open) = open.filter(|open| open.key_id == key.key_id) {
         epochs::close(cx, key)?;
@@ -116,7 +134,8 @@ pub fn intent(cx: &mut Context<'_>, c: RekeyIntent) -> KvResult<Reply> {
     // A closed epoch gains no records before its key changes, so the list is still complete.
     let is_current = split.previous == Some(old.key_id)
         && old.closed_ms.is_some()
-        && (row.covers + 1..=row.removals).contains(&removals)
+        && row.covers < removals
+        && (removals, Some(split.terms)) == (row.listed, row.next_terms)
         && read::key_split(cx.kv, &key_id)?.is_none();
     if !is_current {
         return Ok(Reply::invalid("the epoch has changed since the list was made"));
@@ -169,10 +188,10 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
     let id = RetiredKeyId::of_content(*chat, epoch, row.covers, old.key_id);
     retire(cx, id, &mut old, &pending.causes)?;
     retire_orphans(cx, chat, Some(epoch), &pending.causes)?;
-    let EpochRow { key_id, policy, check, leaves, history, .. } = split;
-    let new = EpochRow { key_id, policy, check, leaves, history, term: cx.at.term, ..old };
+    let EpochRow { key_id, policy, check, leaves, history, terms, .. } = split;
+    let new = EpochRow { key_id, policy, check, leaves, history, terms, term: cx.at.term, ..old };
     install(cx, chat, epoch, new, row.paused.take())?;
-    (row.covers, row.switched_ms) = (covers, cx.now);
+    (row.covers, row.next_terms, row.switched_ms) = (covers, None, cx.now);
     let refilled_ms = row.refilled_ms.clamp(cx.now, cx.now.saturating_add(BURST_MS));
     row.refilled_ms = refilled_ms.saturating_add(REKEY_INTERVAL_MS);
     if covers == row.removals {
@@ -180,7 +199,7 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
         table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
     }
     match take_pending(cx, chat, epoch, &mut row)?.filter(|pending| pending.removals > covers) {
-        // These deletions came after the list was made.
+        // These deletions came after the `Pause`.
         Some(pending) => {
             let pending = open_window(cx, &mut row, pending);
             put_pending(cx, chat, epoch, row, pending)?;
@@ -204,6 +223,9 @@ fn install(
     let EpochRow { key_id, under_replicated, .. } = row;
     if under_replicated {
         epochs::mark_under_replicated(cx, &KeyRef { chat: *id, key_id }, epoch)?;
+    }
+    if epoch == PROFILE_EPOCH {
+        row.closed_ms = None;
     }
     if let Some(mut chat) = cx.chat(id)?.filter(|chat| chat.last.is_some_and(|l| l.0 == epoch)) {
         chat.last = Some((epoch, key_id));
