@@ -388,6 +388,7 @@ mod tests {
             kind: Default::default(),
             public_from: None,
             subscribers_from: None,
+            public_since_ms: 0,
             creator: true,
             members: 1,
             admins: 0,

@@ -7,16 +7,15 @@ use crate::{EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, HomeMachine, IDEMPOTENCY_MS_MAX
 use quorate_core::policy::Margins;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::machine::{Machine, Position};
-use quorate_core::types::{DeviceId, KeyId, RequestId};
+use quorate_core::types::{DeviceId, KeyId, PROFILE_EPOCH, RequestId};
 use quorate_protocol::peer::{KeyRef, Receipt, StoreOutcome};
 
 fn ready() -> (Shard, KeyRef) {
     let mut shard = Shard::new(MARGINS);
     let chat = shard.chat("a");
     shard.sessions();
+    shard.profile(chat, 100);
     let key = shard.open(20, chat, 1);
-    let profile = write(key, 0, vec![record(0, "profile", 0)]);
-    assert!(matches!(shard.apply(21, profile), Reply::Written(_)));
     (shard, key)
 }
 
@@ -243,6 +242,29 @@ fn writes_are_all_or_none_and_need_the_next_id_and_the_open_key() {
 }
 
 #[test]
+fn the_profile_and_the_messages_never_share_a_key() {
+    let (mut shard, key) = ready();
+    let of_profile = KeyRef { key_id: KeyId([100; 16]), ..key };
+    let message = shard.apply(30, write(of_profile, 1, vec![record(1, "x", 1)]));
+    assert_eq!(conflict_of(message).0, ConflictReason::NotOpen);
+    let both = shard.apply(30, write(of_profile, 0, vec![record(0, "p", 1), record(1, "x", 1)]));
+    assert!(matches!(both, Reply::Invalid { .. }), "{both:?}");
+    let second = fake_intent(key.chat, PROFILE_EPOCH, Some(key.key_id), 2);
+    assert_eq!(
+        conflict_of(shard.apply(30, Command::EpochIntent(second))).0,
+        ConflictReason::Intent
+    );
+    let mut rename = |now_ms, key| {
+        shard.apply(now_ms, Command::Sweep);
+        let edit = EditMessage { key, message: 0, revision: 0, record: record(0, "e", 5) };
+        shard.clone().apply(now_ms, shard.edit_command(edit))
+    };
+    assert_eq!(conflict_of(rename(30, key)).0, ConflictReason::NotOpen);
+    let later = 9 * EPOCH_AGE_MS_MAX;
+    assert_eq!(written(rename(later, of_profile)), vec![(0, 1, later, Repeat::First)]);
+}
+
+#[test]
 fn a_repetition_gets_the_first_result_whatever_happened_since() {
     let (mut shard, key) = ready();
     shard.apply(30, write(key, 1, vec![record(1, "x", 1)]));
@@ -275,16 +297,17 @@ fn a_repetition_gets_the_first_result_whatever_happened_since() {
 fn results_are_stored_in_order_of_idempotency_key_and_apart_for_each_chat() {
     let (mut shard, one) = ready();
     let chat = shard.chat("b");
+    shard.profile(chat, 101);
     let other = shard.open(22, chat, 2);
     let writes =
-        [(other, 0, "1"), (one, 1, "2"), (other, 1, "3\0"), (one, 2, "4"), (other, 2, "4")];
+        [(other, 1, "1"), (one, 1, "2"), (other, 2, "3\0"), (one, 2, "4"), (other, 3, "4")];
     for (key, id, idempotency) in writes {
         let reply = shard.apply(30, write(key, id, vec![record(id, idempotency, 1)]));
         assert_eq!(written(reply), vec![(id, 0, 30, Repeat::First)]);
     }
     let stored = table::IDEMPOTENCY.all().keys(&shard.kv, 9).unwrap();
     let stored = Vec::from_iter(stored.iter().map(|(key, _, _)| key.0.as_str()));
-    assert_eq!(stored, ["1", "2", "3\0", "4", "4", "profile"]);
+    assert_eq!(stored, ["1", "2", "3\0", "4", "4", "profile", "profile"]);
 }
 
 #[test]
@@ -333,7 +356,7 @@ fn an_epoch_closes_when_full_or_old_or_told() {
         assert!(matches!(shard.apply(30, write(key, next, batch)), Reply::Written(_)));
         next += 1000;
     }
-    let rest = u64::from(EPOCH_RECORDS_MAX) - next;
+    let rest = u64::from(EPOCH_RECORDS_MAX) + 1 - next;
     let over = (next..=next + rest).map(|i| record(i, &format!("m{i}"), 1)).collect();
     assert_eq!(conflict_of(shard.apply(30, write(key, next, over))).0, ConflictReason::EpochFull);
     let fits = (next..next + rest).map(|i| record(i, &format!("m{i}"), 1)).collect();

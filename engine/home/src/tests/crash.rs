@@ -12,7 +12,7 @@ use crate::opening::*;
 use crate::read;
 use quorate_core::crypto::subkeys;
 use quorate_core::sharing;
-use quorate_core::types::{ChatId, CustodianId, KeyEpoch, Mono};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyTerms, Mono};
 use quorate_protocol::peer::KeyRef;
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::SeedableRng;
@@ -90,6 +90,7 @@ impl CrashWorld {
             chat: self.chat,
             epoch: KeyEpoch::Content(chat.last.map_or(0, |(e, _)| e + 1)),
             previous: chat.last.map(|(_, k)| k),
+            terms: KeyTerms::first(Some(0)),
             expires_ms: None,
         };
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), s)).collect();

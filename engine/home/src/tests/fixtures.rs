@@ -17,8 +17,8 @@ use quorate_core::sharing;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::machine::Position;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, KeyEpoch, KeyId, Nonce, PublicKey,
-    Secret, SessionId, Share, Structure, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, KeyEpoch, KeyId, KeyTerms, Nonce,
+    PROFILE_EPOCH, PublicKey, Secret, SessionId, Share, Structure, WallMs,
 };
 use quorate_protocol::peer::{KeyRef, SealSession, SealedItem, SealingKeyStatement, StoreOutcome};
 use rand_chacha::ChaCha20Rng;
@@ -92,6 +92,12 @@ impl Shard {
         let sessions = policy().custodians().into_iter().map(|c| session(&c));
         let reply = self.apply(10, Command::SealSessions(sessions.collect()));
         assert_eq!(reply, Reply::Done);
+    }
+    /// Writes a new chat's profile, and returns its key.
+    pub fn profile(&mut self, chat: ChatId, key: u8) -> KeyRef {
+        let [.., written] = first_profile(chat, key).map(|command| self.apply(10, command));
+        assert!(matches!(written, Reply::Written(_)), "{written:?}");
+        KeyRef { chat, key_id: KeyId([key; 16]) }
     }
     /// Opens the next epoch with a fake key split that everyone acknowledges.
     pub fn open(&mut self, now_ms: WallMs, chat: ChatId, key: u8) -> KeyRef {
@@ -176,9 +182,19 @@ pub fn fake_intent(chat: ChatId, epoch: u32, previous: Option<KeyId>, key: u8) -
         policy: policy.id(),
         check: [key; 32],
         leaves: leaves.collect(),
+        terms: KeyTerms::first(None),
         expires_ms: None,
         exemption: None,
     }
+}
+
+/// The commands that split a new chat's first key, and write its profile.
+pub fn first_profile(chat: ChatId, key: u8) -> [Command; 3] {
+    let intent = fake_intent(chat, PROFILE_EPOCH, None, key);
+    let key = KeyRef { chat, key_id: intent.key_id };
+    let acks = vec![ack(key, &Vec::from_iter(policy().custodians()), false)];
+    let profile = write(key, 0, vec![record(0, "profile", 0)]);
+    [Command::EpochIntent(intent), Command::EpochAcks(acks), profile]
 }
 
 pub fn ack(key: KeyRef, acked: &[CustodianId], waited: bool) -> EpochAck {
@@ -240,7 +256,7 @@ impl FakeCustodian {
             policy: item.policy,
         };
         let share = Receiver::new(&self.sealing, &session.encapsulated, &info)
-            .and_then(|r| r.open(&binding, None, &item.sealed));
+            .and_then(|r| r.open(&binding, &item.store_binding(), &item.sealed));
         let Ok(share) = share else {
             return StoreOutcome::BadShare;
         };

@@ -2,7 +2,7 @@
 
 use super::fixtures::*;
 use crate::command::{
-    ChatStatement, Command, EditMessage, NewRecord, Proposal, Reply, ResealProfile, UndoStatement,
+    ChatStatement, Command, EditMessage, NewRecord, Proposal, Reply, UndoStatement,
 };
 use crate::rows::table;
 use crate::{PRECEDENCE_MS, read};
@@ -12,7 +12,9 @@ use quorate_authz::membership::{
     Invite, Member,
 };
 use quorate_authz::standing::Role;
-use quorate_core::types::{AccountId, ChatId, DeploymentId, Nonce, StatementHash, WallMs};
+use quorate_core::types::{
+    AccountId, ChatId, DeploymentId, Nonce, PROFILE_EPOCH, StatementHash, WallMs,
+};
 
 const NOW: WallMs = 1_000;
 
@@ -42,7 +44,7 @@ fn at(
 }
 
 fn add(who: u8) -> ChatChange {
-    ChatChange::Add { account: account(who), role: Role::Member, from_epoch: 3 }
+    ChatChange::Add { account: account(who), role: Role::Member, from_epoch: 3, history: true }
 }
 
 fn remove(who: u8) -> ChatChange {
@@ -213,7 +215,7 @@ fn a_join_in_a_chat_of_ten_thousand_is_one_small_entry() {
 fn an_invite_is_used_up() {
     let mut shard = Shard::new(MARGINS);
     let chat = shard.chat("a");
-    let invite = Invite { from_epoch: 0, expires_ms: NOW + 1_000, uses: 1 };
+    let invite = Invite { from_epoch: 0, history: true, expires_ms: NOW + 1_000, uses: 1 };
     let key = public(9);
     let invited = next(&shard, chat, 1, ChatChange::Invite { key, invite });
     take(&mut shard, &invited);
@@ -286,7 +288,7 @@ fn group() -> (Shard, ChatId) {
 #[test]
 fn undoing_a_removal_restores_the_invites_that_it_ended() {
     let (mut shard, chat) = group();
-    let invite = Invite { from_epoch: 3, expires_ms: NOW + 1_000, uses: 1 };
+    let invite = Invite { from_epoch: 3, history: true, expires_ms: NOW + 1_000, uses: 1 };
     for key in [8, 9].map(public) {
         assert!(change(&mut shard, chat, 2, ChatChange::Invite { key, invite }));
     }
@@ -318,6 +320,7 @@ fn a_removal_that_lost_a_race_gets_the_next_number() {
 #[test]
 fn apply_checks_the_writer_and_records_who_wrote_each_revision() {
     let (mut shard, chat) = group();
+    let of_profile = shard.profile(chat, 100);
     // The members join at epoch 3.
     let [.., key] = [7, 8, 9, 1].map(|key| shard.open(NOW, chat, key));
     let by = |n: u8, id, name| NewRecord {
@@ -325,8 +328,9 @@ fn apply_checks_the_writer_and_records_who_wrote_each_revision() {
         device: device_id(&public(n)),
         ..record(id, name, 1)
     };
-    shard.apply(NOW, write(key, 0, vec![by(1, 0, "profile"), by(3, 1, "first")]));
+    shard.apply(NOW, write(key, 1, vec![by(3, 1, "first")]));
     let mut edit = |n, message| {
+        let key = if message == 0 { of_profile } else { key };
         let edit = EditMessage { key, message, revision: 0, record: by(n, message, "edit") };
         shard.apply(NOW, shard.edit_command(edit))
     };
@@ -338,17 +342,9 @@ fn apply_checks_the_writer_and_records_who_wrote_each_revision() {
     let late = shard.apply(NOW, write(key, 2, vec![by(1, 2, "a"), by(3, 3, "b")]));
     assert_eq!(late, Reply::Forbidden(ChatRefusal::NotMember));
 
-    let key = shard.open(NOW, chat, 2);
-    let mut reseal = |n, revision| {
-        let command = ResealProfile { key, admin: account(n), revision, sealed: vec![2; 60] };
-        shard.apply(NOW, Command::ResealProfile(command))
-    };
-    assert_eq!(reseal(3, 1), Reply::Forbidden(ChatRefusal::NotMember));
-    assert_eq!(reseal(1, 0), Reply::RevisionMismatch { current: 1 });
-    assert_eq!(reseal(1, 1), Reply::Done);
     let row = read::record(&shard.kv, &chat, 0).unwrap().unwrap();
     assert_eq!(
         (row.account, row.device, row.revision, row.epoch),
-        (account(2), device_id(&public(2)), 1, 4)
+        (account(2), device_id(&public(2)), 1, PROFILE_EPOCH)
     );
 }

@@ -3,6 +3,7 @@
 mod accounts;
 mod apply;
 mod crash;
+mod dates;
 mod deletions;
 mod fixtures;
 mod lease;

@@ -66,6 +66,8 @@ struct Chat {
     idem: BTreeMap<String, (u64, u32, u8, u8)>, // id, revision, content, key
 }
 
+/// The key of the first chat's profile. The other chats have the next ones.
+const PROFILE_KEYS: u8 = 100;
 const NAMES: [&str; 6] = ["br", "ch", "de", "is", "nl", "sg"];
 
 fn authorised(mask: u8) -> bool {
@@ -116,7 +118,12 @@ impl Run {
                 let there = self.model.chats.contains_key(&n);
                 let ok = matches!(reply, Reply::Chat { repeated, .. } if repeated == there);
                 prop_assert!(ok, "{:?}", reply);
-                self.model.chats.entry(n).or_default();
+                if !there {
+                    for command in first_profile(self.ids[&n], PROFILE_KEYS + n) {
+                        self.apply(command);
+                    }
+                    self.model.chats.entry(n).or_default().records.push((0, 0));
+                }
             }
             ShardOp::Intent { chat, key, stale } => self.intent(chat, key, stale)?,
             ShardOp::Ack { key, mask, waited } => self.ack(key, mask, waited)?,
@@ -218,7 +225,7 @@ impl Run {
         content: u8,
     ) -> Result<(), TestCaseError> {
         let model = self.model.chats.get(&chat);
-        let next = model.map_or(0, |c| c.records.len() as u64);
+        let next = model.map_or(1, |c| c.records.len() as u64);
         let open = model.and_then(|c| c.open);
         let key = key.or(open).unwrap_or(0);
         let first = if off == 7 { next + 1 } else { next };
@@ -260,6 +267,7 @@ impl Run {
     ) -> Result<(), TestCaseError> {
         let (message, revision) = (u64::from(message), u32::from(revision));
         let open = self.model.chats.get(&chat).and_then(|c| c.open);
+        let open = if message == 0 { Some(PROFILE_KEYS + chat) } else { open };
         let key = open.unwrap_or(0);
         let name = format!("i{idem}");
         let reply = self.apply(self.shard.edit_command(EditMessage {

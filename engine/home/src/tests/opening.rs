@@ -5,7 +5,7 @@ use crate::command::*;
 use crate::opening::*;
 use crate::{MARGIN_WAIT_MS, OPENING_MS_MAX, RESEND_MS_MIN, SESSION_MS_MAX, read};
 use quorate_core::policy::Margins;
-use quorate_core::types::{ChatId, CustodianId, KeyEpoch};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyTerms};
 use quorate_protocol::peer::{KeyRef, StoreOutcome};
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::SeedableRng;
@@ -42,6 +42,7 @@ impl World {
             chat: self.chat,
             epoch: KeyEpoch::Content(0),
             previous: None,
+            terms: KeyTerms::first(Some(0)),
             expires_ms: None,
         };
         let sessions = self.sessions.iter().filter(|(c, _)| !without.contains(&c.as_str()));

@@ -12,13 +12,14 @@ fn lost_records_count_as_deleted_unless_their_deletion_is_pending() {
     let mut shard = Shard::new(MARGINS);
     shard.sessions();
     let chat = shard.chat("a");
+    shard.profile(chat, 100);
     let key = shard.open(20, chat, 1);
     let append = |shard: &mut Shard, id: u64| {
         let sealed = vec![1; SMALL_RECORD_BYTES_MAX + id as usize % 2];
         let new = NewRecord { sealed, ..record(id, &id.to_string(), 1) };
         assert!(matches!(shard.apply(30, write(key, id, vec![new])), Reply::Written(_)));
     };
-    (0..5).for_each(|id| append(&mut shard, id));
+    (1..5).for_each(|id| append(&mut shard, id));
     for ids in (0..5u64).flat_map(|from| (from + 1..=5).map(move |to| from..to)) {
         let (from, to) = table::RECORD.between((chat, ids.start), (chat, ids.end)).into_bounds();
         let (mut shard, gap) = (shard.clone(), from..to);

@@ -25,8 +25,9 @@ pub async fn describe(
     who: &AuthorizedCaller,
     of: &ObjectRef,
     row: ObjectRow,
+    reason: Reason,
 ) -> Result<Object> {
-    let key = description::fetch_key(data_keys, who, of, &row.header, Reason::Read).await?;
+    let key = description::fetch_key(data_keys, who, of, &row.header, reason).await?;
     to_api(&data_keys.cx, of, &row, Some(key))
 }
 

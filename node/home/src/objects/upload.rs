@@ -291,7 +291,7 @@ pub async fn complete(
             if object.header.device != who.device() {
                 return Err(no_object(of));
             }
-            return Ok((at, download::describe(data_keys, who, of, object).await?));
+            return Ok((at, download::describe(data_keys, who, of, object, Reason::Write).await?));
         }
         require_right_to_continue(shard, who, of).await?;
         let row = own_upload(shard, who, of)?;

@@ -11,7 +11,7 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::open_records;
 use crate::shard::{Shard, blocking};
 use quorate_core::sharing::possession;
-use quorate_core::types::{AccountId, ChatId, CustodianId, EpochNo, KeyId};
+use quorate_core::types::{AccountId, ChatId, CustodianId, EpochNo, KeyId, PROFILE_EPOCH};
 use quorate_home::deletion::Opener;
 use quorate_home::quorum::{NoQuorum, Quorum};
 use quorate_home::read;
@@ -86,13 +86,11 @@ impl LeaderOperation for DrillChat {
     }
 }
 
-/// The newest epochs that were opened, oldest first.
+/// The newest epochs that were opened, oldest first. Without any, that of the profile.
 fn epochs(shard: &Shard, chat: &ChatId) -> Result<Vec<(u32, KeyId)>> {
     shard.view(|kv| {
         let last = read::chat(kv, chat)?.and_then(|row| row.last);
-        let Some((last, _)) = last else {
-            return Ok(Vec::new());
-        };
+        let last = last.map_or(PROFILE_EPOCH, |(last, _)| last);
         let most = u32::try_from(DRILL_KEYS_MAX).unwrap_or(u32::MAX);
         let first = last.saturating_sub(most - 1);
         let mut out = Vec::new();

@@ -13,6 +13,7 @@ use quorate_protocol::api::objects::{
 };
 use quorate_protocol::api::operator::{MoveObjects, PlacementView};
 use quorate_protocol::operation::Nothing;
+use quorate_protocol::peer::Reason;
 use serde::{Deserialize, Serialize};
 
 fn of(chat: ChatId, blob: BlobId) -> ObjectRef {
@@ -78,7 +79,10 @@ impl LeaderOperation for GetObject {
         let who = leader.reader(self.chat).await?;
         let of = of(self.chat, self.object);
         let row = leader.shard.view(|kv| shown_object(kv, &of))?.ok_or_else(|| no_object(&of))?;
-        Ok((leader.index, download::describe(&leader.data_keys, &who, &of, row).await?))
+        Ok((
+            leader.index,
+            download::describe(&leader.data_keys, &who, &of, row, Reason::Read).await?,
+        ))
     }
 }
 

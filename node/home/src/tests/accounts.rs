@@ -3,7 +3,7 @@
 use super::fixtures::{DEPLOYMENT, content, wall};
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::grant::{AccessToken, ChatRange, Claims, Grant, GrantAction, GrantSecret};
+use quorate_authz::grant::{AccessToken, Claims, Grant, GrantAction, GrantSecret};
 use quorate_authz::identity::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityRecord,
     account_id, device_id,
@@ -14,7 +14,7 @@ use quorate_authz::membership::{
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
-    AccountId, AuthorityId, ChatId, DeviceId, GrantId, HomeId, Nonce, PublicKey, RequestId, Secret,
+    AccountId, AuthorityId, ChatId, DeviceId, HomeId, Nonce, PublicKey, RequestId, Secret,
     StatementHash,
 };
 use quorate_http::home_api::Caller;
@@ -164,20 +164,18 @@ impl Person {
         Envelope::sign(SIGN_MEMBERSHIP, &DEPLOYMENT, payload, &[&self.key()])
     }
 
-    /// To read and write these chats from their first epoch on.
+    /// To read and write the recent messages of these chats.
     pub fn claims(self, chats: &[ChatId]) -> Claims {
         let now_s = wall() / 1000;
-        let range = |chat: &ChatId| ChatRange { chat: *chat, from: 0, to: None };
         Claims {
             account: self.account(),
             deployment: DEPLOYMENT,
             home: HomeId::new("ae").unwrap(),
             actions: vec![GrantAction::Write],
-            chats: chats.iter().map(range).collect(),
-            ceiling: u32::MAX,
+            chats: chats.to_vec(),
+            old: None,
             not_before_s: now_s - 60,
             expires_s: now_s + 600,
-            id: GrantId(rand::random()),
             secret_hash: grant_secret().hash(),
             secret_public: grant_secret().public(),
         }

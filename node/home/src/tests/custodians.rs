@@ -12,7 +12,7 @@ use quorate_core::crypto::seal::{Place, ReleaseBinding, Sender, ShareBinding, re
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, HomeId, KeyId, KeyPurpose, NodeId, Secret, Share,
+    AccountId, ChatId, CustodianId, HomeId, KeyAge, KeyId, KeyPurpose, NodeId, Secret, Share,
 };
 use quorate_custodian_node::testkit::{Nobody, OneLog, SharedLog, operator, signed_by_quorum};
 use quorate_custodian_node::{
@@ -271,7 +271,7 @@ pub fn spent_budgets(accounts: impl IntoIterator<Item = AccountId>) -> MemKv {
     let mut rows = MemKv::default();
     for account in accounts {
         let mut budget = ReleaseBudget::open(&rows, u64::MAX, &account, &home(), 1).unwrap();
-        while budget.take().is_ok() {}
+        while budget.take(KeyAge::Recent).is_ok() {}
         budget.save(&mut rows).unwrap();
     }
     rows

@@ -34,7 +34,7 @@ pub(crate) async fn ready() -> (World, ChatId) {
     (w, chat)
 }
 
-fn why<T: std::fmt::Debug>(result: Result<T, HomeError>) -> GrantRefusal {
+pub(crate) fn why<T: std::fmt::Debug>(result: Result<T, HomeError>) -> GrantRefusal {
     match result {
         Err(HomeError::Denied { why, .. }) => why,
         other => panic!("{other:?}"),
@@ -42,7 +42,7 @@ fn why<T: std::fmt::Debug>(result: Result<T, HomeError>) -> GrantRefusal {
 }
 
 pub(crate) fn add(who: Person, from_epoch: EpochNo) -> ChatChange {
-    ChatChange::Add { account: who.account(), role: Role::Member, from_epoch }
+    ChatChange::Add { account: who.account(), role: Role::Member, from_epoch, history: true }
 }
 
 /// The next statement of a chat as this home has it.
@@ -98,7 +98,7 @@ async fn each_refusal_of_a_grant_beside_the_one_that_is_accepted() {
     let (w, chat) = ready().await;
     let before = w.net.releases();
     let read = |claims: Claims| w.homes[1].message(ANNA.shows(claims), chat, 1);
-    let cases: [(Spoil, GrantRefusal); 8] = [
+    let cases: [(Spoil, GrantRefusal); 7] = [
         (
             |c| (c.not_before_s, c.expires_s) = (c.not_before_s - 800, c.not_before_s),
             GrantRefusal::Expired,
@@ -109,9 +109,8 @@ async fn each_refusal_of_a_grant_beside_the_one_that_is_accepted() {
         ),
         (|c| c.home = HomeId::new("zz").unwrap(), GrantRefusal::OtherHome),
         (|c| c.deployment = DeploymentId([6; 16]), GrantRefusal::OtherDeployment),
-        (|c| c.chats[0].chat = chat_named("b"), GrantRefusal::ChatNotGranted),
+        (|c| c.chats[0] = chat_named("b"), GrantRefusal::ChatNotGranted),
         (|c| c.chats.clear(), GrantRefusal::ChatNotGranted),
-        (|c| c.chats[0].from = 1, GrantRefusal::EpochBeforeRange),
         (|c| c.account = BORIS.account(), GrantRefusal::DeviceUnknown),
     ];
     for (spoil, refusal) in cases {
@@ -177,14 +176,6 @@ async fn every_operation_looks_at_the_grant() {
     assert_eq!(why(refused), GrantRefusal::NotMember);
     let refused = home.edit(outsider, chat, 1, 0, edit("y")).await;
     assert_eq!(why(refused), GrantRefusal::NotMember);
-    // A range that ends before the open epoch writes nothing, and opens no epoch either.
-    let mut claims = ANNA.claims(&[chat]);
-    claims.chats[0].from = 7;
-    let elsewhere = ANNA.shows(claims);
-    let refused = home.append(elsewhere.clone(), chat, append(&["y"])).await;
-    assert_eq!(why(refused), GrantRefusal::EpochBeforeRange);
-    let refused = home.edit(elsewhere, chat, 1, 0, edit("y")).await;
-    assert_eq!(why(refused), GrantRefusal::EpochBeforeRange);
     let shown = home.chat(caller(), chat, false).await.unwrap().value;
     assert_eq!((shown.messages, shown.epochs), (1, 1));
     // The control.
@@ -387,9 +378,6 @@ async fn a_chat_is_founded_by_its_creator_and_with_the_custodians() {
     assert!(matches!(invalid, HomeError::Invalid { .. }), "{invalid:?}");
     assert_eq!(why(create(ANNA.calls(&[chat_named("b")])).await), GrantRefusal::ChatNotGranted);
     let mut claims = ANNA.claims(&[chat]);
-    claims.chats[0].from = 1;
-    assert_eq!(why(create(ANNA.shows(claims)).await), GrantRefusal::EpochBeforeRange);
-    let mut claims = ANNA.claims(&[chat]);
     claims.actions = vec![GrantAction::Read];
     assert_eq!(why(create(ANNA.shows(claims)).await), GrantRefusal::ActionNotGranted);
     let known = |name: &str| w.net.get(name).tip(&chat);
@@ -462,7 +450,12 @@ async fn the_first_message_of_a_chats_creator_needs_no_lookup() {
     assert_eq!(lookups(&w), before);
     let outsider = w.home().message(BORIS.calls(&[chat]), chat, 1).await;
     assert_eq!(why(outsider), GrantRefusal::NotMember);
-    let admin = ChatChange::Add { account: BORIS.account(), role: Role::Admin, from_epoch: 0 };
+    let admin = ChatChange::Add {
+        account: BORIS.account(),
+        role: Role::Admin,
+        from_epoch: 0,
+        history: true,
+    };
     say(&w, ANNA, chat, next(&w, ANNA, chat, admin)).await.unwrap();
     say(&w, BORIS, chat, next(&w, BORIS, chat, add(Person(3), 0))).await.unwrap();
     say(&w, ANNA, chat, next(&w, ANNA, chat, ChatChange::Leave)).await.unwrap();
@@ -480,7 +473,12 @@ async fn the_feed_outdates_a_creator_who_left_before_the_chat_was_committed() {
     let entry = directory.creator_entry(creator).await;
 
     let genesis = ANNA.genesis("a");
-    let admin = ChatChange::Add { account: BORIS.account(), role: Role::Admin, from_epoch: 0 };
+    let admin = ChatChange::Add {
+        account: BORIS.account(),
+        role: Role::Admin,
+        from_epoch: 0,
+        history: true,
+    };
     let added = ANNA.says(chat, 1, StatementHash(genesis.hash()), admin);
     let left = ANNA.says(chat, 2, StatementHash(added.hash()), ChatChange::Leave);
     for statement in [genesis, added, left] {
@@ -567,7 +565,7 @@ async fn where_a_chat_stands_is_told_to_who_may_join_it() {
     let key = PublicKey([7; 32]);
     assert!(hidden(tip(BORIS, None).await));
     assert!(hidden(tip(BORIS, Some(key)).await));
-    let invite = |expires_ms| Invite { from_epoch: 0, expires_ms, uses: 1 };
+    let invite = |expires_ms| Invite { from_epoch: 0, history: true, expires_ms, uses: 1 };
     let invited = ChatChange::Invite { key, invite: invite(wall() + 60_000) };
     say(&w, ANNA, chat, next(&w, ANNA, chat, invited)).await.unwrap();
     let known = tip(ANNA, None).await.unwrap().value;

@@ -174,7 +174,7 @@ async fn a_read_ends_the_overdue_timers_of_its_own_chat_only() {
     let pairs = chats.iter().flat_map(|a| chats.iter().map(move |b| (a, b)));
     let (&timed, &other) =
         pairs.into_iter().find(|(a, b)| a != b && number(a) == number(b)).unwrap();
-    let set = ChatChange::SetTimer { ttl_s: Some(1), from_epoch: 1 };
+    let set = ChatChange::SetTimer { ttl_s: Some(1), from_epoch: 0 };
     say(&w, ANNA, timed, next(&w, ANNA, timed, set)).await.unwrap();
     let written = w.home().append(caller(), timed, append(&["x"])).await.unwrap().value;
     // Like after an outage, no worker has ended the timer.

@@ -5,6 +5,7 @@ mod batches;
 mod calls;
 mod clocks;
 mod custodians;
+mod dates;
 mod deletions;
 mod events;
 pub mod fixtures;
@@ -23,7 +24,7 @@ use fixtures::{content, policy, until};
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::officers::{Action, ThawScope};
 use quorate_core::crypto::message::seal;
-use quorate_core::types::{KeyEpoch, Outcome};
+use quorate_core::types::{KeyEpoch, KeyTerms, Outcome};
 use quorate_custody::Held;
 use quorate_home::command::Command;
 use quorate_home::opening::{self, EpochTarget};
@@ -42,11 +43,11 @@ async fn what_is_written_is_read_back_through_any_node() {
     let w = World::new().await;
     w.disable_hedging();
     let chat = w.chat("a").await;
-    w.wait_for_shares().await;
     for (node, texts) in [(0, ["m1", "m2"]), (1, ["m3", "m4"])] {
         let done = w.homes[node].append(caller(), chat, append(&texts)).await.unwrap();
         assert!(done.value.messages.iter().all(|m| !m.repeated));
     }
+    w.wait_for_shares().await;
     let all = w.all(chat).await;
     assert_eq!(all.iter().map(|m| m.id).collect::<Vec<_>>(), [1, 2, 3, 4]);
     assert_eq!(all[2].content, content("m3"));
@@ -178,7 +179,7 @@ async fn two_custodians_lost_is_under_replicated_and_recovers() {
     let status = w.home().status().await;
     assert_eq!(
         (status.under_replicated_epochs, status.outbox),
-        (1, 0),
+        (2, 0),
         "no key of theirs was known"
     );
     // A custodian counts as silent only after its last answer has aged; a busy machine takes longer.
@@ -278,7 +279,6 @@ async fn a_new_leader_completes_the_intent_it_finds() {
     let chat = w.chat("a").await;
     let parts = &w.homes[0].parts;
     let shard = parts.cx.shard(&chat).clone();
-    let last = shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap().last.unwrap();
     // The old leader dies after the intent committed and before anything was sent.
     let sessions = parts.data_keys.sessions.ensure(&parts.cx, &shard, &policy()).await.unwrap();
     let prepared = {
@@ -287,8 +287,9 @@ async fn a_new_leader_completes_the_intent_it_finds() {
             now_ms: 0,
             deployment: fixtures::DEPLOYMENT,
             chat,
-            epoch: KeyEpoch::Content(last.0 + 1),
-            previous: Some(last.1),
+            epoch: KeyEpoch::Content(0),
+            previous: None,
+            terms: KeyTerms::first(Some(fixtures::wall())),
             expires_ms: None,
         };
         let sessions = sessions.iter().map(|(c, s)| (c.clone(), &**s)).collect();
@@ -296,8 +297,8 @@ async fn a_new_leader_completes_the_intent_it_finds() {
     };
     shard.propose_at(parts.cx.clock.wall(), prepared.command()).await.unwrap();
     w.elect(2);
-    let open = || shard.view(|kv| read::chat(kv, &chat)).unwrap().unwrap().open.unwrap().key_id;
-    until("it is open", 5_000, || open() == prepared.key().key_id).await;
+    let open = || shard.chat(&chat).unwrap().open.map(|open| open.key_id);
+    until("it is open", 5_000, || open() == Some(prepared.key().key_id)).await;
     // The epoch can open without ch.
     let has_share = || matches!(w.net.get("ch").share(&prepared.key().key_id), Held::Share(_));
     until("ch has its share", 20_000, has_share).await;

@@ -102,13 +102,13 @@ fn key_of(w: &World, chat: ChatId, epoch: EpochNo) -> KeyRef {
 /// A chat with two messages in its first epoch and one in its second; when each was sent.
 async fn written(w: &World) -> (ChatId, Vec<u64>) {
     let chat = w.chat("a").await;
-    // Each custodian dates an epoch by the arrival of its share.
-    w.wait_for_shares().await;
     let pause = || tokio::time::sleep(Duration::from_millis(5));
     for text in ["m1", "m2"] {
         pause().await;
         let done = w.home().append(caller(), chat, append(&[text]));
         done.await.unwrap();
+        // Each custodian dates an epoch by the arrival of its share.
+        w.wait_for_shares().await;
     }
     pause().await;
     next_epoch(w, chat).await;
@@ -197,15 +197,15 @@ async fn what_is_not_disclosed_is_named() {
     let until_now = self::signed_order(&[chat], 0, wall());
     approve(&w, &until_now, &ALL).await;
     let (manifests, records) = result(&w, &until_now).await;
-    assert!(records.is_empty());
-    assert!(named(&manifests[0]).contains(&(0, Withheld::OutsideThere, 3)), "{manifests:?}");
+    assert!(records.iter().map(|r| r.message).eq([0]), "the profile's key has no date");
+    assert!(named(&manifests[0]).contains(&(0, Withheld::OutsideThere, 2)), "{manifests:?}");
 
     let key = ShredKey { chat, key: key_of(&w, chat, 0).key_id };
     for name in blocking {
         w.net.get(name).decide(Action::Shred { keys: vec![key] }).await;
     }
     let (manifests, _) = result(&w, &signed_order).await;
-    assert!(named(&manifests[0]).contains(&(0, Withheld::Destroyed, 3)), "{manifests:?}");
+    assert!(named(&manifests[0]).contains(&(0, Withheld::Destroyed, 2)), "{manifests:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

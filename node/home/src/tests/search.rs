@@ -1,6 +1,7 @@
 //! Searches, with shards and custodians in memory.
 
 use super::accounts::{ANNA, BORIS, Person};
+use super::dates::{aged, around};
 use super::deletions::{of_messages, purge, submit};
 use super::fixtures::{content, until, wall};
 use super::grants::{add, next, say};
@@ -8,9 +9,9 @@ use super::world::{World, append, caller};
 use crate::context::scans::BlockCache;
 use quorate_authz::budget::ReleaseBudget;
 use quorate_authz::deletion::{Deletion, DeletionScope};
-use quorate_authz::grant::{ChatRange, Claims, GrantAction};
+use quorate_authz::grant::{Claims, GrantAction};
 use quorate_core::types::kv::MemKv;
-use quorate_core::types::{ChatId, HomeId};
+use quorate_core::types::{ChatId, Dates, HomeId, KeyAge};
 use quorate_home::rows::table;
 use quorate_home::search::Search;
 use quorate_home::{Command, read};
@@ -46,7 +47,7 @@ fn claims(who: Person, chat: ChatId) -> Claims {
 ///
 /// On a loaded machine, a request can end because it took too long. Only that one is continued.
 async fn search_under(w: &World, claims: Claims, mut body: SearchRequest) -> SearchPage {
-    let (chat, caller, mut all) = (claims.chats[0].chat, ANNA.shows(claims), SearchPage::default());
+    let (chat, caller, mut all) = (claims.chats[0], ANNA.shows(claims), SearchPage::default());
     let limit = body.limit.unwrap_or(20);
     loop {
         let (began, request) = (Instant::now(), SearchMessages { chat, body: body.clone() });
@@ -189,7 +190,7 @@ async fn hits_equal_a_simple_filter_in_four_languages_with_any_cache() {
 
 /// With one thread, a request queues all its keys before the first batch is sent.
 #[tokio::test]
-async fn a_search_fetches_few_keys_from_its_own_budget_and_they_serve_no_read() {
+async fn a_search_fetches_few_keys_that_serve_no_read_and_leaves_budget_for_reads() {
     let w = World::new().await;
     w.disable_hedging();
     let chat = w.chat("a").await;
@@ -216,9 +217,9 @@ async fn a_search_fetches_few_keys_from_its_own_budget_and_they_serve_no_read() 
 
     let mut spent = MemKv::default();
     let home = HomeId::new("ae").unwrap();
-    let budget = ReleaseBudget::open_for_search(&spent, u64::MAX, &ANNA.account(), &home, 1);
+    let budget = ReleaseBudget::open(&spent, u64::MAX, &ANNA.account(), &home, 1);
     let mut budget = budget.unwrap();
-    while budget.take().is_ok() {}
+    while budget.take(KeyAge::Old).is_ok() {}
     budget.save(&mut spent).unwrap();
     w.net.exhaust(&spent);
     let second = search(&w, chat, SearchRequest { after: first.next, ..words("word") }).await;
@@ -230,16 +231,20 @@ async fn a_search_fetches_few_keys_from_its_own_budget_and_they_serve_no_read() 
     w.net.refill(&spent);
     let rest = search(&w, chat, SearchRequest { after: second.next, ..words("word") }).await;
     assert_eq!((ids(&rest), rest.keys_fetched, rest.next), (vec![2, 1], 1, None));
+}
 
-    w.drop_leases();
-    let low = search_under(&w, Claims { ceiling: 2, ..claims(ANNA, chat) }, words("word")).await;
-    assert!(low.next.is_some() && low.skipped.is_empty(), "{low:?}");
-    assert_eq!(low.stopped.unwrap().code, ErrorCode::GrantCeilingSpent);
-    let chats = vec![ChatRange { chat, from: 1, to: Some(16) }];
-    let narrow = search_under(&w, Claims { chats, ..claims(ANNA, chat) }, words("word")).await;
-    assert_eq!(ids(&narrow), Vec::from_iter((2..=17).rev()));
-    let skipped = Vec::from_iter(narrow.skipped.into_iter().map(|s| (s.epoch, s.code)));
-    assert_eq!(skipped, [(17, ErrorCode::GrantEpoch), (0, ErrorCode::GrantEpoch)]);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_search_keeps_to_the_grants_dates_although_keys_and_texts_are_cached() {
+    let (w, chat, dates) = aged().await;
+    for (old, hits, older_ms) in [
+        (Some(Dates::ALL), vec![8, 7, 6, 5, 1, 4, 3, 2], None),
+        (None, vec![8, 7], Some(dates[2])),
+        (around(dates[1]), vec![8, 7, 4, 3], Some(dates[0])),
+    ] {
+        let page = search_under(&w, Claims { old, ..claims(ANNA, chat) }, words("word")).await;
+        assert_eq!((ids(&page), page.older_ms, page.next), (hits, older_ms, None));
+        assert!(page.skipped.is_empty());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

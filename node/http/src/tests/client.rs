@@ -386,13 +386,11 @@ async fn every_refusal_of_a_grant_has_its_code() {
             "secret" => (401, "grant_secret"),
             "not_yet_valid" => (401, "grant_not_yet"),
             "expired" => (401, "grant_expired"),
-            "id_reused" => (401, "grant_id_reused"),
-            "ceiling_spent" => (401, "grant_ceiling_spent"),
             "other_deployment" => (403, "grant_other_deployment"),
             "other_home" => (403, "grant_other_home"),
             "action_not_granted" => (403, "grant_action"),
             "chat_not_granted" => (403, "grant_chat"),
-            "epoch_before_range" | "epoch_after_range" => (403, "grant_epoch"),
+            "date_not_granted" => (403, "grant_date"),
             own @ ("device_unknown"
             | "device_expired"
             | "device_revoked"
@@ -404,11 +402,12 @@ async fn every_refusal_of_a_grant_has_its_code() {
             _form => (401, "grant_malformed"),
         };
         let detail = why.to_string();
-        let fails = HomeError::Denied { why: *why, detail, date_ms: None };
+        let fails = HomeError::Denied { why: *why, detail, date_ms: Some(7) };
         *bench.home.fails.lock().unwrap() = Some(fails);
         let reply = bench.call("GET", "/v1/chats", "").await;
         let problem = reply.problem(status, code);
         assert_eq!(problem.detail, why.text());
+        assert_eq!(problem.date_ms, Some(7));
         let challenged = !reply.header("www-authenticate").is_empty();
         assert_eq!(challenged, status == 401, "{why:?}");
     }

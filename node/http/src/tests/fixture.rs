@@ -94,7 +94,6 @@ fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
         kind: "group".into(),
         public: false,
         epochs: 1,
-        profile_epoch: Some(0),
         under_replicated: false,
         profile: profile.then(|| messages[0].content.clone()),
     }
@@ -109,6 +108,7 @@ fn record(id: MessageId, device: &str, content: serde_json::Map<String, Value>) 
         account: Default::default(),
         device: blake3::hash(device.as_bytes()).to_string(),
         epoch: 0,
+        key_ms: None,
         views: None,
         content,
     }
@@ -224,7 +224,8 @@ impl Perform<ListMessages> for FakeHome {
             let rest = messages.get(from as usize..).unwrap_or_default();
             let next = (rest.len() > limit).then(|| from + limit as u64);
             let messages = rest.iter().take(limit).cloned().collect();
-            Ok(JsonText(serde_json::to_vec(&Page { messages, skipped: 0, next }).unwrap()))
+            let page = Page { messages, next, ..Page::default() };
+            Ok(JsonText(serde_json::to_vec(&page).unwrap()))
         })
         .await
     }

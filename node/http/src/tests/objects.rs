@@ -57,6 +57,7 @@ fn object(id: BlobId, item: &Item) -> Object {
         account: "anna".into(),
         device: "phone".into(),
         epoch: 0,
+        key_ms: None,
         at_ms: 5,
         opened: true,
         name: item.request.name.clone(),

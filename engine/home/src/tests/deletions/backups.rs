@@ -16,9 +16,10 @@ use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
 use quorate_authz::deletion::{Deletion, MandateRefusal};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::membership::ChatKind;
 use quorate_core::types::kv::{KvRead, MemKv};
 use quorate_core::types::table::Progress;
-use quorate_core::types::{ChatId, EpochNo, KeyId};
+use quorate_core::types::{ChatId, EpochNo, KeyId, PROFILE_EPOCH};
 use quorate_protocol::api::{DeletionLevel, KeyStage};
 use quorate_protocol::backup::{ChatLoss, HeldChats, IndexPage, Inventory, ShareState};
 use quorate_protocol::binary::Binary;
@@ -160,9 +161,9 @@ fn only_a_blocking_set_changes_a_restored_chat() {
         assert!(matches!(restore(&mut s, RestoreStep::Begin), Reply::Invalid { .. }));
         reload(&mut s);
         let usual =
-            Inventory { keys: vec![ShareState::Held], holds_any: true, ..Inventory::default() };
+            Inventory { keys: vec![ShareState::Held; 2], holds_any: true, ..Inventory::default() };
         let recent = vec![(0, KeyId([98; 16])), (5, KeyId([99; 16]))];
-        let changed = Inventory { keys: vec![state], recent, ..usual.clone() };
+        let changed = Inventory { keys: vec![state, ShareState::Held], recent, ..usual.clone() };
         let others = policy().custodians().into_iter().map(|c| (c, usual.clone()));
         let answers = others.chain(by.iter().map(|c| (id(c), changed.clone()))).collect();
         let comparison = Comparison::new(&s.shard.kv, s.chat, 1, drops_changed).unwrap();
@@ -178,10 +179,10 @@ fn only_a_blocking_set_changes_a_restored_chat() {
     };
     let three = ["br", "ch", "is"];
     assert_eq!(compare(&three[..2], ShareState::Destroyed, true), (4, 1, [0, 0, 0, 0]));
-    assert_eq!(compare(&three, ShareState::Destroyed, false), (1, 6, [3, 0, 0, 1]));
+    assert_eq!(compare(&three, ShareState::Destroyed, false), (2, 6, [2, 0, 0, 1]));
     assert_eq!(compare(&three, ShareState::Unknown, false), (4, 6, [0, 1, 1, 1]));
     assert_eq!(compare(&three, ShareState::Held, false), (4, 6, [0, 1, 0, 1]));
-    assert_eq!(compare(&three, ShareState::Held, true), (1, 6, [3, 0, 0, 1]));
+    assert_eq!(compare(&three, ShareState::Held, true), (2, 6, [2, 0, 0, 1]));
 }
 
 /// Backs up, runs `later`, loses the home, and restores it with the statements that it handed over.
@@ -253,6 +254,25 @@ fn a_restore_repeats_each_kind_of_deletion_and_replaces_the_key() {
 }
 
 #[test]
+fn a_chat_that_was_empty_in_the_backup_keeps_new_messages_after_a_lost_clear_and_rename() {
+    let mut s = Scene::with_profile_only(ChatKind::Group);
+    let (chat, mut lost) = (s.chat, s.clone());
+    lost.write(1, "not in the backup");
+    lost.delete(1, Clear, &[]);
+    let statements = recent_deletions(&lost.shard.kv, &mut Vec::new()).unwrap();
+    let orphans = vec![(PROFILE_EPOCH, KeyId([98; 16]))];
+    let prepare = RestoreStep::PrepareChat { chat, orphans, unconfirmed_epochs: 0 };
+    reload(&mut s);
+    for step in [RestoreStep::Deletions(statements), prepare, RestoreStep::Finish] {
+        assert_eq!(restore(&mut s, step), Reply::Done);
+    }
+    let [goes, _] = ["goes", "stays"].map(|text| s.write(1, text));
+    s.delete(1, Anyone, &[goes]);
+    s.finish();
+    assert_eq!(s.texts(1), ["profile", "stays"]);
+}
+
+#[test]
 fn a_restore_repeats_no_statement_that_an_honest_home_would_have_refused() {
     for (what, epoch) in [(Own, 0), (Former, 0), (Anyone, 1)] {
         let mut s = backed_up();
@@ -277,7 +297,7 @@ fn a_second_restore_leaves_alone_what_the_first_lost_home_did() {
         finish_restore(&mut s, &statements);
         assert_eq!(s.texts(1)[1..], ["goes", "stays", "new"]);
 
-        let keys = vec![ShareState::Held; 2];
+        let keys = vec![ShareState::Held; 3];
         let held =
             Inventory { keys, recent: vec![(0, orphan)], holds_any: true, statements: vec![] };
         let answers = policy().custodians().into_iter().map(|c| (c, held.clone())).collect();

@@ -22,7 +22,10 @@ use rand_chacha::ChaCha20Rng;
 use rand_core::{Rng, SeedableRng};
 
 fn add(s: &mut Scene, n: u8, from_epoch: u32) {
-    change_members(s, ChatChange::Add { account: account(n), role: Role::Member, from_epoch });
+    change_members(
+        s,
+        ChatChange::Add { account: account(n), role: Role::Member, from_epoch, history: true },
+    );
 }
 
 /// A channel with the member 2, which allows subscribers.

@@ -50,6 +50,22 @@ fn a_crash_after_any_step_loses_nothing_and_the_next_leader_finishes() {
 }
 
 #[test]
+fn each_rename_replaces_only_the_profiles_key_which_takes_no_write_meanwhile() {
+    let mut s = two_messages();
+    let open = s.row().open;
+    for (revision, title) in [(0, "title 1"), (1, "title 2")] {
+        let id = s.edit(&s.statement(1, Former, &[0]), (0, revision), title).unwrap();
+        assert!(s.work(), "the pause");
+        let early = s.edit(&s.statement(1, Former, &[0]), (0, revision + 1), "early");
+        assert!(early.unwrap_err().contains("NotOpen"));
+        s.crash();
+        s.finish();
+        assert_eq!((s.level(&id), &s.row().open), (Purged, &open));
+        assert!(s.exposed().iter().eq(["goes", "stays", title]));
+    }
+}
+
+#[test]
 fn an_old_key_is_erasable_only_when_all_voters_have_the_switch_or_after_a_day() {
     let mut s = two_messages();
     let id = s.delete(1, Anyone, &[1]);

@@ -110,7 +110,15 @@ fn a_full_disk_refuses_joins_but_no_block_ban_or_departure() {
 #[test]
 fn joining_accepts_a_chat_and_a_block_hides_only_requests() {
     let mut s = public_group();
-    sign(&mut s, 1, ChatChange::AddMany { accounts: vec![account(3), account(4)], from_epoch: 0 });
+    sign(
+        &mut s,
+        1,
+        ChatChange::AddMany {
+            accounts: vec![account(3), account(4)],
+            from_epoch: 0,
+            history: true,
+        },
+    );
     s.write(4, "accepted");
     let states = [2, 3, 4].map(account).map(|by| {
         step(&mut s, Block { by, account: account(1) });
@@ -125,8 +133,13 @@ fn joining_accepts_a_chat_and_a_block_hides_only_requests() {
 fn nobody_is_added_by_an_account_that_they_have_blocked() {
     let mut s = public_group();
     step(&mut s, Block { by: account(3), account: account(1) });
-    let many = ChatChange::AddMany { accounts: vec![account(4), account(3)], from_epoch: 0 };
-    let add = ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0 };
+    let many = ChatChange::AddMany {
+        accounts: vec![account(4), account(3)],
+        from_epoch: 0,
+        history: true,
+    };
+    let add =
+        ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0, history: true };
     for change in [add, many.clone(), ChatChange::AddBot { account: account(3), from_epoch: 0 }] {
         assert_eq!(sign(&mut s, 1, change), "blocked");
     }
@@ -143,7 +156,8 @@ fn a_ban_survives_leaving_and_is_suspended_for_an_admin() {
     assert_eq!(step(&mut s, Ban { chat, by: admin, account: member }), "ok");
     assert_eq!(write(&mut s, 2), "banned");
     assert_eq!([sign(&mut s, 2, ChatChange::Leave), sign(&mut s, 2, JOIN)], ["ok", "banned"]);
-    let promote = ChatChange::Add { account: member, role: Role::Admin, from_epoch: 0 };
+    let promote =
+        ChatChange::Add { account: member, role: Role::Admin, from_epoch: 0, history: true };
     assert_eq!(sign(&mut s, 1, promote), "ok");
     let demote = ChatChange::SetRole { account: member, role: Role::Member };
     assert_eq!(
@@ -224,7 +238,8 @@ fn a_bot_neither_inherits_a_chat_nor_keeps_it_from_ending() {
     let mut s = Scene::new(ChatKind::Group);
     s.write(1, "note");
     for from_epoch in [NO_EPOCH, NO_EPOCH + 1] {
-        let unnamed = ChatChange::Add { account: account(2), role: Role::Member, from_epoch };
+        let unnamed =
+            ChatChange::Add { account: account(2), role: Role::Member, from_epoch, history: true };
         assert_eq!(sign(&mut s, 1, unnamed), "wrong_kind");
     }
     assert_eq!(sign(&mut s, 1, ChatChange::AddBot { account: account(2), from_epoch: 0 }), "ok");
@@ -299,7 +314,12 @@ fn a_chat_ends_with_its_last_member_but_only_a_day_after_another_one_left() {
         if is_public {
             assert_eq!(sign(&mut s, 1, ChatChange::SetPublic { public: true }), "ok");
         }
-        let add = ChatChange::Add { account: account(2), role: Role::Member, from_epoch: 0 };
+        let add = ChatChange::Add {
+            account: account(2),
+            role: Role::Member,
+            from_epoch: 0,
+            history: true,
+        };
         assert_eq!([sign(&mut s, 1, add), sign(&mut s, 2, ChatChange::Leave)], ["ok"; 2]);
         s.now += alone_ms;
         s.apply(Command::Sweep);
@@ -316,7 +336,8 @@ fn a_chat_ends_with_its_last_member_but_only_a_day_after_another_one_left() {
 fn nobody_inherits_a_channel_by_joining_it() {
     let mut s = public_channel();
     assert_eq!(sign(&mut s, 2, JOIN), "ok");
-    let add = ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0 };
+    let add =
+        ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0, history: true };
     assert_eq!(sign(&mut s, 1, add), "ok");
     let private = || ChatChange::SetPublic { public: false };
     s.apply(Command::CloseAccount(account(1)));
@@ -330,7 +351,12 @@ fn nobody_inherits_a_channel_by_joining_it() {
 #[test]
 fn an_account_that_a_stranger_made_an_admin_can_decline() {
     let mut s = public_channel();
-    let add = |n| ChatChange::Add { account: account(n), role: Role::Admin, from_epoch: 0 };
+    let add = |n| ChatChange::Add {
+        account: account(n),
+        role: Role::Admin,
+        from_epoch: 0,
+        history: true,
+    };
     assert_eq!([add(2), ChatChange::Leave].map(|c| sign(&mut s, 1, c)), ["ok", "last_admin"]);
     let mut closed = s.clone();
     closed.apply(Command::CloseAccount(account(1)));

@@ -9,8 +9,9 @@ use crate::moves::state;
 use crate::read;
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat};
+use quorate_authz::membership::ChatKind;
 use quorate_core::policy::Policy;
-use quorate_core::types::{HomeId, KeyEpoch};
+use quorate_core::types::{HomeId, KeyEpoch, PROFILE_EPOCH};
 use quorate_protocol::api::DeletionLevel::{Hidden, Purged, Unreadable};
 use quorate_protocol::api::moves::{MovePace, MoveProgress, MoveState};
 use quorate_protocol::peer::KeyRef;
@@ -32,7 +33,7 @@ fn setting(policy: &Policy) -> SetPolicy {
 
 /// A chat with two keys whose move has started. One share of the second is still in the outbox.
 fn started() -> Scene {
-    let mut s = Scene::dialogue();
+    let mut s = Scene::with_profile_only(ChatKind::Dialogue { with: account(2) });
     s.up.remove(&id("sg"));
     s.next_epoch();
     assert_eq!(s.start(1), Reply::Done);
@@ -276,6 +277,7 @@ fn a_move_finds_every_live_key_in_the_order_of_ids_and_then_the_admin_keys() {
     );
     s.apply(Command::CloseEpoch(KeyRef { chat: s.chat, key_id: expected[0] }));
     expected.insert(1, s.next_epoch().key_id);
+    expected.insert(0, s.opener(PROFILE_EPOCH).key().key_id);
     assert_eq!(Vec::from_iter(s.keys().iter().map(|key| key.key_id)), expected);
 }
 

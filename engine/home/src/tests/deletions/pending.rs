@@ -26,7 +26,10 @@ use std::collections::BTreeSet;
 fn group(messages: u64) -> Scene {
     let mut s = Scene::new(ChatKind::Group);
     for (n, role) in [(2, Role::Admin), (3, Role::Member)] {
-        change_members(&mut s, ChatChange::Add { account: account(n), role, from_epoch: 0 });
+        change_members(
+            &mut s,
+            ChatChange::Add { account: account(n), role, from_epoch: 0, history: true },
+        );
     }
     (1..=messages).for_each(|id| _ = s.write(3, &id.to_string()));
     s
@@ -167,7 +170,7 @@ fn removing_everybody_first_neither_skips_the_day_nor_prevents_a_cancellation() 
     assert!(!later.statement(1, Chat, &[]).pending, "the creator has been alone for a day");
     change_members(
         &mut later,
-        ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0 },
+        ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0, history: true },
     );
     let id = begin(&mut later, Chat, &[]);
     assert_eq!(cancel(&mut later, 2, id), Err("role_missing".into()));
@@ -345,7 +348,11 @@ fn custodians_are_told_exactly_the_keys_that_a_deletion_destroys() {
             _ => s.submit(&s.statement(by, what, messages), false).unwrap(),
         };
         let at_first = named(&s, &id);
-        assert_eq!(at_first.len(), if what == Own { 1 } else { 2 }, "{what:?}");
+        assert_eq!(
+            at_first.len(),
+            if what == Own { 1 } else { 2 + usize::from(what == Chat) },
+            "{what:?}"
+        );
         if by == 1 {
             let mut cancelled = s.clone();
             cancel(&mut cancelled, 2, id).unwrap();

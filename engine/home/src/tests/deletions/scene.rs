@@ -60,8 +60,14 @@ impl Scene {
         says(1, &ChatPayload::Genesis(ChatGenesis { kind, ..group }))
     }
 
-    /// A chat of account 1 with the profile "profile".
+    /// A chat of account 1 with the profile "profile", whose epoch 0 is open.
     pub fn new(kind: ChatKind) -> Self {
+        let mut scene = Self::with_profile_only(kind);
+        scene.next_epoch();
+        scene
+    }
+
+    pub fn with_profile_only(kind: ChatKind) -> Self {
         let (mut shard, genesis) = (Shard::new(MARGINS), Self::genesis(kind));
         let (chat, up) = (genesis.chat(), policy().custodians());
         shard.sessions();
@@ -79,6 +85,7 @@ impl Scene {
             sealed,
             lists,
         };
+        scene.open_epoch(PROFILE_EPOCH);
         scene.write(1, "profile");
         scene
     }
@@ -141,8 +148,11 @@ impl Scene {
     }
 
     pub fn next_epoch(&mut self) -> KeyRef {
-        let last = self.row().last;
-        let split = self.split(last.map_or(0, |(epoch, _)| epoch + 1), last.map(|(_, key)| key));
+        self.open_epoch(self.row().last.map_or(0, |(epoch, _)| epoch + 1))
+    }
+
+    fn open_epoch(&mut self, epoch: EpochNo) -> KeyRef {
+        let split = self.split(epoch, self.row().last.map(|(_, key)| key));
         let key = KeyRef { chat: self.chat, key_id: split.key_id };
         assert_eq!(self.apply(Command::EpochIntent(split)), Reply::Intent(key));
         self.deliver(key.key_id);
@@ -156,6 +166,10 @@ impl Scene {
         }
     }
 
+    fn key_for(&mut self, message: MessageId) -> KeyRef {
+        if message == 0 { self.opener(PROFILE_EPOCH).key() } else { self.open_key() }
+    }
+
     /// Encrypts `text`, which is also its idempotency key.
     pub fn seal(
         &mut self,
@@ -163,7 +177,7 @@ impl Scene {
         (message, revision): (MessageId, Revision),
         text: &str,
     ) -> NewRecord {
-        let (KeyRef { chat, key_id }, kind) = (self.open_key(), rows::record_kind(message));
+        let (KeyRef { chat, key_id }, kind) = (self.key_for(message), rows::record_kind(message));
         let at = RecordBinding { deployment: DEPLOYMENT, chat, message, revision, key_id, kind };
         let nonce =
             *blake3::hash(&self.sealed.len().to_be_bytes()).as_bytes().first_chunk().unwrap();
@@ -175,7 +189,7 @@ impl Scene {
 
     pub fn write_command(&mut self, by: u8, text: &str) -> Command {
         let id = self.row().next;
-        write(self.open_key(), id, vec![self.seal(by, (id, 0), text)])
+        write(self.key_for(id), id, vec![self.seal(by, (id, 0), text)])
     }
 
     pub fn write(&mut self, by: u8, text: &str) -> MessageId {
@@ -226,7 +240,7 @@ impl Scene {
         (message, revision): (MessageId, Revision),
         text: &str,
     ) -> Result<DeletionId, String> {
-        let (key, record) = (self.open_key(), self.seal(1, (message, revision + 1), text));
+        let (key, record) = (self.key_for(message), self.seal(1, (message, revision + 1), text));
         let (edit, former) =
             (EditMessage { key, message, revision, record }, signed(former, 1, true));
         outcome(&former.clone(), self.step(DeletionStep::Edit(Box::new(edit), former)))

@@ -23,7 +23,7 @@ pub(super) fn group() -> Scene {
     s.write(1, "a");
     change_members(
         &mut s,
-        ChatChange::Add { account: account(2), role: Role::Member, from_epoch: 1 },
+        ChatChange::Add { account: account(2), role: Role::Member, from_epoch: 1, history: true },
     );
     s.next_epoch();
     s.write(2, "b");
@@ -129,7 +129,7 @@ fn a_message_that_both_people_hid_is_destroyed() {
     assert_eq!(hide(&mut s, 1, (5, 30)).unwrap_err(), "NotFound");
     s.write(2, "later");
     assert_eq!(s.texts(1), ["profile", "1", "later"]);
-    assert_eq!((s.texts(2).len(), s.holders.len(), rows_of(&s, table::HIDDEN.id)), (102, 1, 1));
+    assert_eq!((s.texts(2).len(), s.holders.len(), rows_of(&s, table::HIDDEN.id)), (102, 2, 1));
     let events = Watcher::at(Cursor::default()).next_events(&s.shard.kv, &s.chat, 999).unwrap();
     let count = |by, deletions| {
         let own =
@@ -157,7 +157,7 @@ fn a_late_member_deletes_its_own_earlier_messages_and_nothing_else_from_that_tim
     change_members(&mut s, ChatChange::Remove { account: account(2) });
     change_members(
         &mut s,
-        ChatChange::Add { account: account(2), role: Role::Admin, from_epoch: 2 },
+        ChatChange::Add { account: account(2), role: Role::Admin, from_epoch: 2, history: true },
     );
     s.next_epoch();
     for (what, messages) in [(Anyone, &[3][..]), (Clear, &[])] {
@@ -256,7 +256,7 @@ fn an_earlier_members_statement_completes_the_deletion_of_a_later_one() {
     assert!(refused.is_err());
     change_members(
         &mut s,
-        ChatChange::Add { account: account(3), role: Role::Admin, from_epoch: 2 },
+        ChatChange::Add { account: account(3), role: Role::Admin, from_epoch: 2, history: true },
     );
     s.next_epoch();
     s.edit(&s.statement(1, Former, &[1]), (1, 0), "edited").unwrap();
@@ -275,16 +275,19 @@ fn an_earlier_members_statement_completes_the_deletion_of_a_later_one() {
 fn the_epochs_of_a_long_chat_end_over_several_commands() {
     let mut long = group();
     (0..70).for_each(|_| _ = long.next_epoch());
-    for (what, left) in [(Clear, &["profile"][..]), (Chat, &[])] {
+    for (what, left, profile_keys) in [(Clear, &["profile"][..], 0), (Chat, &[], 1)] {
         let mut s = long.clone();
         let id = s.delete(1, what, &[]);
-        assert_eq!((s.texts(1).len(), rows_of(&s, table::RETIRED.id)), (left.len(), 64));
+        assert_eq!(
+            (s.texts(1).len(), rows_of(&s, table::RETIRED.id)),
+            (left.len(), 64 + profile_keys)
+        );
         while s.work_on_keys() {}
         s.step(DeletionStep::Replicated { index: s.shard.index });
         while s.erase_one() {}
         assert!(s.exposed().contains("b") && s.level(&id) == Hidden);
         s.finish();
-        assert_eq!((s.level(&id), s.old_keys(&id).len()), (Purged, 72));
+        assert_eq!((s.level(&id), s.old_keys(&id).len()), (Purged, 72 + profile_keys));
         assert_eq!(Vec::from_iter(s.exposed()), left);
     }
 }

@@ -133,7 +133,7 @@ impl<'de> Deserialize<'de> for JsonText {
 }
 
 /// `GET /v1/chats/{chat}/messages?from=ID&limit=N`
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Page {
     /// In order of id, also when going backwards. Deleted messages leave gaps.
     pub messages: Vec<Message>,

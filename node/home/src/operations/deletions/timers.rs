@@ -57,7 +57,8 @@ impl LeaderOperation for MarkSeen {
             blob: *blob.ok_or_else(|| invalid("the statement names no object"))?,
         };
         let row = leader.shard.view(|kv| shown_object(kv, &of))?.ok_or_else(|| no_object(&of))?;
-        let ttl_s = download::describe(&leader.data_keys, &who, &of, row).await?.seen_ttl_s;
+        let ttl_s =
+            download::describe(&leader.data_keys, &who, &of, row, Reason::Read).await?.seen_ttl_s;
         let ttl_s = ttl_s.ok_or_else(|| {
             super::refused(StatementCode::NoTimer, "the object has no seen_ttl_s")
         })?;

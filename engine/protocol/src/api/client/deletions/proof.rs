@@ -13,9 +13,7 @@ use quorate_authz::identity::device_id;
 use quorate_authz::periods::{CustodianKeys, KeyStanding};
 use quorate_core::crypto::labels::{SIGN_DELETION, SIGN_DELETION_REPORT};
 use quorate_core::policy::Policy;
-use quorate_core::types::{
-    CustodianId, DeploymentId, EpochNo, KeyEpoch, KeyId, KeyPurpose, PublicKey,
-};
+use quorate_core::types::{CustodianId, DeploymentId, KeyEpoch, KeyId, KeyPurpose, PublicKey};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -196,11 +194,9 @@ impl ProofCheck<'_> {
         let mut earlier =
             BTreeSet::from_iter(claimed.keys.iter().filter(is_unreplaced).map(|key| key.epoch));
         // A statement also names the epochs of former revisions, whose keys an edit has replaced
-        // already. The content's own epoch needs a new key. A profile's may precede its editor.
-        let may_be_own = |epoch: KeyEpoch| {
-            signed.covers_key(epoch) || (signed.messages == [0] && epoch.content().is_some())
-        };
-        let is_replaced = |key: &OldKey| may_be_own(key.epoch) && !earlier.contains(&key.epoch);
+        // already. The content's own epoch needs a new key.
+        let is_replaced =
+            |key: &OldKey| signed.covers_key(key.epoch) && !earlier.contains(&key.epoch);
         if signed.what.ends_epochs() || !claimed.keys.iter().any(is_replaced) {
             earlier.clear();
         }
@@ -231,9 +227,9 @@ impl ProofCheck<'_> {
             held.extend(holders.filter(|a| signed.covers_key(a.epoch)));
             keys.push(as_attested(key, &attestations));
         }
-        let named = signed.epochs.iter().filter(|_| !signed.what.ends_epochs());
+        let named = signed.epoch_numbers().filter(|_| !signed.what.ends_epochs());
         let unattested =
-            named.filter(|epoch| held.iter().all(|a| a.epoch != KeyEpoch::Content(**epoch)));
+            named.filter(|epoch| held.iter().all(|a| a.epoch != KeyEpoch::Content(*epoch)));
         missing.extend(unattested.map(|epoch| format!("attestations of epoch {epoch}")));
         if !held.iter().any(|a| self.follows_statement(a)) {
             missing.insert("an attestation from after the statement".to_owned());
@@ -253,12 +249,9 @@ impl ProofCheck<'_> {
         if verified.level > DeletionLevel::Hidden && signed.what.ends_epochs() {
             self.judge_other_epochs(all, &mut verified);
         }
-        if verified.level > DeletionLevel::Hidden && signed.what != DeletionScope::Chat {
-            verified.reported_by_home.push(match signed.what {
-                DeletionScope::Clear => "the profile's new key opens nothing else".to_owned(),
-                _ => "only the named epochs had the content, and their new keys do not open it"
-                    .to_owned(),
-            });
+        if verified.level > DeletionLevel::Hidden && !signed.what.ends_epochs() {
+            let claim = "only the named epochs had the content, and their new keys do not open it";
+            verified.reported_by_home.push(claim.to_owned());
         }
         verified
     }
@@ -266,10 +259,6 @@ impl ProofCheck<'_> {
     /// Lowers the level of a cleared or deleted chat if custodians hold keys of other epochs.
     fn judge_other_epochs(&self, all: &[&Attestation], verified: &mut Deletion) {
         let signed = self.mandate.deletion();
-        // A cleared chat keeps the epoch of its profile, with a new key.
-        let kept_max = usize::from(signed.what == DeletionScope::Clear);
-        let is_reported =
-            |epoch: &EpochNo| self.keys.values().any(|key| key.epoch == KeyEpoch::Content(*epoch));
         let (mut recent, mut empty, mut unsure) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for a in all.iter().filter(|a| a.chat == signed.chat && self.follows_statement(a)) {
@@ -278,8 +267,7 @@ impl ProofCheck<'_> {
                 unsure.insert(a.custodian.clone());
                 continue;
             };
-            let mut kept = epochs.iter().filter(|epoch| signed.covers(**epoch));
-            if kept.clone().count() <= kept_max && kept.all(is_reported) {
+            if !epochs.iter().any(|epoch| signed.covers(*epoch)) {
                 empty.insert(a.custodian.clone());
             }
         }

@@ -104,7 +104,12 @@ fn proof_of(
         range: None,
         pending: false,
         objects: Vec::new(),
-        epochs: if what == DeletionScope::Chat { Vec::new() } else { vec![4] },
+        epochs: if what == DeletionScope::Chat {
+            Vec::new()
+        } else {
+            vec![(4, u64::from(!what.ends_epochs()))]
+        },
+        old: None,
         at_ms: SIGNED_MS,
         nonce: Nonce([6; 16]),
         retry: false,
@@ -279,7 +284,8 @@ fn a_proof_of_a_whole_chat_fails_while_custodians_hold_another_epoch() {
         (Chat, Some(vec![9]), Hidden, 0),
         (Chat, Some(vec![4]), Hidden, 0),
         (Chat, None, Purged, 1),
-        (Clear, Some(vec![4, 5]), Purged, 1),
+        (Clear, Some(vec![5, quorate_core::types::PROFILE_EPOCH]), Purged, 0),
+        (Clear, Some(vec![4, 5]), Hidden, 0),
         (Clear, Some(vec![3, 4]), Hidden, 0),
         (Clear, Some(vec![3, 5]), Hidden, 0),
     ] {
