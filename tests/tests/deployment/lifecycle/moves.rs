@@ -40,6 +40,7 @@ fn restart(world: &mut World, name: &str, env: &[(&str, &str)]) {
     world.d.start_node_with(&node(name, 1), env).unwrap();
 }
 
+/// Creates chats with two keys each: that of the profile, and that of the messages.
 fn chats<const N: usize>(world: &World) -> [String; N] {
     std::array::from_fn(|_| {
         let chat = world.chat("moved");
@@ -247,10 +248,10 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
 
     assert!(read(&world, &chats[0], &["is", "nz"]).is_err(), "the control");
     shell.run_until("replace#move-the-shares/1", "");
-    assert!(shell.run("replace#move-the-shares/2").contains("Finished: moved 3 keys"));
-    assert_eq!(wait_for(&world, is_finished).unproven, 3);
+    assert!(shell.run("replace#move-the-shares/2").contains("Finished: moved 6 keys"));
+    assert_eq!(wait_for(&world, is_finished).unproven, 6);
     read_all(&world, &chats[..2], &["is", "nz"]);
-    wait_for(&world, |p| p.unproven == 1 && is_finished(p));
+    wait_for(&world, |p| p.unproven == 4 && is_finished(p));
     let shares = delete_first(&world, &chats[0]).keys.remove(0).shares;
     assert_eq!((shares.len(), shares[&"sg".parse().unwrap()]), (4, ShareStatus::Lost));
 
@@ -298,9 +299,9 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
     assert_refused(&shell, "fault tolerance falls from 2 to 1");
     let start = "quorate move start --yes --no-wait --lower-fault-tolerance";
     until(|| shell.execute(start).code == Some(0));
-    wait_for(&world, |p| p.remaining == 1 && p.waits_for.iter().any(|why| why.contains("frozen")));
+    wait_for(&world, |p| p.remaining == 2 && p.waits_for.iter().any(|why| why.contains("frozen")));
 
-    assert!(shell.run("replace#pause-and-resume/1").contains("2 keys moved, 1 remaining"));
+    assert!(shell.run("replace#pause-and-resume/1").contains("4 keys moved, 2 remaining"));
     assert_ne!(shell.try_run("leave#hand-over-your-shares").code, Some(0));
     assert!(shell.try_run("leave#end-your-log").err.contains("still holds shares"));
     let home = company(&world, HOME, LAST);
@@ -308,7 +309,7 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
     sh(&shell, r#"NAME=sg decide thaw --chat "$FROZEN"; quorate device revoke "$PHONE""#);
     let mut keys = read_all(&world, &chats, &[]);
     delete_first(&world, &chats[0]);
-    assert!(world.quorate(&["status"]).out.contains("unfinished (keys left: 1)"));
+    assert!(world.quorate(&["status"]).out.contains("unfinished (keys left: 2)"));
     shell.run("replace#pause-and-resume/2");
     shell.run("replace#move-the-shares/2");
 
@@ -437,7 +438,7 @@ fn a_refresh_survives_crashes_liars_and_a_home_from_before_it() {
         );
     }
     start(&mut world, &[]);
-    assert_eq!(wait_for(&world, is_finished).moved, 2);
+    assert_eq!(wait_for(&world, is_finished).moved, 4);
     read_all(&world, &chats, &["ch", "nz"]);
     let held = generations(&mut world, "sg", &keys);
     assert!(
@@ -450,7 +451,7 @@ fn a_refresh_survives_crashes_liars_and_a_home_from_before_it() {
     restart(&mut world, "sg", &[("QUORATE_PLANTED", "dealer-lies")]);
     start(&mut world, &[]);
     read_all(&world, &chats, &[]);
-    let shown = shell.run_until("replace#refresh-all-shares", "Finished: moved 2 keys");
+    let shown = shell.run_until("replace#refresh-all-shares", "Finished: moved 4 keys");
     assert!(shown.contains("  sg dealt wrong shares"), "{shown}");
     read_all(&world, &chats, &["is", "sg"]);
 }
@@ -484,8 +485,16 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     assert!(read(&world, &chats[0], &["is", "nz"]).is_err(), "the new shares are wrong");
     restart(&mut world, "ch", &[]);
     read_all(&world, &chats, &[]);
-    wait_for(&world, |p| p.moved == 2 && p.findings.iter().any(|f| f.contains("a custodian lied")));
+    let fetch_profile = |world: &mut World| {
+        restart(world, HOME, &[]);
+        until(|| world.wait(world.client().message(&chats[0], 0)).is_ok());
+    };
+    wait_for(&world, |p| p.moved == 3 && p.findings.iter().any(|f| f.contains("a custodian lied")));
     read_all(&world, &chats, &["is", "nz"]);
+    wait_for(&world, |p| p.unproven == 1);
+    fetch_profile(&mut world);
+    wait_for(&world, |p| p.moved == 4);
+    fetch_profile(&mut world);
     wait_for(&world, |p| p.unproven == 0 && is_finished(p));
 
     world.d.kill(&node(HOME, 1));
@@ -508,7 +517,7 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     restart(&mut world, "sg", &[]);
     world.wait_ready();
     accept(&world, &["sg"], NEXT);
-    shell.run_until("replace#refresh-all-shares", "Finished: moved 1 key to");
+    shell.run_until("replace#refresh-all-shares", "Finished: moved 2 keys to");
     assert!(!asks_for_refresh());
     read_all(&world, &chats, &["is", "nz"]);
 }

@@ -315,7 +315,7 @@ fn interrupted_backups_and_restores_resume_and_damage_is_listed_by_chat() {
     assert_fails(&world.quorate(&["chat", "show", &waiting]), "is being restored");
     let losses = [
         (&*chat, "damaged records: 2; damaged objects: 1"),
-        (&*destroyed, "records and objects with a destroyed key: 2"),
+        (&*destroyed, "records and objects with a destroyed key: 1"),
         (&*edited, "messages lost because of a later edit: 1"),
     ];
     assert_losses(&restore(&world), &losses);
