@@ -31,7 +31,8 @@ pub struct Replacement {
     pub revision: u32,
     /// 1 to 64 printable characters.
     pub idempotency_key: String,
-    /// The whole new content.
+    /// The whole new content. Sign a title that the user has given with
+    /// [`Signer::sign_name`](crate::accounts::Signer::sign_name).
     pub content: Content,
     /// Replace the key of the former content at once.
     pub now: bool,

@@ -119,7 +119,7 @@ async fn refused_statements_take_no_lock_and_reach_neither_log_nor_custodians() 
     say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await.unwrap();
     let join = ChatChange::Join { invite: None, from_epoch: 0 };
     let outdated = BORIS.says(chat, 1, StatementHash([0; 32]), join);
-    let wrong = Deletion { epochs: vec![7], ..BORIS.deletion(chat, DeletionScope::Own, &[1]) };
+    let wrong = Deletion { epochs: vec![(7, 1)], ..BORIS.deletion(chat, DeletionScope::Own, &[1]) };
     let refuse = async || {
         assert_eq!(code(say(&w, BORIS, chat, outdated.clone()).await), "fork");
         let body = PostDeletion { statement: BORIS.sign_deletion(&wrong), now: false };
@@ -174,7 +174,7 @@ async fn a_read_ends_the_overdue_timers_of_its_own_chat_only() {
     let pairs = chats.iter().flat_map(|a| chats.iter().map(move |b| (a, b)));
     let (&timed, &other) =
         pairs.into_iter().find(|(a, b)| a != b && number(a) == number(b)).unwrap();
-    let set = ChatChange::SetTimer { ttl_s: Some(1), from_epoch: 1 };
+    let set = ChatChange::SetTimer { ttl_s: Some(1), from_epoch: 0 };
     say(&w, ANNA, timed, next(&w, ANNA, timed, set)).await.unwrap();
     let written = w.home().append(caller(), timed, append(&["x"])).await.unwrap().value;
     // Like after an outage, no worker has ended the timer.

@@ -26,14 +26,17 @@ use std::collections::BTreeSet;
 fn group(messages: u64) -> Scene {
     let mut s = Scene::new(ChatKind::Group);
     for (n, role) in [(2, Role::Admin), (3, Role::Member)] {
-        change_members(&mut s, ChatChange::Add { account: account(n), role, from_epoch: 0 });
+        change_members(
+            &mut s,
+            ChatChange::Add { account: account(n), role, from_epoch: 0, history: true },
+        );
     }
     (1..=messages).for_each(|id| _ = s.write(3, &id.to_string()));
     s
 }
 
 /// Runs `act` as if the admins had used up their deletions for the day.
-fn over_the_limit<T>(s: &mut Scene, act: impl FnOnce(&mut Scene) -> T) -> T {
+pub(super) fn over_the_limit<T>(s: &mut Scene, act: impl FnOnce(&mut Scene) -> T) -> T {
     let key = (s.chat, s.now, quorate_core::types::StatementHash::default());
     table::FOREIGN_DELETED.put(&mut s.shard.kv, key, &FOREIGN_PER_DAY_MAX).unwrap();
     let result = act(s);
@@ -73,7 +76,7 @@ fn cancel_with(s: &mut Scene, (by, key): (u8, u8), id: DeletionId) -> Result<(),
     }
 }
 
-fn cancel(s: &mut Scene, by: u8, id: DeletionId) -> Result<(), String> {
+pub(super) fn cancel(s: &mut Scene, by: u8, id: DeletionId) -> Result<(), String> {
     cancel_with(s, (by, by), id)
 }
 
@@ -167,7 +170,7 @@ fn removing_everybody_first_neither_skips_the_day_nor_prevents_a_cancellation() 
     assert!(!later.statement(1, Chat, &[]).pending, "the creator has been alone for a day");
     change_members(
         &mut later,
-        ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0 },
+        ChatChange::Add { account: account(3), role: Role::Member, from_epoch: 0, history: true },
     );
     let id = begin(&mut later, Chat, &[]);
     assert_eq!(cancel(&mut later, 2, id), Err("role_missing".into()));
@@ -345,7 +348,11 @@ fn custodians_are_told_exactly_the_keys_that_a_deletion_destroys() {
             _ => s.submit(&s.statement(by, what, messages), false).unwrap(),
         };
         let at_first = named(&s, &id);
-        assert_eq!(at_first.len(), if what == Own { 1 } else { 2 }, "{what:?}");
+        assert_eq!(
+            at_first.len(),
+            if what == Own { 1 } else { 2 + usize::from(what == Chat) },
+            "{what:?}"
+        );
         if by == 1 {
             let mut cancelled = s.clone();
             cancel(&mut cancelled, 2, id).unwrap();
