@@ -324,7 +324,7 @@ async fn shares_are_swept_at_their_time() {
     let c = bench.node(1);
     let home = Home::meet(&c).await;
     // The bench's own chat has no timer, so its keys cannot expire.
-    stored(&c, home.store_in(ChatId([77; 32]), &[1], Some(T0 + 1_000))).await;
+    stored(&c, home.store_in(ChatId([77; 32]), &[1], None, Some(T0 + 1_000))).await;
     stored(&c, home.store(&[2], None)).await;
     let held = |c: &Custodian| c.status().unwrap().overview.live;
     assert_eq!(held(&c), [(1, 2)]);

@@ -193,7 +193,7 @@ async fn a_rotation_that_lacks_nodes_does_not_hold_up_the_sweep() {
     let bench = Bench::new(3).await;
     let c = bench.node(1);
     let home = Home::meet(&c).await;
-    let expiring = home.store_in(ChatId([77; 32]), &[1], Some(T0 + 30 * DAY));
+    let expiring = home.store_in(ChatId([77; 32]), &[1], None, Some(T0 + 30 * DAY));
     assert_eq!(stored(&c, expiring).await, [StoreOutcome::Stored]);
     bench.wire.cut.store(true, Ordering::SeqCst);
     bench.set_clocks(T0 + 30 * DAY);
@@ -281,7 +281,7 @@ async fn a_destroyed_share_is_purged_only_when_every_node_confirms_that_its_keys
     let c = bench.node(1);
     // The bench's own chat has no timer, so its keys cannot expire.
     let chat = ChatId([77; 32]);
-    stored(&c, Home::meet(&c).await.store_in(chat, &[1], Some(T0 + 1))).await;
+    stored(&c, Home::meet(&c).await.store_in(chat, &[1], None, Some(T0 + 1))).await;
     let request = CustodianRequest::Erase(EraseRequest {
         home: HomeId::new(&home_node().cluster).unwrap(),
         deployment: place().deployment,
