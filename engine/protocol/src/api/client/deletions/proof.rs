@@ -7,7 +7,7 @@ use super::{Deletion, DeletionLevel, OldKey, ShareStatus};
 use crate::api::registry;
 use crate::erasure::Attestation;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
-use quorate_authz::deletion::{DeletionScope, Mandate};
+use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_authz::periods::{CustodianKeys, KeyStanding};
