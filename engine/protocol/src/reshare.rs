@@ -18,8 +18,7 @@
 //! Repair       that custodian   joins these parts, checks the commitments, and stores the shares
 //! ```
 
-use crate::limits::KEYS_PER_REQUEST_MAX;
-use crate::limits::SHARES_PER_REQUEST_MAX;
+use crate::limits::{KEYS_PER_REQUEST_MAX, SHARES_PER_REQUEST_MAX};
 use quorate_core::crypto::seal::ENCAPSULATED_LEN;
 use quorate_core::crypto::sign::{self, SIGNATURE_LEN, SigningKey};
 use quorate_core::crypto::{aead, labels};

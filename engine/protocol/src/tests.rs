@@ -57,10 +57,10 @@ fn stored_messages_have_these_largest_sizes() {
         (largest_encoding::<EraseOutcome>(), 4_785),
         (largest_encoding::<peer::Receipt>(), 166),
         (largest_encoding::<peer::SealSession>(), 1_188),
-        (largest_encoding::<peer::SealedItem>(), 19_715),
+        (largest_encoding::<peer::SealedItem>(), 19_743),
         (largest_encoding::<peer::SealingKeyStatement>(), 1_332),
         (largest_encoding::<peer::LogProof>(), 720_903),
-        (largest_encoding::<RetireRequest>(), 181_836),
+        (largest_encoding::<RetireRequest>(), 173_770),
         (largest_encoding::<Takeovers>(), 607),
     ];
     let (found, expected): (Vec<_>, Vec<usize>) =

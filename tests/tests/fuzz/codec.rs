@@ -454,7 +454,8 @@ fn script() -> Vec<Command> {
     let (chat, new) = (key.chat, KeyRef { key_id: KeyId([3; 16]), ..key });
     let (by, account) = (genesis.account, AccountId([7; 32]));
     let retired = RetiredKeyId { chat, epoch: KeyEpoch::Content(0), covers: 0, key_id: key.key_id };
-    vec![
+    let profile = KeyRef { key_id: KeyId([5; 16]), ..key };
+    let mut script = vec![
         Command::SetPolicy(SetPolicy {
             canonical: policy.canonical(),
             margins: Margins { write_margin: 1, require_margin: false },
@@ -482,12 +483,24 @@ fn script() -> Vec<Command> {
             session(&mut rng, "ch"),
             session(&mut rng, "is"),
         ]),
+        Command::EpochIntent(EpochIntent {
+            epoch: KeyEpoch::Content(PROFILE_EPOCH),
+            key_id: profile.key_id,
+            terms: KeyTerms::first(None),
+            ..split.clone()
+        }),
+        Command::EpochAcks(vec![EpochAck { key: profile, ..acks(true) }]),
+        Command::WriteMessages(WriteMessages {
+            key: profile,
+            first: 0,
+            records: vec![record(&mut rng, 0)],
+        }),
         Command::EpochIntent(split.clone()),
         Command::EpochAcks(vec![acks(true)]),
         Command::WriteMessages(WriteMessages {
             key,
-            first: 0,
-            records: (0..3).map(|n| record(&mut rng, n)).collect(),
+            first: 1,
+            records: (1..3).map(|n| record(&mut rng, n)).collect(),
         }),
         Command::Deletion(DeletionStep::Edit(
             Box::new(EditMessage { key, message: 1, revision: 0, record: record(&mut rng, 9) }),
@@ -505,12 +518,6 @@ fn script() -> Vec<Command> {
         Command::Timer(TimerStep::Seen {
             deletion: deletion(DeletionScope::Anyone, vec![2]),
             ttl_s: 1,
-        }),
-        Command::ResealProfile(quorate_home::command::ResealProfile {
-            key,
-            admin: AccountId([6; 32]),
-            revision: 0,
-            sealed: vec![5; 60],
         }),
         Command::SetMarks(vec![NewMark { chat, account: AccountId([6; 32]), id: 2 }]),
         Command::Unsubscribe { chat, account: AccountId([6; 32]) },
@@ -542,7 +549,19 @@ fn script() -> Vec<Command> {
         Command::CloseAccount(AccountId([6; 32])),
         Command::EndIfOrphaned(chat),
         Command::StatementsRelayed(vec![(chat, quorate_core::types::StatementHash([7; 32]))]),
-    ]
+    ];
+    // A replacement must have what its `Pause` has fixed.
+    let mut kv = MemKv::default();
+    for (i, command) in script.iter_mut().enumerate() {
+        if let Command::Deletion(DeletionStep::Intent(intent)) = &mut *command {
+            let row = quorate_home::deletion::read::rekey(&kv, &chat, 0).expect("memory");
+            intent.split.terms = row.next_terms.expect("the epoch is paused");
+            intent.removals = row.listed;
+        }
+        let at = Position { term: 1, index: i as u64 + 1 };
+        HomeMachine.apply(&mut kv, at, &proposal(i, command)).expect("memory");
+    }
+    script
 }
 
 fn proposal(i: usize, command: &Command) -> Vec<u8> {

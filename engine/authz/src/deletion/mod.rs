@@ -43,6 +43,9 @@ pub const RECORD_LIFE_MS: u64 = 24 * 60 * 60 * 1000;
 /// A custodian does not count the time in which it delays the erasure itself.
 pub const ERASURE_LIFE_MS: u64 = 60 * RECORD_LIFE_MS;
 
+/// How much too early a statement can be dated, because clients adjust to their home's clock.
+const BACKDATED_MS_MAX: u64 = 5 * 60 * 1000;
+
 /// What a statement deletes. Both people in a dialogue are admins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
@@ -208,8 +211,7 @@ impl Deletion {
         let named = named.ok_or(MandateRefusal::EpochNotNamed)?;
         let round = if self.pending { terms.pending_round } else { terms.round };
         require(round <= named, MandateRefusal::KeyTooNew)?;
-        // A home can make a device date its statement this much too early.
-        let signed_ms = self.at_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
+        let signed_ms = self.at_ms.saturating_add(BACKDATED_MS_MAX);
         // The home plans the epochs, so even `old` must not open those that do not exist yet.
         require(!terms.is_ahead_of(signed_ms), MandateRefusal::DateNotNamed)?;
         terms.reach(signed_ms, self.old).ok_or(MandateRefusal::DateNotNamed)

@@ -251,7 +251,7 @@ fn each_scope_needs_its_role_and_destroys_only_its_epochs() {
 fn a_plan_with_any_epochs_and_rounds_opens_only_recent_keys_and_the_named_dates() {
     use MandateRefusal::{DateNotNamed, EpochBeforeMembership};
     // The latest moment at which the device can really have signed.
-    let signed_ms = T + STATEMENT_AHEAD_MS_MAX;
+    let signed_ms = T + BACKDATED_MS_MAX;
     let (month, all) = (Some(Dates { from: 5, to: 7 }), Some(Dates::ALL));
     let member = MemberStanding::Member { role: Role::Member, from_epoch: 0, since_ms: 6_000 };
     for (old, date_ms, expected) in [

@@ -177,9 +177,10 @@ impl World {
             old: None,
         };
         select(&mut d);
-        let plan = self.read(|kv| plan::plan(kv, &(&d).into())).unwrap_or_default();
-        d.pending = self.read(|kv| pending::must_wait(kv, &(&d).into(), &plan, d.at_ms));
-        d.epochs = Vec::from_iter(plan.epochs);
+        let selection = plan::Selection { hide_only: false, ..(&d).into() };
+        let plan = self.read(|kv| plan::plan(kv, &selection)).unwrap_or_default();
+        d.pending = self.read(|kv| pending::must_wait(kv, &selection, &plan, d.at_ms));
+        d.epochs = plan.rounds;
         self.submitted(by, padded(SIGN_DELETION, &d, by, |e| Mandate::read(e).is_ok()))
     }
 

@@ -2,7 +2,9 @@
 
 use super::world::{CA, DAY_MS, World, home};
 use quorate_core::crypto::message::record_keys::ListItem;
-use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, RequestId, SessionId};
+use quorate_core::types::{
+    ChatId, EpochNo, KeyEpoch, KeyId, KeyTerms, PROFILE_EPOCH, RequestId, SessionId,
+};
 use quorate_custody::{self as custody, Effect};
 use quorate_home::backup::parts;
 use quorate_home::command::{
@@ -36,6 +38,7 @@ impl World {
             origin: [1; 16],
             expires_ms: None,
             exemption: None,
+            terms: KeyTerms::first((epoch != PROFILE_EPOCH).then_some(self.now_ms)),
         }
     }
 
@@ -52,8 +55,10 @@ impl World {
         previous: Option<KeyId>,
         intent: impl FnOnce(EpochIntent) -> Command,
     ) -> KeyRef {
-        let share = self.share(chat, epoch);
-        let custody::StoreItem { epoch, key_id, policy, commitment, .. } = share;
+        let mut share = self.share(chat, epoch);
+        share.terms =
+            self.read(|kv| deleted::rekey(kv, &chat, epoch)).next_terms.unwrap_or(share.terms);
+        let custody::StoreItem { epoch, key_id, policy, commitment, terms, .. } = share;
         let leaves = (0..).zip(self.policy.custodians()).map(|(n, custodian)| {
             let sealed = Some(SealedLeaf { session: SessionId([n; 16]), bytes: vec![1; 72] });
             SplitLeaf { custodian, commitment, sealed }
@@ -67,6 +72,7 @@ impl World {
             policy,
             check: [1; 32],
             leaves,
+            terms,
             expires_ms: None,
             exemption: None,
         };
@@ -80,6 +86,9 @@ impl World {
     /// Returns the key of an epoch with room for `records`.
     pub fn writable_key(&mut self, chat: ChatId, records: u32) -> KeyRef {
         let row = self.chat(chat);
+        if row.next == 0 {
+            return self.split((chat, PROFILE_EPOCH), None, Command::EpochIntent);
+        }
         match row
             .open
             .as_ref()
