@@ -40,7 +40,15 @@ fn commands_about(name: &str, key: KeyRef) -> Vec<Command> {
     let (home, ca, node, lease_key, keys) = (home(name), CA, 4, [1; 32], vec![key]);
     let statement =
         Envelope { payload: "{}".into(), signatures: super::chains::founded(1).signatures };
-    let moved = MovedKey { chat, epoch, key_id, expires_ms: None, origin: [0; 16], generation: 0 };
+    let moved = MovedKey {
+        terms: TERMS,
+        chat,
+        epoch,
+        key_id,
+        expires_ms: None,
+        origin: [0; 16],
+        generation: 0,
+    };
     let batch = Batch {
         deployment: DEPLOYMENT,
         home: home.clone(),
