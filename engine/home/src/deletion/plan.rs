@@ -390,7 +390,8 @@ fn stained_before(
         }
         // In a silent chat, an epoch closes long after it has stopped taking writes.
         let closed_ms = read::epoch(kv, chat, earlier)?.and_then(|row| {
-            Some(row.closed_ms?.min(row.terms.date_ms?.saturating_add(EPOCH_AGE_MS_MAX)))
+            let first_ms = row.terms.date_ms.or(row.opened_ms)?;
+            Some(row.closed_ms?.min(first_ms.saturating_add(EPOCH_AGE_MS_MAX)))
         });
         if closed_ms.is_some_and(|at| began_ms.saturating_sub(at) > IDEMPOTENCY_MS_MAX) {
             break;

@@ -41,9 +41,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: DeletionStep) -> KvResult<Reply> 
     match step {
         DeletionStep::Record(c) => record(cx, &c),
         DeletionStep::Edit(edit, former) => edit_and_delete(cx, *edit, &former),
-        DeletionStep::Pause(key) => {
-            rounds::begin_next(cx, &key).and_then(|()| rekey::pause(cx, key))
-        }
+        DeletionStep::Pause(key) => rekey::pause(cx, key),
         DeletionStep::Intent(c) => rekey::intent(cx, c),
         DeletionStep::Switch { chat, epoch } => rekey::switch(cx, &chat, epoch),
         DeletionStep::Replicated { index } => erasure::replicated(cx, index),

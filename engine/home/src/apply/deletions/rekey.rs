@@ -1,7 +1,7 @@
 //! Replaces an epoch's data key, or retires it without a successor.
 
-use super::admin_list;
 use super::erasure::{retire, retire_orphans};
+use super::{admin_list, rounds};
 use crate::apply::context::Context;
 use crate::apply::epochs;
 use crate::command::{RekeyIntent, Reply, RetiredKeyId};
@@ -119,7 +119,8 @@ pub fn pause(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
         let (epoch, row) = (open.epoch, cx.rekey(&key.chat, open.epoch)?);
         cx.put_rekey(&key.chat, epoch, &RekeyRow { paused: Some(open), ..row })?;
     }
-    Ok(Reply::Done)
+    // Closing the epoch may have stained it, and the new key covers that, too.
+    rounds::begin_next(cx, &key).map(|()| Reply::Done)
 }
 
 pub fn intent(cx: &mut Context<'_>, c: RekeyIntent) -> KvResult<Reply> {

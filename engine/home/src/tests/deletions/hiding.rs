@@ -12,7 +12,7 @@ use quorate_authz::deletion::Deletion;
 use quorate_authz::deletion::DeletionScope::{Anyone, Me, Own, Rekey};
 use quorate_authz::membership::ChatChange;
 use quorate_authz::standing::Role;
-use quorate_core::types::{Dates, RECENT_MS};
+use quorate_core::types::Dates;
 use quorate_protocol::api::{DeletionLevel, DeletionTarget, KeyStage};
 
 fn hiding(s: &Scene, by: u8, messages: &[u64]) -> Deletion {
@@ -46,7 +46,7 @@ fn a_leaver_hides_only_its_own_messages_and_the_next_deletion_destroys_them() {
 fn old_content_is_hidden_without_its_date_and_destroyed_only_with_it() {
     let mut s = Scene::dialogue();
     let [first, second] = ["hidden", "tidied"].map(|text| s.write(1, text));
-    s.now += RECENT_MS;
+    s.age_first_epoch();
     s.next_epoch();
     let new = s.write(1, "new");
     s.submit(&hiding(&s, 1, &[first]), true).unwrap();

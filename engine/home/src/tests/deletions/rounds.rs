@@ -11,7 +11,7 @@ use crate::{COLLECTION_MS_MAX, REKEY_INTERVAL_MS, read};
 use proptest::prelude::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Clear, Former, Rekey};
 use quorate_authz::deletion::{Deletion, Mandate};
-use quorate_core::types::{Dates, EpochNo, RECENT_MS};
+use quorate_core::types::{Dates, EpochNo};
 use quorate_protocol::api::DeletionLevel::Purged;
 use quorate_protocol::erasure::{EraseOutcome, KeptReason};
 
@@ -135,7 +135,7 @@ fn a_repeated_statement_opens_the_backups_key_and_no_new_one() {
 fn only_a_key_that_must_be_replaced_needs_its_date() {
     let mut s = written();
     let old = Some(Dates { from: 0, to: 2 });
-    s.now += RECENT_MS;
+    s.age_first_epoch();
     // Epoch 0 gets a stain when it closes, weeks after its last write.
     s.crash();
     s.next_epoch();

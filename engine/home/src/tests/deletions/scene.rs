@@ -121,6 +121,14 @@ impl Scene {
         assert!(matches!(reply, Reply::Chained { .. }), "{reply:?}");
     }
 
+    /// Gives epoch 0 the present date, and waits until that is old. Other keys have no date.
+    pub fn age_first_epoch(&mut self) {
+        let mut row = read::epoch(&self.shard.kv, &self.chat, 0).unwrap().unwrap();
+        row.terms.date_ms = Some(self.now);
+        rows::table::EPOCH.put(&mut self.shard.kv, (self.chat, 0), &row).unwrap();
+        self.now += RECENT_MS;
+    }
+
     pub fn crash(&mut self) {
         (self.term, self.prepared) = (self.term + 1, None);
     }

@@ -231,7 +231,9 @@ impl ProofCheck<'_> {
         let unattested =
             named.filter(|epoch| held.iter().all(|a| a.epoch != KeyEpoch::Content(*epoch)));
         missing.extend(unattested.map(|epoch| format!("attestations of epoch {epoch}")));
-        if !held.iter().any(|a| self.follows_statement(a)) {
+        if signed.only_hides() {
+            missing.insert("the proof of the later deletion that destroyed its keys".to_owned());
+        } else if !held.iter().any(|a| self.follows_statement(a)) {
             missing.insert("an attestation from after the statement".to_owned());
         }
         let Deletion { recorded_ms, kept_by_others, admins_until_ms, .. } = *self.report;

@@ -104,7 +104,7 @@ fn proof_of(
         range: None,
         pending: false,
         objects: Vec::new(),
-        epochs: if what == DeletionScope::Chat {
+        epochs: if matches!(what, DeletionScope::Chat | DeletionScope::Own) {
             Vec::new()
         } else {
             vec![(4, u64::from(!what.ends_epochs()))]
@@ -203,6 +203,7 @@ fn a_home_cannot_raise_the_level_with_other_attestations() {
     assert_eq!(level(&proof(3, |a| a.policy = None)), hidden, "an invented key");
     assert_eq!(level(&proof(3, |a| a.time_ms -= 86_400_000)), hidden, "an earlier deletion");
     assert_eq!(level(&proof(3, |a| a.key_id = KeyId([0; 16]))), hidden);
+    assert_eq!(level(&proof_of(DeletionScope::Own, 3, |_| {})), hidden, "it names no epoch");
     let unreported = proof(3, |a| a.earlier = vec![quorate_core::types::PolicyId([1; 32])]);
     assert_eq!(level(&unreported), hidden, "shares from before a move");
     assert_eq!(level(&proof(3, |a| a.chat = ChatId([0; 32]))), hidden);
