@@ -183,7 +183,11 @@ async fn retry(tracker: &Tracker<'_>, id: Option<StatementHash>, yes: bool) -> C
     let level = client.retry_deletion(&original).await?.level;
     // That statement only destroys keys. One that has no successor yet must be opened first.
     if level == DeletionLevel::Hidden && !original.deletion().what.ends_epochs() {
-        client.rekey(chat).await?;
+        match client.rekey(chat).await.map_err(Failure::from) {
+            // After the signer has left, the status says that an admin can do this.
+            Err(e) if e.code != ErrorCode::NotMember => return Err(e),
+            _ => {}
+        }
     }
     tracker.follow(id).await
 }
