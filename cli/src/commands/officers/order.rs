@@ -16,7 +16,7 @@ use quorate_authz::orders::{OrderStatus, order_id};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{AccountId, ChatId, DeploymentId, OrderId};
+use quorate_core::types::{AccountId, ChatId, DeploymentId, OrderId, PROFILE_EPOCH};
 use quorate_protocol::api::officers::{
     ChatScope, GetOrder, ListOrders, OfficersView, OrderDetail, OrderView,
 };
@@ -288,6 +288,10 @@ fn chat_scope(chat: &ChatScope) -> String {
     let mut out =
         format!("\n  chat {} ({home}), {whose}: {} key epochs", chat.chat, chat.epochs.len());
     for e in chat.epochs.iter().take(EPOCHS_SHOWN_MAX) {
+        if e.epoch == PROFILE_EPOCH {
+            out += "\n    the chat's profile, which has no date";
+            continue;
+        }
         let (from, to) = (time(e.from_ms), time(e.to_ms));
         let open = if e.closed {
             ""

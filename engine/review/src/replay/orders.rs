@@ -9,7 +9,7 @@ use crate::words::counted;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{COOL_OFF_MS_MIN, Order, OrderScope, Roster};
 use quorate_authz::orders::{self, APPROVALS_MIN, OrderStatus, StoredEpoch, in_scope};
-use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, OfficerId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, OfficerId, PROFILE_EPOCH, WallMs};
 use quorate_log::{Entry, LoggedName, OfficersStatement};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -176,7 +176,9 @@ pub(super) fn dates(stored: &[StoredKey], key: &KeyId, scope: &OrderScope) -> Da
     };
     let first_store_ms = |from: EpochNo| {
         let of_home = stored.iter().filter(|s| s.home == home && !s.abandoned);
-        let later = of_home.filter(|s| s.epoch.content() >= Some(from));
+        // The profile's epoch follows no other.
+        let epochs = Some(from)..=Some(from.max(PROFILE_EPOCH - 1));
+        let later = of_home.filter(|s| epochs.contains(&s.epoch.content()));
         later.map(|s| (s.epoch, s.at_ms)).min().map(|(_, at_ms)| at_ms)
     };
     let scoped = epoch.content().and_then(|number| {
