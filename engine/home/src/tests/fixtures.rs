@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub const DEPLOYMENT: DeploymentId = DeploymentId([7; 16]);
 pub const MARGINS: Margins = Margins { write_margin: 1, require_margin: false };
-pub const SESSION_EXPIRES_MS: WallMs = 1_000_000_000;
+pub const SESSION_EXPIRES_MS: WallMs = 4_000_000_000;
 
 pub fn id(name: &str) -> CustodianId {
     CustodianId::new(name).unwrap()

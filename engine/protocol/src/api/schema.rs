@@ -52,7 +52,7 @@ schemas! {
     /// The role of a member. A closed account has no rights.
     MemberRole = one_of("creator admin member closed");
     /// What a deletion removes (`docs/grants.md`).
-    DeletionKind = one_of("own anyone me former clear chat");
+    DeletionKind = one_of("own anyone me former rekey clear chat");
     /// Whether a request had an effect.
     RequestOutcome = one_of("done not_done unknown");
     /// What a cluster stores.
