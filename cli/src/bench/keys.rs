@@ -10,7 +10,7 @@ use crate::local::attacks::home_node::HomeNode;
 use crate::progress::Progress;
 use futures::future::try_join_all;
 use quorate_client::{Client, Failure, now_ms};
-use quorate_core::types::{ChatId, CustodianId, KeyEpoch};
+use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyTerms};
 use quorate_deployment::config::Config;
 use quorate_deployment::layout::Layout;
 use quorate_home::command::EpochAck;
@@ -18,7 +18,7 @@ use quorate_home::opening::{CommittedSession, Effect, EpochTarget, UncommittedSe
 use quorate_home::{Command, read};
 use quorate_home_node::shard::{Clock, Shard};
 use quorate_node::server::Node;
-use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, StoreRequest, to_custodian};
+use quorate_protocol::peer::{SHARES_PER_REQUEST_MAX, StoreRequest, to_custodian};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub async fn fill(dir: &Path, client: Client, load: Load, keys: usize) -> Result
     let home = HomeNode::of(&layout).map_err(failed)?;
     let (chats, sessions) = (made.chats(), sessions(&home, &shard).await?);
     let progress = Progress::of("fill", "keys", keys as u64, false);
-    let rounds = chats.chunks(KEYS_PER_REQUEST_MAX).map(async |chats| {
+    let rounds = chats.chunks(SHARES_PER_REQUEST_MAX).map(async |chats| {
         for _ in 1..keys.div_ceil(load.chats) {
             open_epochs(&home, &shard, &sessions, chats).await?;
             progress.advance(chats.len() as u64, 0);
@@ -86,6 +86,7 @@ async fn open_epochs(
             epoch: KeyEpoch::Content(epoch),
             previous,
             now_ms,
+            terms: KeyTerms::first(Some(now_ms)),
             expires_ms: None,
         };
         let intent = prepare(&target, &policy, &by_name, &mut rand::rng()).map_err(failed)?;

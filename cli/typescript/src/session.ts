@@ -84,7 +84,7 @@ export function openSession(
       await homes.noteUsed(homes.note(id, cx));
       while (accounts.length > 0) {
         await changeChat(cx, id, {
-          add_many: { accounts: accounts.splice(0, ADD_MANY_MAX), from_epoch: 0 },
+          add_many: { accounts: accounts.splice(0, ADD_MANY_MAX), from_epoch: 0, history: false },
         });
       }
       return chat(id);
@@ -108,7 +108,12 @@ export function openSession(
     },
 
     drafts: () => settings.drafts(),
-    contacts: () => settings.contacts(),
+    async contacts({ verified } = {}) {
+      const devices = verified ? (await account.read(undefined)).devices : undefined;
+      return settings.contacts(
+        devices?.flatMap(({ id, state }) => (state === "revoked" ? [] : id)),
+      );
+    },
     saveContact: (contact) => settings.saveContact(contact.account, contact),
     deleteContact: (id) => settings.saveContact(id, undefined),
     find: async (username, { acceptChange } = {}) =>

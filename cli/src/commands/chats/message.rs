@@ -8,9 +8,11 @@ use super::forward::{self, ForwardArgs, ReportArgs};
 use super::history::{self, HistoryArgs};
 use super::watch::watch;
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::commands::names::{ChatArg, forget_title, remember_profile};
 use crate::commands::transfer::object;
 use crate::output::{remark, time};
+use quorate_authz::chain::ChainId;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::{self, Source};
 use quorate_client::{Replacement, idempotency_key};
@@ -69,6 +71,8 @@ pub enum MessageCommand {
         revision: Option<u32>,
         #[command(flatten)]
         former: DeleteArgs,
+        #[command(flatten)]
+        dates: DatesArgs,
     },
     /// Send a copy of a message and its files to another chat
     Forward(ForwardArgs),
@@ -92,6 +96,8 @@ pub enum MessageCommand {
         chat: ChatArg,
         /// The message; 0 is the chat's profile
         id: u64,
+        #[command(flatten)]
+        dates: DatesArgs,
     },
 }
 
@@ -101,16 +107,22 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
             let chat = context.chat_to_send(&chat).await?;
             send(chat, body, reply_to, file, context).await
         }
-        MessageCommand::Edit { chat, id, body, revision, former } => {
-            edit(context.chat_to_delete(&chat).await?, id, body, revision, former, context).await
+        MessageCommand::Edit { chat, id, body, revision, former, dates } => {
+            let chat = match id {
+                // Otherwise this device would sign a title for the chat behind a forged one.
+                0 => context.verified_chat(&chat).await?,
+                _ => context.chat_to_delete(&chat).await?,
+            };
+            edit(chat, id, body, revision, former, dates, context).await
         }
         MessageCommand::History(args) => history::run(args, context).await,
         MessageCommand::Watch { chat } => watch(context.chat(&chat).await?, context).await,
         MessageCommand::Forward(args) => forward::run(args, context).await,
         MessageCommand::Report(args) => forward::report(args, context).await,
         MessageCommand::Delete(args) => messages::run(args, context).await,
-        MessageCommand::Get { chat, id } => {
-            let (chat, client) = context.chat_at_home(&chat).await?;
+        MessageCommand::Get { chat, id, dates } => {
+            let chat = context.chat(&chat).await?;
+            let client = dates.client(chat, context).await?;
             let message = match client.message(&chat.to_string(), id).await {
                 Ok(message) => message,
                 Err(e) => return Err(explain_missing(e.into(), &client, chat, id).await),
@@ -170,9 +182,10 @@ async fn edit(
     body: Body,
     revision: Option<u32>,
     former: DeleteArgs,
+    dates: DatesArgs,
     context: &Context,
 ) -> CommandResult {
-    let client = context.client_of(chat).await?;
+    let client = dates.client(chat, context).await?;
     let (mut message, at) = match (&body.content, revision) {
         (Some(given), Some(revision)) => (content(given)?, revision),
         (given, revision) => {
@@ -186,6 +199,9 @@ async fn edit(
     match &body.text {
         Some(title) if id == 0 => message.extend(profile(title)),
         _ => body.add_text_to(&mut message),
+    }
+    if let (0, Some(signer)) = (id, client.signer()) {
+        signer.sign_name(&mut message, ChainId::Chat(chat));
     }
     let key = body.key.unwrap_or_else(idempotency_key);
     let tracker = Tracker::new(&client, chat, former.until, context)?;

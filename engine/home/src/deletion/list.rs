@@ -13,7 +13,8 @@ use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{
-    BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, MessageId,
+    BlobId, ChatId, DataKey, DeploymentId, EpochNo, KeyEpoch, KeyId, KeyTerms, MessageId,
+    PROFILE_EPOCH,
 };
 use quorate_protocol::peer::KeyRef;
 use rand_core::CryptoRng;
@@ -122,18 +123,24 @@ pub struct Survivors {
     replaces: KeyRef,
     deployment: DeploymentId,
     removals: u64,
+    /// The terms that the new key must have.
+    pub terms: KeyTerms,
     keys: Vec<(ListItem, RecordKey)>,
 }
 
 impl Survivors {
-    /// Collects them from one view. Returns `None` if the epoch is open or has another key.
+    /// Collects them from one view. Returns `None` unless a `Pause` of this key came first.
     ///
     /// Reading records is the largest cost of a deletion, so unchanged blocks come from the old list.
     pub fn collect(kv: &dyn KvRead, opener: &mut Opener) -> KvResult<Option<Self>> {
         let (replaces, deployment, chat) = (opener.key, opener.deployment, opener.key.chat);
         let closed = read::epoch_of(kv, &replaces)?.filter(|(_, row)| row.closed_ms.is_some());
         let Some((epoch, row)) = closed else { return Ok(None) };
-        let RekeyRow { removals, changed_blocks, .. } = super::read::rekey(kv, &chat, epoch)?;
+        let RekeyRow { listed: removals, next_terms: Some(terms), changed_blocks, .. } =
+            super::read::rekey(kv, &chat, epoch)?
+        else {
+            return Ok(None);
+        };
         let (appended, others) = candidates(kv, &chat, epoch, row.first)?;
         let parts = opener.load(kv, ListItem::Record(0, 0), LIST_PARTS_MAX)?;
         if opener.part.len().div_ceil(PART_KEYS_MAX) != parts as usize {
@@ -182,7 +189,7 @@ impl Survivors {
         keys.append(&mut fresh);
         keys.sort_by_key(|(item, _)| *item);
         keys.dedup_by_key(|(item, _)| *item);
-        Ok(Some(Self { replaces, deployment, removals, keys }))
+        Ok(Some(Self { replaces, deployment, removals, terms, keys }))
     }
 
     /// Seals the list under the key of `split`.
@@ -192,7 +199,7 @@ impl Survivors {
         key: DataKey,
         rng: &mut R,
     ) -> RekeyIntent {
-        let Self { replaces, deployment, removals, keys } = self;
+        let Self { replaces, deployment, removals, keys, .. } = self;
         let EpochIntent { chat, epoch, key_id, .. } = split;
         let (list_key, parts) = (ListKey::derive(&key), keys.len().div_ceil(PART_KEYS_MAX) as u32);
         let list = (0..).zip(keys.chunks(PART_KEYS_MAX)).map(|(part, keys)| {
@@ -213,16 +220,18 @@ pub(crate) fn candidates(
     epoch: EpochNo,
     first: MessageId,
 ) -> KvResult<(Range<MessageId>, Vec<ListItem>)> {
-    let mut others = vec![ListItem::Record(0, 0)];
+    if epoch == PROFILE_EPOCH {
+        return Ok((Range::default(), vec![ListItem::Record(0, 0)]));
+    }
     if read::is_cleared(kv, chat, epoch)? {
-        return Ok((Range::default(), others));
+        return Ok((Range::default(), Vec::new()));
     }
     let end = match read::epoch(kv, chat, epoch.saturating_add(1))? {
-        Some(next) if next.opened_ms.is_some() => next.first,
+        Some(next) if next.opened_ms.is_some() && epoch + 1 < PROFILE_EPOCH => next.first,
         _ => read::chat(kv, chat)?.map_or(first, |chat| chat.next),
     };
     let items = table::EPOCH_ITEM.under((chat, epoch)).keys(kv, EPOCH_RECORDS_MAX as usize)?;
-    others.extend(items.into_iter().map(|(.., item)| item));
+    let others = Vec::from_iter(items.into_iter().map(|(.., item)| item));
     // The next epoch's row is gone a year after it expired.
     Ok((first.max(1)..end.min(first + u64::from(EPOCH_RECORDS_MAX)), others))
 }

@@ -324,7 +324,7 @@ async fn shares_are_swept_at_their_time() {
     let c = bench.node(1);
     let home = Home::meet(&c).await;
     // The bench's own chat has no timer, so its keys cannot expire.
-    stored(&c, home.store_in(ChatId([77; 32]), &[1], Some(T0 + 1_000))).await;
+    stored(&c, home.store_in(ChatId([77; 32]), &[1], None, Some(T0 + 1_000))).await;
     stored(&c, home.store(&[2], None)).await;
     let held = |c: &Custodian| c.status().unwrap().overview.live;
     assert_eq!(held(&c), [(1, 2)]);
@@ -345,15 +345,7 @@ async fn large_commands_do_not_fail_the_others_in_their_proposal() {
         let signature = Signature { key: String::new(), signature: "0".repeat(signature_bytes) };
         let statement =
             Envelope { payload: " ".repeat(PAYLOAD_BYTES_MAX), signatures: vec![signature] };
-        let statements = vec![
-            HandedStatement {
-                statement,
-                keys: Vec::new(),
-                removed_ms: None,
-                spared: Vec::new()
-            };
-            count
-        ];
+        let statements = vec![HandedStatement { statement, keys: Vec::new() }; count];
         let home = HomeId::new("ae").unwrap();
         c.proposer.submit(Command::KeepDeletions(KeepDeletions { home, statements }))
     };

@@ -99,7 +99,6 @@ pub async fn begin(
         }
         let (key, lease) =
             create_epoch::writable_key(data_keys, shard, &chat, Writing::New(1), &author).await?;
-        who.may(&chat, shard.epoch_of(&key)?.0)?;
         let blob = BlobId(rand::random());
         let of = ObjectRef { chat, blob };
         let blob_key = BlobKey::generate(&mut system_rng());
@@ -292,7 +291,7 @@ pub async fn complete(
             if object.header.device != who.device() {
                 return Err(no_object(of));
             }
-            return Ok((at, download::describe(data_keys, who, of, object).await?));
+            return Ok((at, download::describe(data_keys, who, of, object, Reason::Write).await?));
         }
         require_right_to_continue(shard, who, of).await?;
         let row = own_upload(shard, who, of)?;
