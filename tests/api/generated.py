@@ -35,4 +35,4 @@ assert content.sync(chat, upload.id, client=client).payload.read() == b"\0\xff"
 assert len(epochs.sync(chat, client=client).epochs[0].holders) >= 2
 assert len(deployment.sync(client=client).clusters) == 4
 assert page.sync("0" * 64, client=client).code == "grant_chat"
-print(chat, upload.id, device.grant("write", chat, 0, 1000))
+print(chat, upload.id, device.grant("write", chat))

@@ -24,6 +24,8 @@ pub enum Fault {
     BareGrantAccepted,
     /// A custodian accepts a charter revision that does not descend from the one in effect.
     CharterAncestryUnchecked,
+    /// A custodian takes every key for a recent one when it checks a grant.
+    DateUnchecked,
     /// A custodian deals wrong shares when keys move.
     DealerLies,
     /// A custodian destroys its share when it deals, before any new share is stored.
@@ -38,6 +40,8 @@ pub enum Fault {
     FlushNotAwaited,
     /// A custodian ignores freezes when it releases shares.
     FreezeUnchecked,
+    /// A client signs the date with which the home has refused a message.
+    GrantWidened,
     /// A custodian serves every approved home for every chat, key id and account.
     HomeUnchecked,
     /// A restarted node forgets the results stored under idempotency keys.
@@ -62,6 +66,8 @@ pub enum Fault {
     ReceiverLies,
     /// An edit ignores the revision that it was based on.
     RevisionIgnored,
+    /// A successor has the round of the key that it replaces.
+    RoundKept,
     /// A key that was released for a search also serves reads and writes.
     SearchLeaseReads,
     /// A search does not check whether its hits are deleted, hidden or edited.

@@ -248,7 +248,8 @@ mod tests {
         let searches = ["search-lease-reads", "search-returns-deleted", "search-skips-epoch"];
         let rules = ["back-door", "subscriber-reads-private", "charter-ancestry-unchecked"];
         let growth = ["archive-unconfirmed", "home-unchecked"];
-        let elsewhere = [&elsewhere[..], &growth, &rules, &searches].concat();
+        let history = ["date-unchecked", "grant-widened", "round-kept"];
+        let elsewhere = [&elsewhere[..], &growth, &history, &rules, &searches].concat();
         let named = PLANTED.iter().map(|p| p.name).chain(elsewhere.iter().copied());
         let named: std::collections::BTreeSet<&str> = named.collect();
         assert_eq!(named, all_names().into_iter().collect());

@@ -5,6 +5,8 @@ use crate::deployment::{DAY_MS, MINUTE_MS, THRESHOLD};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Citation, Misdeed};
 use crate::world::World;
+use quorate_authz::deletion::Mandate;
+use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{KeyId, StatementHash};
 use quorate_home::deletion::pending::pending_deletion;
@@ -57,7 +59,11 @@ impl World {
         let from = DeletionCursor { at_ms: deleted_ms - COMMAND_MS_MAX, hash: Default::default() };
         let statements = |kv: &dyn KvRead| {
             let kept = quorate_custody::kept_deletions(kv, &home, &id, from).unwrap();
-            let kept = kept.iter().filter_map(DeletionCursor::of).map(|(_, at)| at);
+            // No log names a key for a statement that only hides.
+            let destroys =
+                |s: &&Envelope| !Mandate::read(s).is_ok_and(|m| m.deletion().only_hides());
+            let kept =
+                kept.iter().filter(destroys).filter_map(DeletionCursor::of).map(|(_, at)| at);
             Vec::from_iter(kept.filter(|at| at.at_ms <= deleted_ms).map(|at| at.hash))
         };
         let kept =

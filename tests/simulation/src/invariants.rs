@@ -174,12 +174,21 @@ impl World {
                     continue;
                 }
             }
+            // Any other mandate must finish by itself.
+            let of_chat = &self.model.chats[chat];
+            let may_be_void = of_chat.may_have_lost_rights.contains(&user) || ends_ms < now_ms();
+            if may_be_void && waits_for.contains("an admin can retry") {
+                let creator = of_chat.creator;
+                self.as_user(creator, format!("deletion retry {chat_id} --yes {ALL_DATES}"));
+            }
+            let only_hides =
+                deletion["target"]["hide_only"] == true || waits_for.contains("the next deletion");
             if deletion["level"] == "cancelled" {
                 continue;
             }
             if deletion["level"] != "hidden" && deletion["level"] != "pending" {
                 self.check_keys_are_destroyed(user, chat, id);
-            } else if deletion["kept_by_others"] != true && !waits_for.contains("joined earlier") {
+            } else if deletion["kept_by_others"] != true && !only_hides {
                 let waiting = &mut self.model.chats[chat].waiting_deletions;
                 let waits = waiting.entry(deletion["id"].to_string()).or_default();
                 *waits += 1;

@@ -181,6 +181,8 @@ pub struct Chat {
     pub held_until_ms: u64,
     /// Users who may have a deletion that is not yet unreadable.
     pub deleters: BTreeSet<UserNo>,
+    /// Users whose mandates may have ended with a membership, a role or a device.
+    pub may_have_lost_rights: BTreeSet<UserNo>,
     /// When the deletion of the whole chat was acknowledged.
     pub deleted_ms: Option<u64>,
     /// Its latest pending deletion.

@@ -430,6 +430,15 @@ fn freezes_and_cancellations_keep_the_keys_that_a_hostile_home_asks_to_erase() {
 
 #[test]
 #[ignore = "slow"]
+fn messages_that_a_former_member_hid_stay_hidden_after_a_restore() {
+    assert_all_take_effect(
+        "send 1, send 2, send 3, send 4, send 5, send 6, upload 7, back-up 1, \
+         hide-after-leaving 1, restore 1",
+    );
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_cancelled_deletion_ends_after_its_retry() {
     let steps = "send 1, send 2, delete 3, delete 4, cancel-erasures 1";
     simulate("--replay steps", &plan(1, steps), None).assert_passed();

@@ -99,19 +99,24 @@ fn the_vectors_of_deletions_are_current() {
         range: None,
         pending: false,
         objects: Vec::new(),
-        epochs: vec![2, 3, 9],
+        epochs: vec![(2, 1), (3, 0), (9, NOW_MS - 1)],
+        old: None,
         at_ms: NOW_MS,
         nonce: Nonce([0x22; 16]),
         retry: false,
     };
-    let of = |what, messages| Deletion { what, messages, epochs: vec![9], ..own.clone() };
+    let of = |what, messages| Deletion { what, messages, epochs: vec![(9, 1)], ..own.clone() };
     let deletions = [
         own.clone(),
         Deletion { objects: vec![BlobId([0xb1; 16])], ..of(DeletionScope::Anyone, vec![4]) },
         Deletion { range: Some((1, 700)), ..of(DeletionScope::Me, vec![]) },
         of(DeletionScope::Former, vec![4]),
-        Deletion { pending: true, ..of(DeletionScope::Clear, vec![]) },
+        Deletion { pending: true, epochs: vec![(9, 0)], ..of(DeletionScope::Clear, vec![]) },
         Deletion { epochs: Vec::new(), ..of(DeletionScope::Chat, vec![]) },
+        Deletion {
+            old: Some(Dates { from: 1_551_398_400, to: 1_554_076_800 }),
+            ..of(DeletionScope::Rekey, vec![])
+        },
     ];
     let row = |name: &str, label: &str, signed: &Envelope| {
         let (hash, signature) = (hex::encode(signed.hash()), &signed.signatures[0].signature);

@@ -16,6 +16,7 @@ mod members;
 mod memory;
 mod moderation;
 mod operations;
+mod planted;
 mod search;
 mod settings;
 mod traffic;

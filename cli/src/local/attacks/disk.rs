@@ -27,7 +27,7 @@ pub struct KeySplit {
     pub key: KeyRef,
     pub epoch: EpochNo,
     pub policy: Policy,
-    row: EpochRow,
+    pub row: EpochRow,
 }
 
 #[derive(Default)]

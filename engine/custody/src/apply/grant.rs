@@ -149,7 +149,8 @@ impl Permission for ValidGrant {
 
     fn charge(&mut self, _: &dyn KvRead, _: KeyId, row: &ShareRow) -> Result<(), Denial> {
         let member = self.members.get(&row.chat).ok_or(GrantRefusal::ChatNotGranted)?;
-        let age = grant::decide_key(&self.grant, *member, &row.facts(), self.now_ms)?;
+        let now_ms = super::planted::time_for(&row.terms, self.now_ms);
+        let age = grant::decide_key(&self.grant, *member, &row.facts(), now_ms)?;
         // One search can need more recent keys than the budget has, and must not stop all reading.
         Ok(self.budget.take(if self.is_search { KeyAge::Old } else { age })?)
     }

@@ -5,7 +5,7 @@ use crate::command::reply::Effect;
 use crate::state::rows::TombstoneCause;
 use crate::state::view::{self, Held};
 use quorate_core::planted::{BACK_DOOR, Fault, planted};
-use quorate_core::types::{KeyId, KvError, RequestId};
+use quorate_core::types::{KeyId, KeyTerms, KvError, RequestId, WallMs};
 use quorate_log::Log;
 
 /// Returns the state that the log goes back to after the next entry, which loses that entry.
@@ -33,4 +33,9 @@ pub(super) fn destroy_too_early(
 /// Whether a request gets its shares without a valid grant.
 pub(super) fn opens_back_door(request: &RequestId) -> bool {
     planted(Fault::BackDoor) && request.0.starts_with(&BACK_DOOR)
+}
+
+/// Returns the time with which a key's date is compared.
+pub(super) fn time_for(terms: &KeyTerms, now_ms: WallMs) -> WallMs {
+    terms.date_ms.filter(|_| planted(Fault::DateUnchecked)).unwrap_or(now_ms)
 }

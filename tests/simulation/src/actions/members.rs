@@ -23,6 +23,7 @@ fn record_exit(w: &mut World, chat: ChatNo, user: UserNo, is_done: bool) {
     let chat = &mut w.model.chats[chat];
     chat.members.remove(&user);
     chat.may_have_lost_mark.insert(user);
+    chat.may_have_lost_rights.insert(user);
     chat.admins.remove(&user);
     chat.possible_members.retain(|member| *member != user || !is_done);
 }
@@ -81,10 +82,25 @@ pub fn leave_as(w: &mut World, chat: ChatNo, user: UserNo) -> Option<()> {
     w.tell_result(format!("{} leaves chat {chat}", w.name(user)), &reply)
 }
 
+/// A member leaves, and then hides all that it has written.
+pub fn hide_after_leaving(w: &mut World) -> Option<()> {
+    w.act_alone();
+    let chat = w.pick_group()?;
+    let user = w.pick_user(|model, user| {
+        let of_chat = &model.chats[chat];
+        of_chat.members.contains(&user) && of_chat.items.iter().any(|item| item.author == user)
+    })?;
+    leave_as(w, chat, user)?;
+    let reply = w.as_user(user, format!("chat hide-own {} --yes", w.chat_id(chat)));
+    w.model.chats[chat].delete(user, reply.is_done, |item| item.author == user);
+    w.tell_result(format!("{} hides their messages in chat {chat}", w.name(user)), &reply)
+}
+
 pub fn change_role(w: &mut World) -> Option<()> {
     let chat = w.pick_group()?;
     let user = w.pick_member(chat)?;
     let role = if w.model.chats[chat].admins.remove(&user) { "member" } else { "admin" };
+    w.model.chats[chat].may_have_lost_rights.extend((role == "member").then_some(user));
     let (creator, account) = (w.model.chats[chat].creator, w.model.users[user].account.clone());
     let reply = w.as_user(creator, format!("chat role {} {account} {role}", w.chat_id(chat)));
     w.model.chats[chat].admins.extend((reply.is_done && role == "admin").then_some(user));

@@ -114,6 +114,7 @@ pub static FEATURES: &[(&str, &[Action])] = &[
             action("remove-member", 4, members::remove),
             action("join", 4, members::join),
             action("leave", 3, members::leave),
+            action("hide-after-leaving", 2, members::hide_after_leaving),
             action("leave-last", 1, users::leave_last),
             action("change-role", 2, members::change_role),
             action("trespass", 5, hostile::trespass),

@@ -29,6 +29,8 @@ pub fn set_up(w: &mut World) -> Option<()> {
     }
     for (chat, home) in w.homes().into_iter().enumerate() {
         users::create_with(w, home, chat, None, false)?;
+        // The model does not know this message, so deletions leave a reason to keep its epoch.
+        w.as_user(chat, format!("message send {} welcome", w.chat_id(chat))).field("id")?;
         (0..3).filter(|user| *user != chat).try_for_each(|user| members::add_to(w, chat, user))?;
     }
     Some(())

@@ -42,6 +42,7 @@ fn work(world: &World, chat: &str) {
 fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, kept) = (world.chat("restored"), world.scratch().join("kept"));
+    world.send(&chat, &["opens an epoch".into()]);
     auditor(&world);
     enter(&world, "1");
     world.quorate_ok(&["home", "backup", "target"]);
@@ -80,6 +81,7 @@ fn each_rollback_of_a_home_is_a_finding_of_its_own() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, kept, key) =
         (world.chat("rolled back"), world.scratch().join("kept"), auditor(&world));
+    world.send(&chat, &["opens an epoch".into()]);
     let image = world.scratch().join("image");
     with_disk(&world, |data| replace_dir(data, &image));
     for _ in 0..2 {

@@ -193,7 +193,7 @@ fn officers_speed_up_an_export_and_a_bot_and_the_audit_follows_them() {
     assert_eq!([&rested["chats"], &rested["keys"]], [&json!(CHATS); 2]);
     assert_eq!([&rested["wait_s"], &rested["ask_officers"]], [&json!(0), &json!({})]);
 
-    assert_eq!(drain(world, &keys), [2_048; 3]);
+    assert_eq!(drain(world, &keys), [4_096; 3]);
     let slow = estimate();
     assert!(slow["wait_s"].as_u64().is_some_and(|s| (30..=113).contains(&s)), "{slow}");
     for custodian in CUSTODIANS {

@@ -10,6 +10,7 @@ use crate::deletion::rows::RekeyRow;
 use crate::read;
 use crate::rows::{KvResult, table};
 use quorate_authz::deletion::Mandate;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{ChatId, EpochNo, KeyTerms, Round, StatementHash};
 use quorate_protocol::peer::KeyRef;
 
@@ -27,7 +28,8 @@ pub(super) fn begin_next(cx: &mut Context<'_>, key: &KeyRef) -> KvResult<()> {
         let lowest = table::WAITING_ROUND.under((key.chat, epoch, is_pending)).keys(cx.kv, 1)?;
         *round = lowest.first().map_or(raised_round, |(.., held, _)| raised_round.min(*held));
     }
-    let [round, pending_round] = rounds;
+    let [round, pending_round] =
+        if planted(Fault::RoundKept) { [old.terms.round; 2] } else { rounds };
     let next_terms = Some(KeyTerms { round, pending_round, ..old.terms });
     cx.put_rekey(
         &key.chat,

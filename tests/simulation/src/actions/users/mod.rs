@@ -315,6 +315,7 @@ pub fn recover_account(w: &mut World) -> Option<()> {
     let reply = w.outlast_faults(finish, |reply| reply.is_done);
     w.tell_result(format!("{} finishes the recovery", w.name(user)), &reply)?;
     w.model.users[user].keystore = keystore;
+    w.model.chats.iter_mut().for_each(|chat| _ = chat.may_have_lost_rights.insert(user));
     Some(())
 }
 

@@ -7,7 +7,7 @@ use crate::violation::Invariant;
 use crate::world::World;
 use quorate_client::{Client, SearchOptions};
 use quorate_core::types::content::ContentView;
-use quorate_core::types::{ChatId, Dates};
+use quorate_core::types::{ChatId, Dates, KeyEpoch, PROFILE_EPOCH};
 use quorate_log::{Entry, KeyOutcome};
 use std::collections::BTreeSet;
 
@@ -82,9 +82,13 @@ fn log_sizes(w: &World) -> Option<Vec<(&'static str, u64)>> {
 
 /// Looks at the log entries that follow `sizes`. Returns `None` if a custodian has no leader.
 fn has_released_for_reading(w: &World, sizes: &[(&str, u64)]) -> Option<bool> {
+    // A search never fetches these, so reading a title needs a release in any case.
+    let of_profiles = w.openable_keys(|_, row| row.epoch == KeyEpoch::Content(PROFILE_EPOCH));
     let is_read = |entry: Entry| {
         entry.reason.as_deref() != Some(quorate_log::SEARCH)
-            && entry.keys.iter().any(|key| key.outcome == KeyOutcome::Released)
+            && entry.keys.iter().any(|line| {
+                line.outcome == KeyOutcome::Released && !of_profiles.contains(&line.key)
+            })
     };
     sizes.iter().try_fold(false, |found, &(custodian, size)| {
         (crate::actions::archive::archived(w, custodian)? <= size).then_some(())?;

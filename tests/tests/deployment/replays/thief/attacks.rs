@@ -104,7 +104,7 @@ pub fn forge_refresh(h: &Hostile<'_>, loot: &Loot, split: &KeySplit) -> Shares {
             chat,
             epoch,
             key_id,
-            terms: split.terms(),
+            terms: split.row.terms,
             expires_ms: None,
             origin,
             generation: 0,
