@@ -207,5 +207,11 @@ mod tests {
         let with_next = |home| dates(&[stored(1, 0), stored(2, home)], &KeyId([1; 16]), &scope);
         assert_eq!(with_next(0), DateMatch::Overlaps { beyond: false });
         assert_eq!(with_next(1), DateMatch::Outside);
+
+        // An order of any dates covers the profile's key, which ends no epoch.
+        let profile = StoredKey { epoch: KeyEpoch::Content(PROFILE_EPOCH), ..stored(99, 0) };
+        let of = |n| dates(&[stored(1, 0), profile], &KeyId([n; 16]), &scope);
+        assert_eq!(of(1), DateMatch::Outside);
+        assert_ne!(of(99), DateMatch::Outside);
     }
 }
