@@ -126,10 +126,10 @@ part_chat() {
 
 # The fastest quorum of the topology `small` is 115 ms away, there and back.
 part_distances() {
-    # All rounds must fit into one search budget. The import adds one chat, its archive.
-    local affordable=$((8192 / ((chats + 1) * epochs)))
+    # All rounds must fit into the budget that searches may use. The import adds one chat, its archive.
+    local affordable=$((3072 / ((chats + 1) * epochs)))
     local rounds=$((rounds < affordable ? rounds : affordable))
-    ((rounds > 0)) || fail "One search budget does not cover $chats chats. Name fewer."
+    ((rounds > 0)) || fail "The release budget does not cover $chats chats. Name fewer."
     jq -n --argjson chats "$chats" '{chats: {list: [range($chats) | {name: "chat \(.)", type: "private_group", id: (. + 1),
         messages: [range(50) | {id: (. + 1), type: "message", text: "message number \(.)"}]}]}}' >"$dir/many.json"
     : >"$dir/cold"

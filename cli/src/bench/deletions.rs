@@ -13,7 +13,7 @@ use quorate_protocol::code::ErrorCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Together with the chat's profile, these fill an epoch.
+/// These leave room for one more record in an epoch.
 const EPOCH_MESSAGES: u64 = 4_095;
 /// Messages that each client can edit, and then hide. Their edits fit into the same epoch.
 const HIDING_MESSAGES: u64 = 2_000;
