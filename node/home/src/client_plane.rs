@@ -18,6 +18,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
+use quorate_authz::identity::AccountChange;
 use quorate_core::types::{AccountId, BlobId, ChatId, Outcome};
 use quorate_home::objects::ObjectRef;
 use quorate_http::client::ClientPlane;
@@ -158,6 +159,9 @@ impl Perform<SubmitAccountStatement> for Home {
         let (account, signed) = (operation.account, Envelope::from(&operation.body.statement));
         let statement =
             NumberAccountStatement::parse(&self.parts.cx.config.deployment, account, signed)?;
+        if matches!(statement.payload.change, AccountChange::Close) {
+            self.await_hand_overs().await;
+        }
         let restricts = statement.payload.change.removes_rights();
         let done = self.run(caller, statement).await;
         let may_be_stored =

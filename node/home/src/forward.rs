@@ -8,10 +8,11 @@ use crate::access::directory::STANDING_MS;
 use crate::access::sessions::{BrowserSessions, TokenHash};
 use crate::context::Context;
 use crate::context::availability::while_connected;
+use crate::deletion::HAND_OVER_MS_MAX;
 use crate::error::{OperationError, RETRY_MS, Result, invalid, not_done};
 use crate::events::{Events, StreamId};
 use crate::operations::AnyOperation;
-use crate::operations::accounts::ForgetChain;
+use crate::operations::accounts::{AwaitHandOver, ForgetChain};
 use crate::operations::events::ReadIndex;
 use crate::operations::leader::{LeaderOperation, Parts, perform};
 use crate::shard::{Shard, sleep_ms};
@@ -324,6 +325,15 @@ impl Home {
         tokio::select! {
             Ok(_) = try_join_all((0..self.parts.cx.shard_count()).map(forget)) => {}
             () = sleep_ms(STANDING_MS) => {}
+        }
+    }
+
+    /// Lets all shards hand over their deletions before a closing. None of them can prevent it.
+    pub(crate) async fn await_hand_overs(&self) {
+        let wait = |shard| self.run(internal_caller(), AwaitHandOver { shard });
+        tokio::select! {
+            _ = join_all((0..self.parts.cx.shard_count()).map(wait)) => {}
+            () = sleep_ms(HAND_OVER_MS_MAX) => {}
         }
     }
 

@@ -8,7 +8,7 @@ use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{AccountId, ChatId, EpochNo, KeyEpoch, PROFILE_EPOCH, WallMs};
+use quorate_core::types::{EpochNo, KeyEpoch, PROFILE_EPOCH};
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DUE_KEYS_MAX, HandedStatement};
 
 /// Retired keys of one epoch that are named. Earlier deletions have named the older ones.
@@ -25,19 +25,11 @@ pub fn recent_deletions(kv: &dyn KvRead, cursor: &mut Vec<u8>) -> KvResult<Vec<E
     Ok(statements)
 }
 
-/// Whether the shard has carried out a deletion of `account` in `chat` during the last second.
-pub fn has_just_deleted(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: &AccountId,
-    now_ms: WallMs,
-) -> KvResult<bool> {
-    const READ_MAX: usize = 1024;
-    let newest = table::RECENT_DELETION.all().reverse().keys(kv, READ_MAX)?;
-    let own = newest.into_iter().find(|(_, of, by, _)| (of, by) == (chat, account));
-    let Some((.., hash)) = own else { return Ok(false) };
-    let row = table::DELETION.get(kv, (chat, account, hash))?;
-    Ok(row.is_some_and(|row| now_ms.saturating_sub(row.at_ms) < 1_000))
+/// Returns the stored key of the last row in each table whose statements custodians must get.
+pub fn last_rows(kv: &dyn KvRead) -> KvResult<Vec<Vec<u8>>> {
+    let recent = table::RECENT_DELETION.all().reverse().raw(kv, 1)?;
+    let announced = table::ANNOUNCED.all().reverse().raw(kv, 1)?;
+    Ok(recent.into_iter().chain(announced).map(|(key, _)| key).collect())
 }
 
 /// Adds the keys that open what a statement deletes. A cancellation has none.

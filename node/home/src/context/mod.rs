@@ -100,6 +100,8 @@ pub struct Context {
     pub stop: CancellationToken,
     /// One for each shard.
     pub move_notes: Vec<Mutex<MoveNotes>>,
+    /// By shard, custodian and table: the row up to which it has answered for deletion statements.
+    pub handed_over: Mutex<BTreeMap<(u32, CustodianId, u8), Vec<u8>>>,
     active_policy: RwLock<Arc<ActivePolicy>>,
     policies: Mutex<BTreeMap<PolicyId, Arc<Policy>>>,
 }
@@ -131,6 +133,7 @@ impl Context {
             stop: workers.stop_token(),
             workers,
             move_notes,
+            handed_over: Mutex::default(),
             active_policy: RwLock::new(Arc::new(ActivePolicy::of_charter(
                 config.charter.policies(),
             ))),

@@ -2,12 +2,14 @@
 //!
 //! It gets a pending deletion when that begins, because it counts the 24 hours.
 
+use crate::context::Context;
 use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
+use crate::shard::{Shard, sleep_ms};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::Mono;
 use quorate_core::types::kv::KvRead;
-use quorate_home::deletion::hand_over::{recent_deletions, with_keys};
+use quorate_home::deletion::hand_over::{last_rows, recent_deletions, with_keys};
 use quorate_home::deletion::pending::{announced, announced_cancellations};
 use quorate_home::rows::{KvResult, table};
 use quorate_net::workers::Workers;
@@ -21,6 +23,9 @@ const DELAY_MS: u64 = 100;
 const REPEAT_FOR_MS: u64 = 36 * 3_600_000;
 const REFUSED_MAX: usize = 4_096;
 const ANSWER_MS_MAX: u64 = 5_000;
+/// How long a custodian can delay a departure or a closing.
+pub(crate) const HAND_OVER_MS_MAX: u64 = 2_000;
+const POLL_MS: u64 = 20;
 
 /// Reads the statements after a row, and advances that row.
 type ReadStatements = fn(&dyn KvRead, &mut Vec<u8>) -> KvResult<Vec<Envelope>>;
@@ -30,32 +35,48 @@ type ReadStatements = fn(&dyn KvRead, &mut Vec<u8>) -> KvResult<Vec<Envelope>>;
 /// A custodian refuses a statement while it lacks the newest members or devices.
 struct Statements {
     source: ReadStatements,
+    /// Whether `source` leaves out no row of its table.
+    is_complete: bool,
     /// The last row of the shard's table that was read, and the number of statements up to it.
     read: (Vec<u8>, u64),
     /// Those that the custodian has not stored, by number, each with the time it was read.
     unstored: BTreeMap<u64, (Envelope, Mono)>,
 }
 
-/// Pauses a departure, so that the custodians that answer get its signer's deletions first.
+/// Waits until the custodians that are up have answered for the shard's statements so far.
 ///
-/// A custodian that learns of them in the other order gives them no mandate. Other nodes may lead
-/// their shards, and no custodian may hold up a departure, so this waits for no confirmation.
-pub(crate) async fn await_hand_over() {
-    crate::shard::sleep_ms(10 * DELAY_MS).await;
+/// Returns false after [`HAND_OVER_MS_MAX`]. A custodian that learns of a departure or a closing
+/// before it gets a statement of that account gives the statement no mandate.
+pub(crate) async fn await_hand_over(cx: &Context, shard: &Shard) -> Result<bool> {
+    let (last, end) = (shard.view(last_rows)?, cx.clock.mono() + HAND_OVER_MS_MAX);
+    let mut behind = Vec::from_iter(cx.transport.custodians().into_keys());
+    loop {
+        behind.retain(|custodian| {
+            let lacks = |row: &Vec<u8>| {
+                cx.handed_over.lock().get(&(shard.number, custodian.clone(), row[0])) < Some(row)
+            };
+            cx.custodians.answers(custodian) && last.iter().any(lacks)
+        });
+        if behind.is_empty() || cx.clock.mono() >= end {
+            return Ok(behind.is_empty());
+        }
+        sleep_ms(POLL_MS).await;
+    }
 }
 
 pub fn start(to: &Recipient, workers: &Workers) {
     let changes = (&[table::RECENT_DELETION.id][..], DELAY_MS);
-    let queue = |source: ReadStatements| Statements {
+    let queue = |source: ReadStatements, is_complete| Statements {
         source,
+        is_complete,
         read: (Vec::new(), 0),
         unstored: BTreeMap::new(),
     };
-    to.deliver(workers, "hand-over-deletions", changes, queue(recent_deletions));
+    to.deliver(workers, "hand-over-deletions", changes, queue(recent_deletions, true));
     let changes = (&[table::ANNOUNCED.id][..], 0);
-    to.deliver(workers, "hand-over-pending", changes, queue(announced));
+    to.deliver(workers, "hand-over-pending", changes, queue(announced, true));
     // A budget or a full disk can hold up that queue, but refuses no cancellation that comes alone.
-    to.deliver(workers, "hand-over-cancellations", changes, queue(announced_cancellations));
+    to.deliver(workers, "hand-over-cancellations", changes, queue(announced_cancellations, false));
 }
 
 impl Statements {
@@ -111,6 +132,13 @@ impl Queue for Statements {
         if kept.len() != page.len() {
             return Err(not_done("the reply has the wrong number of outcomes"));
         }
+        if self.is_complete
+            && page.last().is_some_and(|last| last + 1 == self.read.1)
+            && let Some(&table) = self.read.0.first()
+        {
+            let queue = (to.shard.number, custodian.clone(), table);
+            cx.handed_over.lock().insert(queue, self.read.0.clone());
+        }
         let count = kept.iter().filter(|is_kept| **is_kept).count() as u64;
         let labels = [("custodian", custodian.to_string())];
         metrics::counter!("quorate_home_deletions_handed_over_total", &labels).increment(count);
@@ -155,7 +183,12 @@ mod tests {
         (0..last).for_each(|n| table::ANNOUNCED.put(&mut kv, n, &other).unwrap());
         table::ANNOUNCED.put(&mut kv, last, &cancellation).unwrap();
         let source: ReadStatements = announced_cancellations;
-        let mut queue = Statements { source, read: (Vec::new(), 0), unstored: BTreeMap::new() };
+        let mut queue = Statements {
+            source,
+            is_complete: false,
+            read: (Vec::new(), 0),
+            unstored: BTreeMap::new(),
+        };
         queue.load(0, Mono::default(), |row| Ok(source(&kv, row).unwrap())).unwrap();
         assert!(queue.unstored.into_values().map(|(statement, _)| statement).eq([cancellation]));
     }

@@ -10,7 +10,7 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::relay::{StatementReplies, broadcast, check_account_statement};
 use quorate_authz::chain::most_reported;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement, IdentityRefusal};
+use quorate_authz::identity::{AccountPayload, AccountStatement, IdentityRefusal};
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::types::{AccountId, DeploymentId, StatementHash};
 use quorate_home::command::{NumberedStatement, Reply};
@@ -112,9 +112,6 @@ impl LeaderOperation for NumberAccountStatement {
             if checked.acks.is_empty() {
                 return Err(refused(leader, checked));
             }
-            if matches!(self.payload.change, AccountChange::Close) {
-                await_hand_over().await;
-            }
             if !self.payload.change.restricts() {
                 return Ok((0, self.append(leader).await?));
             }
@@ -152,5 +149,22 @@ impl LeaderOperation for ForgetChain {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         leader.access.directory.forget(&self.chain);
         Ok((leader.index, ()))
+    }
+}
+
+/// Runs [`await_hand_over`] at a shard's leader. It asks no custodian, so it needs no grant.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct AwaitHandOver {
+    pub shard: u32,
+}
+
+impl LeaderOperation for AwaitHandOver {
+    type Reply = bool;
+    const WRITES: bool = false;
+    fn shard(&self) -> ShardRef {
+        ShardRef::Shard(self.shard)
+    }
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        Ok((leader.index, await_hand_over(&leader.cx, &leader.shard).await?))
     }
 }

@@ -24,7 +24,7 @@ mod search;
 pub mod statements;
 pub mod write_records;
 
-use accounts::{ForgetChain, NumberAccountStatement};
+use accounts::{AwaitHandOver, ForgetChain, NumberAccountStatement};
 use admin::{
     ChangeMove, ChangeService, JournalReceipts, ListServices, ReadJournal, ReadMove, ShardCommand,
 };
@@ -87,6 +87,7 @@ operations! {
     ChangeShardBlock, ListShardBlocks, ChangeTakedown, ListShardTakedowns,
     ForgetChain, ListShardChats, DiscloseRecords, ChangeService, ListServices, ReadJournal, ShardCommand,
     EnterEvent, ListRegister, Identify, PlaceObjects, NumberAccountStatement, JournalReceipts,
+    AwaitHandOver,
 }
 
 async fn answer<O: LeaderOperation>(

@@ -17,7 +17,6 @@ use quorate_authz::membership::{ChatChange, ChatPayload};
 use quorate_core::types::{ChatId, PublicKey, StatementHash};
 use quorate_home::Command;
 use quorate_home::command::{ChatStatement, Reply, UndoStatement};
-use quorate_home::deletion::hand_over::has_just_deleted;
 use quorate_protocol::api::{StatementAcks, SubmitChatStatement};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{ChainId, StatementRefused};
@@ -81,13 +80,8 @@ impl LeaderOperation for SubmitChatStatement {
         if s.number < newest {
             require_member(leader, &s)?;
         }
-        if s.change == ChatChange::Leave
-            && s.number > newest
-            && leader
-                .shard
-                .view(|kv| has_just_deleted(kv, &chat, &s.account, leader.cx.clock.wall()))?
-        {
-            await_hand_over().await;
+        if s.change == ChatChange::Leave && s.number > newest {
+            await_hand_over(&leader.cx, &leader.shard).await?;
         }
         // Otherwise a member could fill the queue, and so delay its own removal.
         let _place = leader.locks.signers.get((chat, s.account)).lock_owned().await;

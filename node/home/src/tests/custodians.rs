@@ -67,6 +67,8 @@ pub struct Faults {
     pub lacks_budget: bool,
     /// Never answers the next request for its programs. That request resets the flag.
     pub withholds_programs: bool,
+    /// Deletion statements to keep arrive only after this is reset.
+    pub delays_deletions: bool,
     /// Replies to releases wait until this is cancelled.
     pub holds_releases: Option<CancellationToken>,
 }

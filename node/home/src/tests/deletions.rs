@@ -3,11 +3,14 @@
 use super::accounts::{ANNA, BORIS};
 use super::custodians::SPENT_NODE_BUDGET;
 use super::fixtures::{content, id, until, wall};
+use super::grants::{next, say};
 use super::search::planned;
 use super::world::{Mode, World, append, caller};
 use crate::access;
+use crate::deletion::{HAND_OVER_MS_MAX, await_hand_over};
 use quorate_authz::deletion::{Deletion, DeletionScope, RECORD_LIFE_MS};
 use quorate_authz::grant::GrantAction;
+use quorate_authz::membership::ChatChange;
 use quorate_core::types::{BlobId, ChatId};
 use quorate_custody::Held;
 use quorate_home::deletion::read::rekey;
@@ -264,4 +267,19 @@ async fn an_edit_that_races_its_messages_deletion_stays_out_of_the_raft_log() {
         tokio::join!(w.homes[0].delete(caller(), chat, request), edit, release);
     assert!(deleted.is_ok() && matches!(edited, Err(HomeError::NotFound { .. })), "{edited:?}");
     assert_eq!(parts.cx.shard(&chat).view(|kv| rekey(kv, &chat, 0)).unwrap().removals, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_departure_waits_for_the_hand_over_but_no_custodian_can_prevent_it() {
+    let (w, chat) = written().await;
+    let cx = &w.homes[0].parts.cx;
+    w.net.get("ch").faults().delays_deletions = true;
+    submit(&w, &of_messages(chat, &[1]), false).await.unwrap();
+    let began = cx.clock.mono();
+    say(&w, ANNA, chat, next(&w, ANNA, chat, ChatChange::Leave)).await.unwrap();
+    assert!(cx.clock.mono() - began >= HAND_OVER_MS_MAX);
+    w.net.get("ch").faults().delays_deletions = false;
+    while !await_hand_over(cx, cx.shard(&chat)).await.unwrap() {
+        assert!(cx.clock.mono() - began < WAIT_MS, "the confirmation ends no wait");
+    }
 }

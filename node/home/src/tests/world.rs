@@ -89,6 +89,11 @@ impl Transport for Link {
             {
                 return std::future::pending().await;
             }
+            while matches!(request, CustodianRequest::KeepDeletions(_))
+                && custodian.faults().delays_deletions
+            {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
             if matches!(request, CustodianRequest::Lookup(_)) {
                 self.0.hold().await;
             }

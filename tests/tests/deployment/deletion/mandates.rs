@@ -94,7 +94,7 @@ fn somebody_who_has_left_hides_their_messages_and_files_for_everybody() {
     assert_eq!(tester.history(9), "c");
     assert_eq!(tester.json("object list CHAT")["objects"], json!([]));
     sleep(3 * A_WHILE);
-    let waits = || boris.json("deletion list CHAT").to_string().contains("the next deletion");
+    let waits = || boris.json("deletion list CHAT").to_string().contains("deletion retry");
     assert!(waits());
     tester.exits(0, "message delete CHAT 3 --now --wait unreadable");
     assert!(!waits());

@@ -85,3 +85,21 @@ fn the_plans_list_all_of_an_accounts_content_and_a_restore_hides_it_again() {
         assert_eq!([table::OBJECT.id, table::UNNAMED_EPOCH.id].map(|t| rows_of(&s, t)), [0, 1]);
     }
 }
+
+#[test]
+fn an_admins_rekey_finishes_the_deletions_of_a_bot_and_of_an_earlier_membership() {
+    let (account, role) = (account(2), Role::Member);
+    for again in [
+        ChatChange::AddBot { account, from_epoch: 2 },
+        ChatChange::Add { account, role, from_epoch: 2, history: true },
+    ] {
+        let mut s = group();
+        change_members(&mut s, ChatChange::Remove { account });
+        change_members(&mut s, again);
+        let id = s.delete(2, Own, &[2]);
+        assert!(!s.work() && s.old_keys(&id)[0].stage == KeyStage::AwaitingStatement);
+        s.delete(1, Rekey, &[]);
+        s.finish();
+        assert!(s.level(&id) == DeletionLevel::Purged && !s.exposed().contains("b"));
+    }
+}

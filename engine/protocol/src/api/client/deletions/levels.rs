@@ -214,7 +214,7 @@ pub(super) fn obstacles(keys: &[OldKey], level: DeletionLevel) -> Vec<String> {
 fn step_awaited(stage: KeyStage) -> Option<&'static str> {
     Some(match stage {
         KeyStage::AwaitingStatement => {
-            "the next deletion in that epoch, by a member who can read it"
+            "the next deletion in that epoch, or an admin's `quorate deletion retry` (with --since if it is old)"
         }
         KeyStage::Ending => "the home to work through the chat's epochs",
         KeyStage::Collecting => "the end of the collection window",
