@@ -3,7 +3,7 @@
 use crate::audits::audit::{auditor, value};
 use crate::world::{World, eventually, node, topology};
 use quorate_core::types::table::{Key, RowFormat, Table};
-use quorate_core::types::{KeyId, kv::KvRead};
+use quorate_core::types::{KeyEpoch, KeyId, kv::KvRead};
 use quorate_custodian_node::GROUP;
 use quorate_custody::{Held, ShareRow, tables};
 use quorate_deployment::config::Config;
@@ -50,11 +50,11 @@ fn alter(config: &Path, mut to: impl FnMut(&KeyId, ShareRow) -> Option<Option<Sh
     });
 }
 
-/// Removes a chat's first share to simulate disk corruption.
+/// Removes the share of a chat's first epoch to simulate disk corruption.
 fn lose(config: &Path, chat: &str) -> KeyId {
     let mut lost = None;
     alter(config, |key, row| {
-        let first = lost.is_none() && row.chat.to_string() == chat;
+        let first = row.epoch == KeyEpoch::Content(0) && row.chat.to_string() == chat;
         first.then(|| {
             lost = Some(*key);
             None
@@ -81,7 +81,7 @@ fn a_share_that_a_disk_lost_is_found_before_somebody_needs_it() {
     let whole = value(world.quorate(&check), 0);
     for custodian in ["ch", "is", "sg"] {
         let found = &whole["possession"]["found"][custodian];
-        assert_eq!((&found["asked"], &found["decoys"]), (&json!(3), &json!(2)), "{whole}");
+        assert_eq!((&found["asked"], &found["decoys"]), (&json!(6), &json!(2)), "{whole}");
     }
     let drill = ["--json", "audit", "drill", "--keep", keep];
     let open = value(world.quorate(&drill), 0);

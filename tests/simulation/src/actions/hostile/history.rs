@@ -102,7 +102,7 @@ impl Victim {
     fn deceive(w: &mut World, chat: ChatNo, wanted_ms: u64) -> Option<Self> {
         let (home, dir) = (w.home_of(chat), w.new_name("deceived"));
         let host = w.pick(w.deployment.hosts_of(home))?;
-        let layout = Layout::load(&fs::canonicalize(DIR).unwrap()).unwrap();
+        let layout = Layout::load(Path::new(DIR)).unwrap();
         let cluster = layout.cluster(home)?;
         let node = cluster.nodes.iter().find_map(|n| n.client.filter(|at| at.ip() == host.ip()))?;
         let mut file = ClientFile::from_layout(&layout);
@@ -268,7 +268,9 @@ pub fn replay_deletion(w: &mut World) -> Option<()> {
     let kept =
         |kv: &dyn KvRead| quorate_custody::kept_deletions(kv, &home, &id, from).unwrap().pop();
     let statement = w.custodians().into_iter().find_map(|at| w.custodian_state(at, kept)?)?;
-    let new = w.openable_keys(|key, row| row.chat == id && !before.contains(key));
+    let new = w.openable_keys(|key, row| {
+        (row.chat, row.epoch) == (id, KeyEpoch::Content(0)) && !before.contains(key)
+    });
     (!new.is_empty()).then_some(())?;
     w.tell(format!("the hostile home asks for the new key of chat {chat} with a used statement"));
     if let Some(key) = try_all(w, chat, &new, &[], &[statement]).first() {
