@@ -207,3 +207,16 @@ test("a link to an old message opens nothing, and its month leads on to the pres
   );
   assert.deepEqual(await idsAfter(() => history.open(monthOf(dateOf(2)))), [2, 3]);
 });
+
+test("an hour on one screen opens no further date", async (t) => {
+  let nowMs = Date.now();
+  t.mock.method(Date, "now", () => nowMs);
+  const { history, signed, idsAfter } = await openAged([80, 50, 1]);
+  await idsAfter(() => history.show({}));
+  await idsAfter(() => history.step());
+  for (let resets = 0; resets < 6; resets++) {
+    nowMs += 600_000;
+    assert.deepEqual(await idsAfter(() => history.apply({ type: "reset", chat: "chat" })), [2, 3]);
+  }
+  assert.deepEqual(signed, Array(7).fill(signed[0]));
+});

@@ -70,6 +70,28 @@ const lie = (path: RegExp, json: object) =>
     (route) => route.fulfill({ status: "code" in json ? 403 : 200, json }),
   );
 
+/** Loads the page once with rows whose last message is the oldest. A route cannot change a stream. */
+async function reloadWithFalseRows(): Promise<void> {
+  await anna.page.addInitScript((dateMs) => {
+    if (sessionStorage.getItem("lied")) return;
+    sessionStorage.setItem("lied", "yes");
+    const honest = fetch;
+    const falsify = (text: string) =>
+      text.replace(/"last":\d+/g, '"last":1').replace(/"(last_(key_)?ms)":\d+/g, `"$1":${dateMs}`);
+    globalThis.fetch = async (url, init) => {
+      const response = await honest(url, init);
+      if (!String(url).includes("/v1/sync")) return response;
+      const body = response
+        .body!.pipeThrough(new TextDecoderStream())
+        .pipeThrough(new TransformStream({ transform: (text, out) => out.enqueue(falsify(text)) }))
+        .pipeThrough(new TextEncoderStream());
+      return new Response(body, response);
+    };
+  }, OLDEST_MS);
+  await anna.page.reload();
+  await anna.row("Trip").getByText(MONTH.slice(-4)).waitFor();
+}
+
 async function scrollUp(): Promise<void> {
   await anna.get("region", "Messages").hover();
   await anna.page.mouse.wheel(0, -400);
@@ -150,7 +172,7 @@ describe("old history in the chat app", () => {
     await lie(/plan$/, { epochs: [[0, 1]], needs_ms: [date_ms], is_admin: true, pending: false });
     const hits = [{ id: 1, stored_ms: date_ms }];
     await lie(/search$/, { hits, skipped: [], keys_fetched: 0, older_ms: date_ms });
-    await anna.page.reload();
+    await reloadWithFalseRows();
     for (let openings = 0; openings < 50; openings++) {
       await anna.openChat(openings % 2 ? "Silent" : "Trip");
       await anna.sees("button", /^Show \w+ \d+$/);

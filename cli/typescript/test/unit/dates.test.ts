@@ -140,3 +140,16 @@ test("a hiding is `own`, names no epoch and stays hidden, whatever the home plan
     ],
   );
 });
+
+test("the renewed grants of an hour have the same dates", async (t) => {
+  let nowMs = Date.now();
+  t.mock.method(Date, "now", () => nowMs);
+  const { me, asked } = await sessionAt(liar);
+  for (let reads = 0; reads < 7; reads++, nowMs += 600_000)
+    await me.chat(CHAT).history({ old: MARCH });
+  assert.equal(new Set(asked.map(({ grant }) => grant.exp)).size, 7);
+  assert.deepEqual(
+    asked.map(({ grant }) => grant.old),
+    Array(7).fill(CLAIM),
+  );
+});
