@@ -57,7 +57,7 @@ pub(crate) fn problem(refusal: Refusal, extensions: &Extensions) -> Response {
         outcome: if code == SignInCode::Unavailable { Outcome::Unknown } else { Outcome::NotDone },
         request: extensions.get::<RequestId>().map(ToString::to_string).unwrap_or_default(),
         quorum: None,
-        epochs: None,
+        date_ms: None,
     };
     let status = StatusCode::from_u16(status).expect("the table has valid statuses");
     let retry = retry_ms.map(|ms| [(header::RETRY_AFTER, ms.div_ceil(1000))]);

@@ -525,7 +525,7 @@ impl Opening {
         }
         // Waiting helps only if a few custodians lack a statement. It delays the chat's other writers.
         let others =
-            self.leaves.iter().filter(|(_, l)| !l.disputes_timer || l.state == LeafState::Acked);
+            self.leaves.iter().filter(|(_, l)| l.dispute.is_none() || l.state == LeafState::Acked);
         let is_blocked = !self.policy.satisfied_by(&others.map(|(id, _)| id.clone()).collect());
         if now >= self.started + OPENING_MS_MAX || self.have_all_answered() || is_blocked {
             self.phase = Phase::Abandoning;
