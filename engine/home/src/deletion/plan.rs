@@ -83,7 +83,7 @@ pub struct Plan {
     pub epochs: BTreeSet<EpochNo>,
     /// The same epochs, each with the round to name. That is 0 if its key can stay.
     pub rounds: Vec<(EpochNo, Round)>,
-    /// The dates of the keys to replace that [`Selection::old`] lacks.
+    /// The dates of the keys to replace that [`Selection::old`] lacks. `rekey` leaves those out.
     pub needs_ms: Vec<WallMs>,
     /// The account wrote all of it, and some during an earlier membership. `anyone` is refused.
     pub needs_own: bool,
@@ -217,9 +217,12 @@ impl Plan {
                 self.out_of_reach.insert(epoch);
                 continue;
             }
-            self.epochs.insert(epoch);
-            self.rounds.push((epoch, if needs_key { row.round() } else { 0 }));
             self.needs_ms.extend(closed_ms);
+            // A retry does what it can, so that old epochs hold up no recent one.
+            if closed_ms.is_none() || s.what != DeletionScope::Rekey {
+                self.epochs.insert(epoch);
+                self.rounds.push((epoch, if needs_key { row.round() } else { 0 }));
+            }
         }
         Ok(())
     }
@@ -231,7 +234,7 @@ impl Plan {
         let allowed = s.first_epoch(kv)?.min(end)..end;
         self.epochs = stalled_epochs(kv, &s.chat, allowed.clone())?;
         self.add_unnamed(kv, s, allowed, DELETED_AT_ONCE_MAX)?;
-        Ok(!self.epochs.is_empty())
+        Ok(!self.epochs.is_empty() || !self.needs_ms.is_empty())
     }
 
     fn is_too_long(&self) -> bool {
@@ -347,9 +350,15 @@ impl Plan {
         let most = DELETION_EPOCHS_MAX.min(self.epochs.len() + EXTRA_EPOCHS_MAX);
         let unnamed = table::UNNAMED_EPOCH.between((s.chat, epochs.start), (s.chat, epochs.end));
         for (_, epoch) in unnamed.reverse().keys(kv, read_max)? {
-            // Other people's deletions must not make a user open more dates.
-            if self.epochs.len() < most && s.closed_date(kv, epoch)?.is_none() {
-                self.epochs.insert(epoch);
+            match s.closed_date(kv, epoch)? {
+                None if self.epochs.len() < most => _ = self.epochs.insert(epoch),
+                // Only a retry reports the dates that other people's deletions wait for.
+                Some(date_ms)
+                    if s.what == DeletionScope::Rekey && self.needs_ms.len() < EXTRA_EPOCHS_MAX =>
+                {
+                    self.needs_ms.push(date_ms);
+                }
+                _ => {}
             }
         }
         Ok(())

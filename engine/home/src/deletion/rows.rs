@@ -92,6 +92,8 @@ pub struct RekeyRow {
     pub listed: u64,
     /// The terms that the latest `Pause` has fixed for the next key.
     pub next_terms: Option<KeyTerms>,
+    /// The highest round of a pending deletion that was carried out, while it opens the key.
+    pub carried_out: Option<(Round, DeletionId)>,
     /// A bit for each block of message ids in which the current list may be out of date.
     pub changed_blocks: u64,
     /// Old raft entries may hold copies, under a key of this epoch, of records of later epochs.

@@ -214,7 +214,7 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
         Ok(plan) if d.what == DeletionScope::Anyone && plan.needs_own => {
             return Ok(Err(refused(before_membership)));
         }
-        Ok(plan) if !plan.needs_ms.is_empty() => {
+        Ok(plan) if !plan.needs_ms.is_empty() && d.what != DeletionScope::Rekey => {
             return Ok(Err(refused(MandateRefusal::DateNotNamed)));
         }
         Ok(plan) if plan.rounds == d.epochs => return Ok(Ok(Checked { mandate, plan })),
@@ -264,15 +264,14 @@ fn schedule_keys(
 ) -> KvResult<Vec<(EpochNo, u64)>> {
     let (d, id, mut counts) = (mandate.deletion(), id_of(mandate), Vec::new());
     for &epoch in plan.epochs.union(&plan.out_of_reach) {
-        let row = cx.rekey(&d.chat, epoch)?;
+        let mut row = cx.rekey(&d.chat, epoch)?;
         let mut removals = row.removals;
-        if d.round(epoch) > Some(0) {
-            // The statement opens the key of the latest `Pause`, so that key must not stay.
-            if removals == row.listed {
-                cx.count_removal(&d.chat, epoch, None)?;
-                removals += 1;
+        if let Some(round) = d.round(epoch).filter(|round| *round > 0) {
+            if d.pending && row.covers != ALL_REMOVED {
+                row.carried_out = row.carried_out.max(Some((round, id)));
+                cx.put_rekey(&d.chat, epoch, &row)?;
             }
-            rekey::schedule(cx, &d.chat, (epoch, removals), id, now)?;
+            removals = rekey::schedule(cx, &d.chat, epoch, id, now)?;
         } else if !plan.out_of_reach.contains(&epoch) {
             // Round 0: only keys that were replaced before the statement have the content.
             removals = removals.min(row.covers);

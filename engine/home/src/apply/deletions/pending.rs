@@ -5,7 +5,7 @@
 
 use super::lost_epochs::{add_lost_epochs, retire_lost_epochs};
 use super::{
-    Checked, carry_out, id_of, price, put_deletion, refused, remove, rounds, signer_context,
+    Checked, carry_out, id_of, price, put_deletion, refused, rekey, remove, rounds, signer_context,
 };
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
@@ -231,6 +231,7 @@ pub(in crate::apply) fn apply_cancellation(
     if cx.chat(&s.chat)?.is_none() {
         return Ok(());
     }
+    rekey::close_held_keys(cx, mandate.deletion())?;
     table::CANCELLED_SIGNER.insert(cx.kv, (s.chat, row.account))?;
     events::record(cx.kv, &s.chat, &ChatEvent::DeletionCancelled(s.cancels, s.account))
 }

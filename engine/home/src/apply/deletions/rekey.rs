@@ -5,7 +5,7 @@ use super::{admin_list, rounds};
 use crate::apply::context::Context;
 use crate::apply::epochs;
 use crate::command::{RekeyIntent, Reply, RetiredKeyId};
-use crate::deletion::read::can_switch;
+use crate::deletion::read::{can_switch, replaced_epochs};
 use crate::deletion::rows::{
     ALL_REMOVED, DeletionId, ListPartRow, PendingRekey, RekeyRow, Successor,
 };
@@ -14,6 +14,7 @@ use crate::limits::{
 };
 use crate::read;
 use crate::rows::{EpochRow, KvResult, OpenEpoch, missing, table};
+use quorate_authz::deletion::Deletion;
 use quorate_core::crypto::message::record_keys::PART_BYTES_MAX;
 use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH};
 use quorate_protocol::peer::KeyRef;
@@ -23,21 +24,24 @@ const CAUSES_MAX: usize = 8;
 /// How far ahead [`RekeyRow::refilled_ms`] may be for a replacement to begin at once.
 const BURST_MS: u64 = (REKEY_BURST_MAX - 1) * REKEY_INTERVAL_MS;
 
-/// Ensures that an epoch gets a key that covers `removals`. `now` ends the collection window.
+/// Ensures that an epoch gets a key of a later round. Returns the removals that it must cover.
+///
+/// `now` ends the collection window.
 pub fn schedule(
     cx: &mut Context<'_>,
     chat: &ChatId,
-    (epoch, removals): (EpochNo, u64),
+    epoch: EpochNo,
     cause: DeletionId,
     now: bool,
-) -> KvResult<()> {
+) -> KvResult<u64> {
     let mut row = cx.rekey(chat, epoch)?;
-    if row.covers >= removals {
-        return Ok(());
+    if row.covers == ALL_REMOVED {
+        return Ok(row.removals);
     }
-    if removals == row.removals {
-        table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
-    }
+    // The cause opens the key of the latest `Pause`, so that key must not stay.
+    row.removals = row.removals.max(row.listed + 1);
+    let removals = row.removals;
+    table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
     let mut pending = match take_pending(cx, chat, epoch, &mut row)? {
         Some(pending) => pending,
         None => open_window(cx, &mut row, PendingRekey::default()),
@@ -47,7 +51,24 @@ pub fn schedule(
         pending.urgent = pending.urgent.max(removals);
     }
     add_cause(&mut pending.causes, cause);
-    put_pending(cx, chat, epoch, row, pending)
+    put_pending(cx, chat, epoch, row, pending).map(|()| removals)
+}
+
+/// Replaces the keys that a cancelled deletion has kept open to a finished one, under its mandate.
+pub(super) fn close_held_keys(cx: &mut Context<'_>, cancelled: &Deletion) -> KvResult<()> {
+    let chat = &cancelled.chat;
+    for (epoch, _) in replaced_epochs(cancelled) {
+        let row = cx.rekey(chat, epoch)?;
+        let Some((round, cause)) = row.carried_out else { continue };
+        let holders = table::WAITING_ROUND.under((chat, epoch, 1u8)).keys(cx.kv, 1)?;
+        let is_held = holders.iter().any(|(.., held, _)| *held <= round);
+        let closes_anyway = row.pending.is_some_and(|pending| pending.removals > row.listed)
+            || row.next_terms.is_some_and(|terms| terms.pending_round > round);
+        if !is_held && !closes_anyway {
+            schedule(cx, chat, epoch, cause, true)?;
+        }
+    }
+    Ok(())
 }
 
 /// Ends the collection window, unless the epoch's key covers `removals` already.
@@ -193,6 +214,7 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
     let new = EpochRow { key_id, policy, check, leaves, history, terms, term: cx.at.term, ..old };
     install(cx, chat, epoch, new, row.paused.take())?;
     (row.covers, row.next_terms, row.switched_ms) = (covers, None, cx.now);
+    row.carried_out.take_if(|(round, _)| *round < terms.pending_round);
     let refilled_ms = row.refilled_ms.clamp(cx.now, cx.now.saturating_add(BURST_MS));
     row.refilled_ms = refilled_ms.saturating_add(REKEY_INTERVAL_MS);
     if covers == row.removals {
@@ -263,7 +285,11 @@ pub fn end_epoch(
         table::EPOCH.put(cx.kv, (chat, epoch), &EpochRow { ended: true, ..old })?;
         let (removals, covers) = (row.removals + 1, ALL_REMOVED);
         table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
-        cx.put_rekey(chat, epoch, &RekeyRow { removals, covers, ended_by: cause, ..row })?;
+        cx.put_rekey(
+            chat,
+            epoch,
+            &RekeyRow { removals, covers, ended_by: cause, carried_out: None, ..row },
+        )?;
     }
     Ok(())
 }

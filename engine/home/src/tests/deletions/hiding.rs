@@ -5,6 +5,7 @@ use super::scene::Scene;
 use super::statements::{change_as, change_members, group, rows_of};
 use crate::deletion::hand_over::recent_deletions;
 use crate::deletion::own::list_own;
+use crate::deletion::plan::plan;
 use crate::rows::table;
 use crate::tests::fixtures::account;
 use crate::tests::objects::upload;
@@ -52,7 +53,14 @@ fn old_content_is_hidden_without_its_date_and_destroyed_only_with_it() {
     s.submit(&hiding(&s, 1, &[first]), true).unwrap();
     (1..=2).for_each(|by| _ = s.delete(by, Me, &[second]));
     s.delete(1, Anyone, &[new]);
+    let retry = |s: &Scene| {
+        let found = plan(&s.shard.kv, &(&s.statement(2, Rekey, &[])).into()).unwrap().unwrap();
+        (found.rounds, found.needs_ms)
+    };
+    assert_eq!(retry(&s), (vec![(1, 1)], vec![1_000]));
+    s.delete(2, Rekey, &[]);
     s.finish();
+    assert_eq!(retry(&s), (vec![], vec![1_000]));
     assert!(s.exposed().iter().eq(["hidden", "profile", "tidied"]));
     let rekey = s.planned(Deletion { old: Some(Dates::ALL), ..s.statement(2, Rekey, &[]) });
     s.submit(&rekey, true).unwrap();

@@ -10,6 +10,7 @@ use crate::tests::objects::upload;
 use crate::{COLLECTION_MS_MAX, REKEY_INTERVAL_MS, read};
 use proptest::prelude::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Clear, Former, Rekey};
+use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::deletion::{Deletion, Mandate};
 use quorate_core::types::{Dates, EpochNo};
 use quorate_protocol::api::DeletionLevel::Purged;
@@ -101,6 +102,27 @@ fn an_edits_new_key_stays_open_to_a_pending_deletion_but_not_to_the_edit() {
     cancelled.delete(1, Anyone, &[3]);
     finish(&mut cancelled);
     assert!(!opens(&cancelled, &pending, 0));
+}
+
+#[test]
+fn a_cancellation_closes_the_key_that_it_kept_open_to_a_finished_deletion() {
+    for steps in 0..13 {
+        let mut s = written();
+        let [(first, _), (_, second)] = [1, 2].map(|id| {
+            s.now += PENDING_MS / 2;
+            let d = Deletion { pending: true, ..s.statement(2, Anyone, &[id]) };
+            let id = over_the_limit(&mut s, |s| s.submit(&d, true)).unwrap();
+            (d, id)
+        });
+        s.now += PENDING_MS / 2;
+        s.apply(Command::Sweep);
+        (0..steps).for_each(|_| assert!(work(&mut s)));
+        assert!(opens(&s, &first, 0), "the control");
+        cancel(&mut s, 1, second).unwrap();
+        finish(&mut s);
+        assert!(!opens(&s, &first, 0) && s.rekey(0).carried_out.is_none(), "after {steps} steps");
+        assert_eq!(s.texts(1), ["profile", "2", "3"]);
+    }
 }
 
 #[test]
