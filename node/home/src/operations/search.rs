@@ -58,6 +58,7 @@ impl LeaderOperation for SearchMessages {
             keys_max: body.keys_max.unwrap_or(SEARCH_KEYS_MAX).min(SEARCH_KEYS_MAX),
             is_new: body.after.is_none(),
             horizon_ms: body.horizon_ms.unwrap_or(0),
+            until_ms: body.until_ms.unwrap_or(u64::MAX),
             started_ms: clock.mono(),
             scanning_ms: 0,
             is_late: false,
@@ -106,6 +107,7 @@ struct Walk {
     keys_max: usize,
     is_new: bool,
     horizon_ms: u64,
+    until_ms: u64,
     started_ms: u64,
     scanning_ms: u64,
     is_late: bool,
@@ -158,11 +160,7 @@ impl Walk {
             return Ok(Step::Done);
         }
         if let Some(date_ms) = self.who.dates.closed_ms(&epoch.terms) {
-            let (dates, chat) = (self.who.dates, epoch.key.chat);
-            let open = self.shard.view(|kv| dates.epoch_before(kv, &chat, epoch.number))?;
-            self.page.next = open.map(|epoch| SearchCursor { epoch, before: MessageId::MAX });
-            self.page.older_ms = open.is_none().then_some(date_ms);
-            return Ok(Step::Continue);
+            return self.pass_closed(&epoch, date_ms);
         }
         let cx = &self.data_keys.cx;
         let Some(mut opener) = cx.leases.get_for_search(&epoch.key).map(|key| cx.opener(&key))
@@ -178,6 +176,20 @@ impl Walk {
             }
         };
         Ok(self.leave(&epoch, rest))
+    }
+
+    /// Jumps over the closed epochs that end with `epoch`, and reports the newest before `until_ms`.
+    fn pass_closed(&mut self, epoch: &SearchedEpoch, date_ms: u64) -> Result<Step> {
+        let (dates, chat) = (self.who.dates, epoch.key.chat);
+        let mut next = self.shard.view(|kv| dates.epoch_before(kv, &chat, epoch.number))?;
+        if date_ms < self.until_ms {
+            self.page.older_ms = self.page.older_ms.max(Some(date_ms));
+        } else {
+            let end = self.shard.view(|kv| read::first_epoch(kv, &chat, 0, self.until_ms))?;
+            next = next.max(end.min(epoch.number).checked_sub(1));
+        }
+        self.page.next = next.map(|epoch| SearchCursor { epoch, before: MessageId::MAX });
+        Ok(Step::Continue)
     }
 
     /// Continues in `epoch` below the id `rest`, or else in the epoch before it.

@@ -55,6 +55,7 @@ async fn search_under(w: &World, claims: Claims, mut body: SearchRequest) -> Sea
         page.hits = [all.hits, page.hits].concat();
         page.skipped = [all.skipped, page.skipped].concat();
         page.keys_fetched += all.keys_fetched;
+        page.older_ms = page.older_ms.max(all.older_ms);
         all = page;
         // The node's shortest limit is a second, and it rounds its times.
         let was_slow = began.elapsed() >= Duration::from_millis(900);
@@ -236,12 +237,18 @@ async fn a_search_fetches_few_keys_that_serve_no_read_and_leaves_budget_for_read
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_search_keeps_to_the_grants_dates_although_keys_and_texts_are_cached() {
     let (w, chat, dates) = aged().await;
-    for (old, hits, older_ms) in [
-        (Some(Dates::ALL), vec![8, 7, 6, 5, 1, 4, 3, 2], None),
-        (None, vec![8, 7], Some(dates[2])),
-        (around(dates[1]), vec![8, 7, 4, 3], Some(dates[0])),
+    for (old, until_ms, hits, older_ms) in [
+        (Some(Dates::ALL), None, vec![8, 7, 6, 5, 1, 4, 3, 2], None),
+        (None, None, vec![8, 7], Some(dates[2])),
+        (around(dates[1]), None, vec![8, 7, 4, 3], Some(dates[2])),
+        (around(dates[0]), None, vec![8, 7, 2], Some(dates[2])),
+        // Only the keys are backdated, so these filters let no message pass.
+        (around(dates[0]), Some(dates[2]), vec![], Some(dates[1])),
+        (around(dates[0]), Some(dates[1]), vec![], None),
+        (None, Some(dates[0]), vec![], None),
     ] {
-        let page = search_under(&w, Claims { old, ..claims(ANNA, chat) }, words("word")).await;
+        let body = SearchRequest { until_ms, ..words("word") };
+        let page = search_under(&w, Claims { old, ..claims(ANNA, chat) }, body).await;
         assert_eq!((ids(&page), page.older_ms, page.next), (hits, older_ms, None));
         assert!(page.skipped.is_empty());
     }
