@@ -68,7 +68,9 @@ impl Client {
             return signer.deletion(chat, target, Vec::new(), None).map_err(malformed);
         }
         let plan = self.call(&request).await?;
-        ClientError::unless_closed(&plan.needs_ms)?;
+        if target.what != DeletionScope::Rekey || plan.epochs.is_empty() {
+            ClientError::unless_closed(&plan.needs_ms)?;
+        }
         if target.what == DeletionScope::Anyone && !plan.is_admin {
             request.body.what = DeletionScope::Own;
         } else {
@@ -127,6 +129,22 @@ impl Client {
             Err(ClientError::Problem(p)) if p.code == ErrorCode::NotFound => Ok(None),
             other => other.map(Some),
         }
+    }
+
+    /// Counts the waiting epochs that `rekey` left out. Closed dates give [`ClientError::Closed`].
+    pub async fn left_by_rekey(
+        &self,
+        chat: ChatId,
+        rekey: &Deletion,
+    ) -> Result<usize, ClientError> {
+        let body = DeletionTarget::new(DeletionScope::Rekey, &[]);
+        let plan = match self.call(&PlanDeletion { chat, body }).await {
+            Err(ClientError::Problem(p)) if p.code == ErrorCode::NotFound => return Ok(0),
+            other => other?,
+        };
+        ClientError::unless_closed(&plan.needs_ms)?;
+        let is_named = |epoch| rekey.keys.iter().any(|key| key.epoch.content() == Some(epoch));
+        Ok(plan.epochs.iter().filter(|(epoch, _)| !is_named(*epoch)).count())
     }
 
     /// Signs one of this account's deletions again, after a custodian cancelled or refused it.

@@ -70,6 +70,8 @@ fn commands_open_old_history_only_for_the_dates_that_they_name() {
     assert!(ok(w, &format!("message delete {chat} 2 --hide-only")).starts_with("Hid"));
     let left = ok(w, &format!("message history {chat} --since 2000-01-01"));
     assert_eq!(shown(&left), [false, false, true]);
+    let retried = paste(w, &format!("deletion retry {chat} --yes --wait unreadable"));
+    assert!(retried.contains("destroyed their share"), "{retried}");
 }
 
 fn check_reads(w: &World, chat: &str) {

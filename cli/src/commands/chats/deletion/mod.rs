@@ -170,7 +170,13 @@ async fn retry(tracker: &Tracker<'_>, id: Option<StatementHash>, yes: bool) -> C
     let Some(id) = id else {
         confirm("this destroys what stalled deletions have hidden")?;
         return match client.rekey(chat).await? {
-            Some(rekey) => tracker.follow(rekey.id).await,
+            Some(rekey) => {
+                let exit = tracker.follow(rekey.id).await?;
+                if client.left_by_rekey(chat, &rekey).await? > 0 {
+                    remark("More epochs wait for a new key. Run this command again.");
+                }
+                Ok(exit)
+            }
             None => context.done(&json!({"stalled": false}), || {
                 "The home reports no stalled deletion that you can retry".into()
             }),
