@@ -5,7 +5,7 @@ use quorate_platform::now_ms;
 use time::{Date, Duration, OffsetDateTime};
 
 /// A message can be this much later than its key's date.
-const EPOCH_S: u64 = 7 * 86_400;
+pub const EPOCH_S: u64 = 7 * 86_400;
 
 /// Returns the dates of the keys for messages from `since_ms` until `until_ms`, or until now.
 ///

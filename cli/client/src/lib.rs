@@ -55,7 +55,7 @@ pub use accounts::{Keystore, Signer, now_ms};
 pub use client::{Client, ClientError, ClientOptions, EventStream, NewChat, Replacement};
 pub use client::{Contact, Draft, Inbox, InboxChange, InboxStream, Settings};
 pub use client::{Search, SearchEnd, SearchGap, SearchOptions};
-pub use dates::{dates_between, options_for};
+pub use dates::{EPOCH_S, dates_between, options_for};
 pub use deployment::Deployment;
 pub use exit::Failure;
 pub use homes::{Homes, Inboxes, MissingHomes};

@@ -41,11 +41,10 @@ pub struct DatesArgs {
 
 impl DatesArgs {
     pub(crate) fn old(self) -> Result<Option<Dates>, Failure> {
-        if self.since.zip(self.until).is_some_and(|(since, until)| since >= until) {
-            let next = "give an --until after --since; a date means the start of that day";
-            return Err(Failure::usage("no message can be between --since and --until", next));
-        }
-        Ok(self.since.and_then(|since| dates_between(since, self.until)))
+        let Some(since) = self.since else { return Ok(None) };
+        let next = "give a --since in the past, and an --until after it; a date means the start of that day";
+        let empty = || Failure::usage("no message can be between --since and --until", next);
+        dates_between(since, self.until).map(Some).ok_or_else(empty)
     }
 
     /// Returns the client of the chat's home, which opens these dates of it.

@@ -13,7 +13,7 @@ use quorate_client::accounts::{Keystore, VerifiedChain, location};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::forward::OMITTED;
 use quorate_client::names::{
-    NameBook, clean, find_short_id, fold, forget_chat, remember_title, short_id,
+    NameBook, clean, find_short_id, fold, forget_chat, is_pinned, remember_title, short_id, unpin,
 };
 use quorate_client::signin::SignInRecord;
 use quorate_core::types::content::{COMMAND, ContentView, REPORT, SearchFields};
@@ -187,6 +187,22 @@ impl Context {
             Box::pin(self.require_own_name(&given.0, signed, next)).await?;
         }
         Ok(chat)
+    }
+
+    /// Like [`Self::verified_chat`], but also takes a username, or a name that was used before.
+    pub(crate) async fn chat_to_open(&self, given: &ChatArg) -> Result<(ChatId, Client), Failure> {
+        let signer = self.homes()?.signer()?.clone();
+        let is_fixed = given.0.parse::<ChatId>().is_ok()
+            || is_pinned(&signer, &given.0)
+            || self.find_username(&given.0).await?.is_some();
+        let chat = match is_fixed {
+            true => self.chat_to_delete(given).await?,
+            // Otherwise repeating the command would pass.
+            false => Box::pin(self.verified_chat(given))
+                .await
+                .inspect_err(|_| unpin(&signer, &given.0))?,
+        };
+        Ok((chat, self.client_of(chat).await?))
     }
 
     /// Like [`Self::account`], but refuses a name that the home could redirect.

@@ -12,7 +12,7 @@ use super::value::{JsonWriter, VALUE};
 use super::with_old;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
-use quorate_client::client::{Client, ClientError, require_open};
+use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::{BlobId, Dates};
 use quorate_protocol::api::{Content, Message};
@@ -43,12 +43,12 @@ pub struct ExportSummary {
 
 /// Writes the JSON of an archive or a chat to `out`. Calls `progress` with numbers of written messages.
 ///
-/// It opens all dates of `chat`. The home can forge an archive that lists any chat, so listed chats
-/// open only for the dates in `listed`.
+/// It opens the dates in `old`, or else all dates of `chat` alone: the home can forge an archive
+/// that lists any chat.
 pub async fn export(
     client: &Client,
     chat: &str,
-    listed: Option<Dates>,
+    old: Option<Dates>,
     partial: bool,
     out: &mut dyn Write,
     files: Option<MediaWriter<'_>>,
@@ -56,9 +56,7 @@ pub async fn export(
 ) -> Result<ExportSummary, Failure> {
     let (json, summary) = Default::default();
     let (named, nested) = (chat, true);
-    Exporter { client, named, listed, out, json, summary, files, progress, nested }
-        .run(partial)
-        .await
+    Exporter { client, named, old, out, json, summary, files, progress, nested }.run(partial).await
 }
 
 /// Like [`export`], but writes an archive without its chats: only its contacts and other fields.
@@ -72,15 +70,15 @@ pub async fn export_alone(
     progress: &dyn Fn(u64),
 ) -> Result<ExportSummary, Failure> {
     let ((json, summary), files) = (Default::default(), Some(files));
-    let (named, listed, nested) = (chat, None, false);
-    Exporter { client, named, listed, out, json, summary, files, progress, nested }.run(true).await
+    let (named, old, nested) = (chat, None, false);
+    Exporter { client, named, old, out, json, summary, files, progress, nested }.run(true).await
 }
 
 struct Exporter<'a> {
     client: &'a Client,
     /// The chat that the user has named.
     named: &'a str,
-    listed: Option<Dates>,
+    old: Option<Dates>,
     out: &'a mut dyn Write,
     json: JsonWriter,
     summary: ExportSummary,
@@ -110,7 +108,7 @@ fn add_id_and_dates(message: &mut Value, id: u64, sent_ms: u64, edited_ms: Optio
 
 impl Exporter<'_> {
     fn reader(&self, chat: &str) -> Client {
-        with_old(self.client, chat, if chat == self.named { Some(Dates::ALL) } else { self.listed })
+        with_old(self.client, chat, self.old.or((chat == self.named).then_some(Dates::ALL)))
     }
 
     async fn run(mut self, partial: bool) -> Result<ExportSummary, Failure> {
@@ -390,7 +388,7 @@ async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<Fetche
             }
             page => page?,
         };
-        require_open(&page, to)?;
+        client.require_open(&page, to)?;
         // Deleted messages leave gaps, so a page can reach beyond `to`.
         let end = page.next.unwrap_or(u64::MAX);
         let ascending = page.messages.is_sorted_by(|a, b| a.id < b.id);

@@ -68,7 +68,7 @@ impl Client {
             return signer.deletion(chat, target, Vec::new(), None).map_err(malformed);
         }
         let plan = self.call(&request).await?;
-        ClientError::unless_closed(&plan.needs_ms)?;
+        self.unless_closed(&plan.needs_ms)?;
         if target.what == DeletionScope::Anyone && !plan.is_admin {
             request.body.what = DeletionScope::Own;
         } else {

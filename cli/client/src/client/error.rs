@@ -36,7 +36,7 @@ pub enum ClientError {
     /// The home says that the call needs keys outside the grant's dates. Ask the user.
     #[error("this needs history from before the last 30 days")]
     Closed {
-        /// The earliest date that the home named, in Unix milliseconds.
+        /// The earliest date that the home named or the user has opened, in Unix milliseconds.
         first_ms: u64,
         /// The latest one.
         last_ms: u64,
@@ -73,14 +73,6 @@ impl ClientError {
                 Outcome::Unknown
             }
             Self::Problem(p) => p.outcome,
-        }
-    }
-
-    /// Fails if the home has named any closed dates.
-    pub(super) fn unless_closed(dates_ms: &[u64]) -> Result<(), Self> {
-        match dates_ms.iter().min().zip(dates_ms.iter().max()) {
-            Some((&first_ms, &last_ms)) => Err(Self::Closed { first_ms, last_ms }),
-            None => Ok(()),
         }
     }
 
@@ -130,13 +122,10 @@ impl From<ClientError> for Failure {
             ClientError::Statement(_) => Self::usage(e, "delete fewer messages at once"),
             ClientError::Closed { first_ms, last_ms } => {
                 let options = options_for(*first_ms, *last_ms);
-                let mut next = format!(
-                    "to open it to the home, add `{options}`, or widen your dates that far"
-                );
+                let mut next = format!("to open it to the home, give these dates: `{options}`");
                 if let days @ 32.. = last_ms.saturating_sub(*first_ms) / 86_400_000 {
-                    next += &format!(
-                        "; the home asks for over {days} days, so check that you mean them all"
-                    );
+                    next +=
+                        &format!("; they span over {days} days, so check that you mean them all");
                 }
                 Self::new(Exit::Denied, ErrorCode::GrantDate, &e, next)
             }

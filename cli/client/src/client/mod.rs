@@ -27,13 +27,14 @@ pub use error::ClientError;
 pub use events::EventStream;
 pub use inbox::{Inbox, InboxChange, InboxStream};
 pub use members::{AddedMembers, MemberBatches, Races};
-pub use operations::{NewChat, require_open};
+pub use operations::NewChat;
 pub use search::{Search, SearchEnd, SearchGap, SearchOptions};
 pub use settings::{Contact, Draft, Settings};
 pub use transport::{Identity, SetupError, Transport};
 
 use crate::accounts::service::Service;
 use crate::accounts::signer::Signer;
+use crate::dates::EPOCH_S;
 use bytes::Bytes;
 use failover::NodeChoice;
 use hyper::Method;
@@ -290,6 +291,19 @@ impl Client {
         (!chats.is_empty() && chats.iter().all(|chat| opened.contains(chat))).then_some(*old)
     }
 
+    /// Fails if the home has named any closed dates. The error also spans those that are open.
+    fn unless_closed(&self, dates_ms: &[u64]) -> Result<(), ClientError> {
+        let open = self.old.iter().filter(|_| !dates_ms.is_empty());
+        let open =
+            open.flat_map(|old| [old.1.from.saturating_add(EPOCH_S), old.1.to.saturating_sub(1)]);
+        let all =
+            Vec::from_iter(open.map(|s| s.saturating_mul(1000)).chain(dates_ms.iter().copied()));
+        match all.iter().min().zip(all.iter().max()) {
+            Some((&first_ms, &last_ms)) => Err(ClientError::Closed { first_ms, last_ms }),
+            None => Ok(()),
+        }
+    }
+
     /// Calls an operation of [`quorate_protocol::api`], under a grant if it needs one.
     pub async fn call<O: Operation>(&self, operation: &O) -> Result<O::Reply, ClientError> {
         self.call_under(operation, operation.access()).await
@@ -350,7 +364,11 @@ impl Client {
     }
 
     async fn send(&self, request: &Request) -> Result<Bytes, ClientError> {
-        self.send_with_retries(request).await.map_err(|error| self.labelled(error))
+        let result = self.send_with_retries(request).await;
+        if let (Err(ClientError::Problem(p)), Some(_)) = (&result, &self.old) {
+            self.unless_closed(p.date_ms.as_slice())?;
+        }
+        result.map_err(|error| self.labelled(error))
     }
 
     async fn send_with_retries(&self, request: &Request) -> Result<Bytes, ClientError> {

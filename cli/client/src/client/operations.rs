@@ -52,12 +52,6 @@ fn remove_signature(profile: &mut Content) {
     profile.shift_remove(SIGNATURE);
 }
 
-/// Fails if a page that goes forwards lacks a message up to `last` because of its date.
-pub fn require_open(page: &Page, last: u64) -> Result<(), ClientError> {
-    let closed = page.closed.iter().chain(&page.beyond).filter(|closed| closed.id <= last);
-    ClientError::unless_closed(&Vec::from_iter(closed.map(|closed| closed.date_ms)))
-}
-
 impl Client {
     /// Creates a chat with a genesis signed by this client's device.
     pub async fn create_chat(&self, new: &NewChat) -> Result<Chat, ClientError> {
@@ -203,6 +197,14 @@ impl Client {
         }
     }
 
+    /// Fails if a page that goes forwards lacks a message up to `last` because of its date.
+    pub fn require_open(&self, page: &Page, last: u64) -> Result<(), ClientError> {
+        let closed = page.closed.iter().chain(&page.beyond).filter(|closed| closed.id <= last);
+        // The messages after `beyond` can have any later date.
+        let rest = page.beyond.filter(|end| end.id < last).map(|_| quorate_platform::now_ms());
+        self.unless_closed(&Vec::from_iter(closed.map(|closed| closed.date_ms).chain(rest)))
+    }
+
     /// Passes the messages with these ids to `visit`. Returns how many precede the membership.
     ///
     /// Fails with [`ClientError::Closed`] if one is outside the grant's dates.
@@ -216,7 +218,7 @@ impl Client {
         while let Some(from) = next.filter(|from| ids.contains(from)) {
             let limit = (ids.end() - from).min(PAGE_ITEMS_MAX as u64 - 1) + 1;
             let page = self.page(chat, from, limit as usize).await?;
-            require_open(&page, *ids.end())?;
+            self.require_open(&page, *ids.end())?;
             page.messages.into_iter().filter(|m| ids.contains(&m.id)).try_for_each(&mut visit)?;
             skipped += page.skipped;
             next = page.next.filter(|next| *next > from);

@@ -172,7 +172,7 @@ async fn perform(
 pub(crate) async fn run(args: &DrillArgs, context: &Context) -> CommandResult {
     let (home, chat, wait) = match &args.chat {
         Some(given) => {
-            let (chat, client) = context.chat_at_home(given).await?;
+            let (chat, client) = context.chat_to_open(given).await?;
             (client.home().cloned(), Some(chat), Duration::ZERO)
         }
         None => (None, None, Duration::from_secs(WAIT_S)),

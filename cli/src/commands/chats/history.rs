@@ -5,7 +5,7 @@ use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::options_for;
+use quorate_client::{EPOCH_S, options_for};
 use quorate_core::types::ChatId;
 use quorate_protocol::api::{Closed, MESSAGES_PER_CALL_MAX, Message, Page};
 use serde_json::json;
@@ -36,9 +36,11 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
     let (chat, names) = (id.to_string(), context.names().await);
     let (mut left, mut skipped, mut last) = (args.limit, 0, 0);
     let is_wanted = |message: &&Message| {
-        let date_ms = message.key_ms.unwrap_or(u64::MAX).min(message.sent_ms);
+        // In the demo, a key is backdated and its messages are not.
+        let date_ms = message.key_ms.map_or(u64::MAX, epoch_end_ms).min(message.sent_ms);
         args.dates.until.is_none_or(|until| date_ms < until)
     };
+    let (mut has_gap, side) = (false, if args.from.is_some() { "later" } else { "earlier" });
     let mut lines_of = |page: &Page| {
         let mut lines = Vec::new();
         for message in page.messages.iter().filter(is_wanted) {
@@ -48,16 +50,18 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
             lines.push(context.output.format(message, text)?);
             last = message.id.max(last);
         }
-        remark_closed(id, page, context);
+        has_gap |= page.beyond.is_some() || !page.closed.is_empty();
+        // A user who gave dates has excluded what lies beyond them.
+        remark_closed(id, page, args.dates.since.is_none().then_some(side), context);
         skipped += page.skipped;
         Ok::<_, Failure>(lines)
     };
     let (mut before, mut newest) = (args.before, 0);
     if args.from.is_none() && before.is_none() {
         newest = client.chat(&chat, false).await?.messages;
-        before = (newest > args.limit as u64).then(|| newest.saturating_add(1));
+        before = Some(newest.saturating_add(1));
     }
-    let mut next = before.is_none().then(|| args.from.unwrap_or(1));
+    let mut next = args.from;
     let (collector, mut newest_first) = (client.collector(), Vec::new());
     while let Some(end) = before.filter(|_| left > 0) {
         let page = client.page_before(&chat, end, left.min(MESSAGES_PER_CALL_MAX)).await?;
@@ -84,24 +88,31 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
     }
     if args.mark_read {
         // Deleted messages after the last one would count as unread once another arrives.
-        let shows_newest = args.limit > 0 && args.dates.until.is_none();
+        let shows_newest = args.limit > 0 && args.dates.until.is_none() && !has_gap;
         client.mark_read(id, if shows_newest { last.max(newest) } else { last }).await?;
     }
     Ok(Exit::Ok)
 }
 
+fn epoch_end_ms(key_ms: u64) -> u64 {
+    key_ms.saturating_add(EPOCH_S * 1000)
+}
+
 /// Names the messages that a page lacks because of their dates, on standard error.
-pub(super) fn remark_closed(chat: ChatId, page: &Page, context: &Context) {
-    let edited = page.closed.iter().map(|closed| (closed, false));
-    for (&Closed { id, date_ms }, more) in edited.chain(page.beyond.iter().map(|end| (end, true))) {
-        let (others, options) =
-            (if more { " and those beyond it" } else { "" }, options_for(date_ms, date_ms));
+///
+/// `side` says where the page was going. Without it, only edited messages are named.
+pub(super) fn remark_closed(chat: ChatId, page: &Page, side: Option<&str>, context: &Context) {
+    let edited = page.closed.iter().map(|closed| (*closed, None));
+    let beyond = page.beyond.zip(side.map(Some));
+    for (Closed { id, date_ms }, side) in edited.chain(beyond) {
+        let others = side.map(|side| format!(" and {side} ones")).unwrap_or_default();
+        let (options, more) = (options_for(date_ms, epoch_end_ms(date_ms)), side.is_some());
         let event =
             json!({"event": "closed", "chat": chat, "id": id, "date_ms": date_ms, "more": more});
         remark(match context.output.json {
             true => event.to_string(),
             false => format!(
-                "Left out old message {id}{others}. Use `{options}` with `quorate message history` to open its month to the home."
+                "Left out old message {id}{others}. Use `{options}` with `quorate message history` to open these dates to the home."
             ),
         });
     }

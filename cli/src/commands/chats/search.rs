@@ -8,9 +8,7 @@ use crate::output::{list, moment, plain, remark, time, until_reader_leaves};
 use futures::StreamExt;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::SearchScope;
-use quorate_client::{
-    Client, ClientError, Inboxes, Search, SearchEnd, SearchGap, SearchOptions, dates_between,
-};
+use quorate_client::{Client, ClientError, Inboxes, Search, SearchEnd, SearchGap, SearchOptions};
 use quorate_core::types::content::SearchFields;
 use quorate_core::types::{AccountId, ChatId, HomeId};
 use quorate_core::words::{Query, normalize};
@@ -51,13 +49,13 @@ pub struct SearchArgs {
     #[arg(long, value_name = "DATE", value_parser = moment)]
     since: Option<u64>,
     /// Find only messages from before this date
-    #[arg(long, value_name = "DATE", value_parser = moment)]
+    #[arg(long, value_name = "DATE", value_parser = moment, requires = "since")]
     until: Option<u64>,
     /// Maximum number of hits
     #[arg(long, default_value_t = SEARCH_HITS_DEFAULT as u64,
         value_parser = clap::value_parser!(u64).range(1..=LIMIT_MAX))]
     limit: u64,
-    /// Open these chats to the home back to their beginning or to --since, however many keys it takes; wait if the budget runs out
+    /// Search all open dates, however many keys it takes; wait if the budget runs out
     #[arg(long)]
     all: bool,
     /// Also search at this home, now and in later searches on this device; it sees your words
@@ -76,8 +74,6 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
     let words = args.words.join(" ");
     let query = Query::parse(&words).map_err(|e| Failure::usage(e, "give 1 to 8 words"))?;
     let old = DatesArgs { since: args.since, until: args.until }.old()?;
-    // An imported message has its own date, so --all needs the keys after --until, too.
-    let old = if args.all { dates_between(args.since.unwrap_or(0), None) } else { old };
     let (SearchScope { chats: mut targets, unused_homes }, inbox) =
         find_chats(&args, context).await?;
     let (mut clients, small) = (BTreeMap::new(), Client::with_small_replies);
@@ -184,7 +180,10 @@ async fn find_chats(
         unused_homes: Vec::new(),
     };
     if let Some(chat) = &args.chat {
-        let (chat, client) = context.chat_at_home(chat).await?;
+        let (chat, client) = match args.since {
+            Some(_) => context.chat_to_open(chat).await?,
+            None => context.chat_at_home(chat).await?,
+        };
         return Ok((only(client, vec![chat]), Inboxes::default()));
     }
     let homes = context.homes()?;
@@ -450,7 +449,7 @@ impl Summary {
         }
         if let Some(older) = self.older_ms.map(time) {
             text += &format!(
-                "\nLeft out history from {older:.10} and earlier. To open it to the home, add --since DATE, or --all."
+                "\nLeft out history from {older:.10} and earlier. To open it to the home, add --since DATE."
             );
         }
         if let Some(home) = &self.only_home {

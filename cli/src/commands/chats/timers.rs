@@ -2,9 +2,11 @@
 
 use super::members;
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
-use crate::output::{more, time};
+use crate::output::{more, remark, time};
 use quorate_client::exit::CommandResult;
+use quorate_client::options_for;
 use quorate_protocol::api::timers::{CHAT_TTL_S_MAX, GetChatTimer, ListRemovedTexts, RemovedQuery};
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
 
@@ -27,6 +29,8 @@ pub enum TimersCommand {
         /// Continue a list at this position
         #[arg(long, value_name = "POSITION")]
         after: Option<String>,
+        #[command(flatten)]
+        dates: DatesArgs,
     },
 }
 
@@ -70,10 +74,17 @@ pub async fn run(command: TimersCommand, context: &Context) -> CommandResult {
             let timer = client.call(&GetChatTimer { chat }).await?;
             context.done(&timer, || describe(timer.ttl_s))
         }
-        TimersCommand::Removed { chat, after } => {
-            let (chat, client) = context.chat_at_home(&chat).await?;
+        TimersCommand::Removed { chat, after, dates } => {
+            let chat = context.chat(&chat).await?;
+            let client = dates.client(chat, context).await?;
             let query = RemovedQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
             let page = client.call(&ListRemovedTexts { chat, query }).await?;
+            if let Some(ms) = page.older_ms.filter(|_| !context.output.json) {
+                let options = options_for(ms, ms);
+                remark(format!(
+                    "Left out texts of old messages. `{options}` opens the latest to the home."
+                ));
+            }
             let names = context.names().await;
             context.done(&page, || {
                 let texts = page.texts.iter();

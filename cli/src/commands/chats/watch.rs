@@ -120,7 +120,7 @@ impl Watcher<'_> {
             for message in &page.messages {
                 self.context.show(message, || self.names.line(message))?;
             }
-            remark_closed(self.chat, &page, self.context);
+            remark_closed(self.chat, &page, Some("later"), self.context);
             let next = page.next.or(page.next_open).filter(|next| *next > self.shown + 1);
             let last = page.messages.last().map_or(self.shown, |message| message.id);
             self.shown = last.max(next.unwrap_or(0).saturating_sub(1));

@@ -276,7 +276,7 @@ impl InboxWatcher<'_> {
             }
             let page = client.page(&row.chat.to_string(), progress.shown + 1, limit).await?;
             page.messages.iter().try_for_each(|message| self.print_message(row, message))?;
-            remark_closed(row.chat, &page, self.context);
+            remark_closed(row.chat, &page, Some("later"), self.context);
             let last = page.messages.last().map_or(0, |message| message.id);
             let passed =
                 page.next.or(page.next_open).map_or(row.last, |next| next.saturating_sub(1));

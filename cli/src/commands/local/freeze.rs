@@ -54,7 +54,7 @@ pub struct FreezeDrillArgs {
 pub async fn run(command: FreezeCommand, context: &Context) -> CommandResult {
     let FreezeCommand::Drill(args) = command;
     if let Some(chat) = &args.chat {
-        let chat = context.chat(chat).await?;
+        let chat = context.chat_to_open(chat).await?.0;
         let scope = ThawScope::Chat(chat);
         let deployment = context.deployment()?;
         let unsigned = || Failure::internal("a user's client has no signer");

@@ -20,7 +20,8 @@ const ATTEMPTS_MAX: u32 = 12;
 pub enum ExportCommand {
     /// Write Telegram Desktop's JSON: an imported archive as it was, or one chat
     ///
-    /// This opens the whole history of the named chat to the home. --since and --until open the chats that an archive lists.
+    /// This opens the whole history of the named chat to the home. With --since, it opens only those dates, also of the chats
+    /// that an archive lists, and fails if a message is outside them.
     Telegram(TelegramExport),
 }
 
@@ -49,8 +50,8 @@ pub struct TelegramExport {
 
 pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     let ExportCommand::Telegram(args) = command;
-    let listed = args.dates.old()?;
-    let (chat, client) = context.chat_at_home(&args.chat).await?;
+    let old = args.dates.old()?;
+    let (chat, client) = context.chat_to_open(&args.chat).await?;
     let (chat, to_stdout) = (chat.to_string(), args.out.as_os_str() == "-");
     let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
     let client = client.with_options(options).with_budget_wait(announce_budget_wait);
@@ -61,7 +62,7 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
             let (mut exact, mut escaped) = (StdoutWriter, TerminalJsonWriter(StdoutWriter));
             let out: &mut dyn Write =
                 if stdout().is_terminal() { &mut escaped } else { &mut exact };
-            let summary = export(&client, &chat, listed, args.partial, out, None, &report).await?;
+            let summary = export(&client, &chat, old, args.partial, out, None, &report).await?;
             for skipped in &summary.skipped {
                 remark(format!("Skipped {skipped}"));
             }
@@ -79,7 +80,7 @@ pub async fn run(command: ExportCommand, context: &Context) -> CommandResult {
     partial.file.set_len(0).map_err(|e| partial.unwritable(&e))?;
     let files = (!args.no_files).then(|| MediaWriter::if_empty(&dir, name));
     let written =
-        export(&client, &chat, listed, args.partial, &mut &partial.file, files, &report).await;
+        export(&client, &chat, old, args.partial, &mut &partial.file, files, &report).await;
     progress.end();
     let finish = |summary| {
         partial.finish(name, args.force).map_err(|e| Failure::file("create", &args.out, &e))?;

@@ -68,6 +68,9 @@ pub enum ObjectCommand {
         /// Decrypt it with the key that `put --encrypt` used
         #[arg(long, value_name = "KEY_FILE")]
         decrypt: Option<PathBuf>,
+        /// If the object expires after it was seen, sign its deletion; such an object needs this
+        #[arg(long)]
+        mark_seen: bool,
         /// Show no progress
         #[arg(long)]
         quiet: bool,
@@ -126,7 +129,7 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             let object = put(chat, &source, file_key.as_ref(), quiet, context).await?;
             context.done(&object, || object.id.clone())
         }
-        ObjectCommand::Get { chat, id, out, force, decrypt, quiet, dates } => {
+        ObjectCommand::Get { chat, id, out, force, decrypt, mark_seen, quiet, dates } => {
             let key = decrypt.as_deref().map(read_key).transpose()?;
             let chat = context.chat(&chat).await?;
             let (client, chat_id, chat) =
@@ -135,8 +138,20 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             if key.is_none() && object.media_type.as_deref() == Some(encrypted::MEDIA_TYPE) {
                 remark("Its sender encrypted this file; --decrypt KEY_FILE makes it readable.");
             }
+            let is_own = client.signer().is_some_and(|s| s.account().to_string() == object.account);
+            let has_timer = object.seen_ttl_s.is_some() && !is_own;
+            // The home can claim a timer, to get a deletion statement for a read.
+            if has_timer && !mark_seen {
+                let what = "the home says that this object expires after it was seen";
+                return Err(Failure::usage(
+                    what,
+                    "to download it and sign its deletion, add --mark-seen",
+                ));
+            }
             let mark_seen = async {
-                let Some(_) = object.seen_ttl_s else { return Ok(None) };
+                if !has_timer {
+                    return Ok(None);
+                }
                 client.mark_seen(chat_id, id).await
             };
             if out.as_ref().is_some_and(|o| o.as_os_str() == "-") {

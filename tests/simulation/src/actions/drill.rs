@@ -48,7 +48,8 @@ fn run(w: &mut World, chat: ChatNo) -> Option<()> {
     let (home, backups) = (w.home_of(chat), backups_of(w.home_of(chat)));
     // A drill that ends and fails is no reason to repeat it.
     let reply = w.insist(|w| {
-        let reply = as_creator(w, chat, &format!("home restore {backups} --drill"));
+        let reply =
+            as_creator(w, chat, &format!("home restore {backups} --drill --since 1970-01-01"));
         Reply { is_done: reply.json()["drill_passed"].is_boolean(), ..reply }
     });
     if w.tell_result("the operator runs a drill", &reply).is_none() {

@@ -180,6 +180,10 @@ fn the_home_chooses_neither_the_person_nor_the_chat_that_get_history() {
     w.wait(client.call(&EditMessage { chat: board, id: 0, revision: 0, body })).unwrap();
     let list = w.scratch().join("accounts");
     fs::write(&list, bo.account().to_string()).unwrap();
+    for _ in 0..2 {
+        let ran = phone.exits(5, "--json export telegram Club --out -");
+        assert!(ran.err.contains("name_unsigned"), "{ran:?}");
+    }
     refused(&format!("chat add-many Club {} --history", list.display()));
     refused("chat add Club Boris --history");
     refused("chat invite Club --history");

@@ -67,7 +67,8 @@ fn commands_open_old_history_only_for_the_dates_that_they_name() {
     // The exports have left nothing open, and a range is not cut short silently.
     run(w, TESTER, 7, &format!("message delete {chat} 1-3"));
     paste(w, &format!("message delete {chat} 1 --now --wait unreadable"));
-    assert!(ok(w, &format!("message delete {chat} 2 --hide-only")).starts_with("Hid"));
+    assert!(ok(w, &format!("message delete {chat} 1-2 --hide-only")).starts_with("Hid"));
+    paste(w, &format!("deletion retry {chat} --yes --wait unreadable"));
     let left = ok(w, &format!("message history {chat} --since 2000-01-01"));
     assert_eq!(shown(&left), [false, false, true]);
 }
@@ -82,7 +83,8 @@ fn check_reads(w: &World, chat: &str) {
             "{recent:?}"
         );
     }
-    let refused = run(w, TESTER, 7, &format!("message get {chat} 2")).err;
+    let refused = run(w, TESTER, 0, &format!("message history {chat}")).err;
+    assert!(refused.contains("message 2 and earlier"), "{refused}");
     let other = w.client().with_old(&[Default::default()], Dates::ALL);
     assert_eq!(
         Failure::from(w.wait(other.message(chat, 2)).unwrap_err()).code,
@@ -96,17 +98,21 @@ fn check_reads(w: &World, chat: &str) {
         assert_eq!(shown(&out), [false, true, false]);
     }
     assert_ne!(CUSTODIANS.map(count), before);
-    run(w, TESTER, 7, &format!("message get {chat} 1 {month}"));
+    let wider = run(w, TESTER, 7, &format!("message get {chat} 1 {month}")).err;
+    for id in [1, 2] {
+        ok(w, &format!("message get {chat} {id} {}", wider.split('`').nth(1).unwrap()));
+    }
+    run(w, TESTER, 7, &format!("export telegram {chat} --out - {month}"));
     assert!(paste(w, &format!("message get {chat} 1")).contains("oldest"));
     paste(w, &format!("message forward {chat} 1 {}", w.chat("copies")));
 
-    let search = format!("search note --chat {chat}");
+    let search = format!("search note --chat {chat} --all");
     let recent = ok(w, &search);
     assert!(
         shown(&recent) == [false, false, true] && recent.contains("Left out history"),
         "{recent}"
     );
-    assert_eq!(shown(&ok(w, &format!("{search} --all"))), [true; 3]);
+    assert_eq!(shown(&ok(w, &format!("{search} --since 2000-01-01"))), [true; 3]);
 }
 
 /// A home that reports epoch 0 as the present one has the effect of `--from-epoch 0`.

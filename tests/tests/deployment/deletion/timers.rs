@@ -112,9 +112,12 @@ fn check_seen(world: &World, file: &str, group: &str) {
     let (unseen, slow, quick) = (put("a", "1s"), put("b", "1h"), put("c", "1s"));
     let copy = format!("{file}.copy");
     let get = |name, object| {
-        act(world, name, &["object", "get", chat, object, "--out", &copy, "--force"])["expires_ms"]
+        act(world, name, &["object", "get", chat, object, "--out", &copy, "--force", "--mark-seen"])
+            ["expires_ms"]
             .as_u64()
     };
+    let unasked = world.quorate_as("bo", &["object", "get", chat, &unseen, "--out", &copy]);
+    assert!(unasked.code == Some(2) && unasked.err.contains("--mark-seen"), "{unasked:?}");
     assert_eq!(get(TESTER, &unseen), None, "the sender starts no timer");
     assert_eq!(get("bo", &slow).unwrap(), get("bo", &slow).unwrap(), "the timer started again");
     get("bo", &quick).unwrap();

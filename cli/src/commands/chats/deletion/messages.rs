@@ -10,7 +10,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, ClientError};
 use quorate_core::types::content::ContentView;
 use quorate_core::types::{AccountId, BlobId, ChatId};
-use quorate_protocol::api::{DeletionTarget, Message};
+use quorate_protocol::api::{DeletionTarget, Message, PlanDeletion};
 use quorate_protocol::code::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -69,6 +69,23 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         targets.extend(ranges.iter().map(for_me));
         return delete(&client, chat, &targets, args.how, context).await;
     }
+    if args.hide_only {
+        let mut targets =
+            Vec::from_iter(found.targets(DeletionScope::Own).iter().map(|t| hiding(&t.messages)));
+        for range in ranges {
+            targets.extend(own_in(&client.collector(), chat, range).await?);
+        }
+        if targets.is_empty() {
+            let what = format!("you have no messages in these ranges of chat {chat}");
+            return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, "check the ids"));
+        }
+        if !context.global.json {
+            remark(
+                "Any files of these messages stay. `quorate chat hide-own` hides all your messages and files.",
+            );
+        }
+        return delete(&client, chat, &targets, args.how, context).await;
+    }
     let needs_messages = args.with_files || !ranges.is_empty();
     run_search(found.add(&client, chat, &args.ids), needs_messages).await?;
     run_search(found.find_files(&client, chat), args.with_files).await?;
@@ -90,9 +107,6 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
     }
     let (mut targets, files) = (found.targets(DeletionScope::Anyone), Vec::from_iter(found.files));
-    if args.hide_only {
-        targets.iter_mut().for_each(|t| (t.what, t.hide_only) = (DeletionScope::Own, true));
-    }
     let mut kept = found.foreign_files;
     if args.with_files {
         let target = |ids| DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(ids);
@@ -104,6 +118,28 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         remark(list("These files stay until you run `quorate object delete`", kept.iter()).trim());
     }
     delete(&client, chat, &targets, args.how, context).await
+}
+
+fn hiding(ids: &[u64]) -> DeletionTarget {
+    DeletionTarget { hide_only: true, ..DeletionTarget::new(DeletionScope::Own, ids) }
+}
+
+/// Returns the targets that hide the account's messages in a range. This needs no key.
+async fn own_in(
+    client: &Client,
+    chat: ChatId,
+    (first, last): IdRange,
+) -> Result<Vec<DeletionTarget>, ClientError> {
+    let mut next = Some(DeletionTarget { range: Some((first, last)), ..hiding(&[]) });
+    let mut targets = Vec::new();
+    while let Some(body) = next {
+        let mut plan = client.call(&PlanDeletion { chat, body }).await?;
+        plan.messages.retain(|id| (first..=last).contains(id));
+        targets.extend((!plan.messages.is_empty()).then(|| hiding(&plan.messages)));
+        // The pages of objects follow those of messages.
+        next = plan.next.filter(|next| next.objects.is_empty());
+    }
+    Ok(targets)
 }
 
 /// Runs a search. Unless it `is_needed`, only a remark depends on it, so it may fail or time out.

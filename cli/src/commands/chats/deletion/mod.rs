@@ -15,7 +15,7 @@ use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::accounts::trust::TRUST_NEXT;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::{Client, now_ms, small_file};
+use quorate_client::{Client, ClientError, now_ms, small_file};
 use quorate_core::types::{ChatId, CustodianId, StatementHash};
 use quorate_protocol::api::{
     Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof, KeyStage, ShareStatus,
@@ -170,7 +170,21 @@ async fn retry(tracker: &Tracker<'_>, id: Option<StatementHash>, yes: bool) -> C
     let Some(id) = id else {
         confirm("this destroys what stalled deletions have hidden")?;
         return match client.rekey(chat).await? {
-            Some(rekey) => tracker.follow(rekey.id).await,
+            Some(rekey) => {
+                let exit = tracker.follow(rekey.id).await?;
+                // One statement covers only so many epochs, and only open dates. This one is not sent.
+                match client
+                    .sign_deletion(chat, &DeletionTarget::new(DeletionScope::Rekey, &[]))
+                    .await
+                {
+                    Err(e @ ClientError::Closed { .. }) => return Err(e.into()),
+                    Ok(_) if !context.global.json => remark(
+                        "Keys still wait. Repeat this later, until it reports no stalled deletion.",
+                    ),
+                    _ => {}
+                }
+                Ok(exit)
+            }
             None => context.done(&json!({"stalled": false}), || {
                 "The home reports no stalled deletion that you can retry".into()
             }),
@@ -308,7 +322,7 @@ fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> Com
     let needs_retry = |s: &ShareStatus| matches!(s, ShareStatus::Cancelled | ShareStatus::Refused);
     let next = if deletion.kept_by_others {
         "waiting does not change this deletion; to destroy the messages, delete their single ids without --for-me".to_owned()
-    } else if deletion.target.hide_only
+    } else if text::needs_rekey(deletion)
         || deletion.keys.iter().any(|key| key.stage == KeyStage::AwaitingStatement)
     {
         format!(
@@ -378,7 +392,8 @@ impl<'a> Tracker<'a> {
                     let end_ms = Some(now_ms() + left.as_millis() as u64);
                     let too_late = d.admins_until_ms.max(d.pending_until_ms) > end_ms
                         || d.level == DeletionLevel::Cancelled;
-                    if d.level >= self.level || d.kept_by_others || d.target.hide_only || too_late {
+                    if d.level >= self.level || d.kept_by_others || text::needs_rekey(d) || too_late
+                    {
                         return result;
                     }
                     format!("{}; {}", d.level, text::waits(d))

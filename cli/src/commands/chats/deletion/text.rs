@@ -2,7 +2,9 @@
 
 use crate::output::{table, time};
 use quorate_authz::deletion::DeletionScope;
-use quorate_protocol::api::{Deletion, DeletionLevel, DeletionTarget, IgnoredAttestation, OldKey};
+use quorate_protocol::api::{
+    Deletion, DeletionLevel, DeletionTarget, IgnoredAttestation, KeyStage, OldKey,
+};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -34,6 +36,12 @@ pub(super) fn subject(target: &DeletionTarget) -> String {
         DeletionScope::Rekey => "what earlier deletions had only hidden".into(),
         DeletionScope::Chat => "the chat".into(),
     }
+}
+
+/// Whether only another statement can destroy what this deletion has hidden.
+pub(super) fn needs_rekey(deletion: &Deletion) -> bool {
+    deletion.target.hide_only
+        || deletion.keys.iter().any(|key| key.stage == KeyStage::AwaitingStatement)
 }
 
 pub(super) fn waits(deletion: &Deletion) -> String {
@@ -74,7 +82,7 @@ pub(super) fn describe(deletion: &Deletion) -> String {
         ),
     };
     let (id, subject, at) = (deletion.id, subject(&deletion.target), time(deletion.recorded_ms));
-    let only_hides = deletion.level == DeletionLevel::Pending || deletion.target.hide_only;
+    let only_hides = deletion.level == DeletionLevel::Pending || needs_rekey(deletion);
     let verb = if only_hides { "Hid" } else { "Deleted" };
     let mut text = format!(
         "{verb} {subject}\ndeletion:   {id}\nhidden:     since {at}\nunreadable: {unreadable}\npurged:     {purged}"

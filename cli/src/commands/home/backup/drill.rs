@@ -111,7 +111,7 @@ pub(super) fn without_later_changes(loss: ChatLoss) -> ChatLoss {
 pub(super) async fn prove(
     target: &Target,
     manifest: &Manifest,
-    (sample_size, reader): (Option<u32>, &Client),
+    (sample_size, reader, old): (Option<u32>, &Client, Option<Dates>),
     chats_with_losses: usize,
     context: &Context,
 ) -> CommandResult {
@@ -124,9 +124,8 @@ pub(super) async fn prove(
     };
     let (mut decrypted, mut failures) = (0, Vec::new());
     for (chat, next) in chats {
-        let from = next.saturating_sub(MESSAGES_PER_CHAT as u64).max(1);
-        let reader = reader.with_old(&[chat], Dates::ALL);
-        let page = reader.page(&chat.to_string(), from, MESSAGES_PER_CHAT).await;
+        let reader = reader.with_old(&[chat], old);
+        let page = reader.page_before(&chat.to_string(), next, MESSAGES_PER_CHAT).await;
         match page.map_err(Failure::from) {
             Ok(page) => decrypted += page.messages.len(),
             // The chat was deleted in production meanwhile.
@@ -135,7 +134,7 @@ pub(super) async fn prove(
         }
     }
     if decrypted == 0 && failures.is_empty() {
-        failures.push("your account has no message in this backup; use another login".into());
+        failures.push("your account has no message in this backup from the last 30 days; add --since DATE, or use another login".into());
     }
     let has_passed = failures.is_empty() && sample.failures.is_empty();
     let result = json!({

@@ -5,6 +5,7 @@ use super::takeover::TakeoverArgs;
 use super::target::{IN_FLIGHT_MAX, Result, Target, chunk_hash, damaged};
 use super::{check, drill, sample};
 use crate::commands::Context;
+use crate::commands::args::DatesArgs;
 use crate::output::{remark, table, time};
 use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -43,6 +44,8 @@ pub struct RestoreArgs {
     /// Test the backup on a node from `home new-drill` while the home runs, and decrypt messages with your login
     #[arg(long, conflicts_with_all = ["list", "identity_key", "yes"])]
     drill: bool,
+    #[command(flatten)]
+    dates: DatesArgs,
     #[command(flatten)]
     takeover: TakeoverArgs,
 }
@@ -98,7 +101,14 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
     }
     let chats = report_losses(target, at_ms, args.drill, context).await?;
     if let Some(reader) = reader {
-        return drill::prove(target, &manifest, (args.verify, &reader), chats, context).await;
+        return drill::prove(
+            target,
+            &manifest,
+            (args.verify, &reader, args.dates.old()?),
+            chats,
+            context,
+        )
+        .await;
     }
     let sample = match args.verify {
         Some(count) => {
