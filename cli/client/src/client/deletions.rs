@@ -69,7 +69,7 @@ impl Client {
         }
         let plan = self.call(&request).await?;
         if target.what != DeletionScope::Rekey || plan.epochs.is_empty() {
-            ClientError::unless_closed(&plan.needs_ms)?;
+            self.unless_closed(&plan.needs_ms)?;
         }
         if target.what == DeletionScope::Anyone && !plan.is_admin {
             request.body.what = DeletionScope::Own;
@@ -142,7 +142,7 @@ impl Client {
             Err(ClientError::Problem(p)) if p.code == ErrorCode::NotFound => return Ok(0),
             other => other?,
         };
-        ClientError::unless_closed(&plan.needs_ms)?;
+        self.unless_closed(&plan.needs_ms)?;
         let is_named = |epoch| rekey.keys.iter().any(|key| key.epoch.content() == Some(epoch));
         Ok(plan.epochs.iter().filter(|(epoch, _)| !is_named(*epoch)).count())
     }

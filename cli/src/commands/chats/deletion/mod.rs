@@ -15,7 +15,7 @@ use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::accounts::trust::TRUST_NEXT;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::{Client, now_ms, small_file};
+use quorate_client::{Client, ClientError, now_ms, small_file};
 use quorate_core::types::{ChatId, CustodianId, StatementHash};
 use quorate_protocol::api::{
     Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof, KeyStage, ShareStatus,
@@ -314,7 +314,7 @@ fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> Com
     let needs_retry = |s: &ShareStatus| matches!(s, ShareStatus::Cancelled | ShareStatus::Refused);
     let next = if deletion.kept_by_others {
         "waiting does not change this deletion; to destroy the messages, delete their single ids without --for-me".to_owned()
-    } else if deletion.target.hide_only
+    } else if text::needs_rekey(deletion)
         || deletion.keys.iter().any(|key| key.stage == KeyStage::AwaitingStatement)
     {
         format!(
@@ -384,7 +384,8 @@ impl<'a> Tracker<'a> {
                     let end_ms = Some(now_ms() + left.as_millis() as u64);
                     let too_late = d.admins_until_ms.max(d.pending_until_ms) > end_ms
                         || d.level == DeletionLevel::Cancelled;
-                    if d.level >= self.level || d.kept_by_others || d.target.hide_only || too_late {
+                    if d.level >= self.level || d.kept_by_others || text::needs_rekey(d) || too_late
+                    {
                         return result;
                     }
                     format!("{}; {}", d.level, text::waits(d))
