@@ -18,7 +18,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, ClientError, now_ms, small_file};
 use quorate_core::types::{ChatId, CustodianId, StatementHash};
 use quorate_protocol::api::{
-    Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof, KeyStage, ShareStatus,
+    Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof, ShareStatus,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use quorate_protocol::operation::RequestBody;
@@ -322,11 +322,9 @@ fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> Com
     let needs_retry = |s: &ShareStatus| matches!(s, ShareStatus::Cancelled | ShareStatus::Refused);
     let next = if deletion.kept_by_others {
         "waiting does not change this deletion; to destroy the messages, delete their single ids without --for-me".to_owned()
-    } else if text::needs_rekey(deletion)
-        || deletion.keys.iter().any(|key| key.stage == KeyStage::AwaitingStatement)
-    {
+    } else if text::needs_rekey(deletion) {
         format!(
-            "this statement cannot destroy all of it; an admin does that with `quorate deletion retry {chat}`"
+            "this statement cannot destroy all of it; an admin does that with `quorate deletion retry {chat} --yes`, and the --since that it asks for"
         )
     } else if deletion.keys.iter().flat_map(|key| key.shares.values()).any(needs_retry) {
         format!("sign it again with `quorate deletion retry {chat} {}`", deletion.id)
