@@ -128,6 +128,9 @@ test("messages without an event are read, also behind a later one", async () => 
 
 const DAY_MS = 24 * 3_600_000;
 
+let eventMs = 0;
+const step = (history: History, pauseMs = 1_000) => history.scrollUp((eventMs += pauseMs));
+
 /** Opens a chat whose message `n` has a key of `ages[n - 1]` days. A lying home sends no message. */
 async function openAged(ages: number[], lies = false) {
   const nowMs = Date.now();
@@ -181,7 +184,7 @@ test("each step opens one month, and a longer gap needs a click", async () => {
     [2, 3, 4],
     [2, 3, 4],
   ])
-    assert.deepEqual(await idsAfter(() => history.step()), ids);
+    assert.deepEqual(await idsAfter(() => step(history)), ids);
   assert.deepEqual(await idsAfter(() => history.open(monthOf(dateOf(1)))), [1, 2, 3, 4]);
   assert.deepEqual(signed.pop(), monthOf(dateOf(1)));
   assert.deepEqual(
@@ -195,7 +198,7 @@ test("each step opens one month, and a longer gap needs a click", async () => {
 test("an empty page ends the scrolling", async () => {
   const { history, signed, idsAfter } = await openAged([110, 80, 50], true);
   await idsAfter(() => history.show({}));
-  for (let steps = 0; steps < 3; steps++) await idsAfter(() => history.step());
+  for (let steps = 0; steps < 3; steps++) await idsAfter(() => step(history));
   assert.equal(signed.length, 1);
 });
 
@@ -208,15 +211,27 @@ test("a link to an old message opens nothing, and its month leads on to the pres
   assert.deepEqual(await idsAfter(() => history.open(monthOf(dateOf(2)))), [2, 3]);
 });
 
-test("an hour on one screen opens no further date", async (t) => {
+test("an hour on one screen opens no further date, and an idle screen forgets its dates", async (t) => {
   let nowMs = Date.now();
   t.mock.method(Date, "now", () => nowMs);
   const { history, signed, idsAfter } = await openAged([80, 50, 1]);
   await idsAfter(() => history.show({}));
-  await idsAfter(() => history.step());
+  await idsAfter(() => step(history));
   for (let resets = 0; resets < 6; resets++) {
     nowMs += 600_000;
+    history.dates.noteUse();
     assert.deepEqual(await idsAfter(() => history.apply({ type: "reset", chat: "chat" })), [2, 3]);
   }
+  nowMs += 15 * 60_000;
+  assert.deepEqual(await idsAfter(() => history.apply({ type: "reset", chat: "chat" })), [3]);
   assert.deepEqual(signed, Array(7).fill(signed[0]));
+});
+
+test("a gesture opens one month despite resets, and the fourth month needs a click", async () => {
+  const { history, idsAfter } = await openAged([140, 110, 80, 50, 1]);
+  await idsAfter(() => history.show({}));
+  await idsAfter(() => step(history));
+  await idsAfter(() => history.apply({ type: "reset", chat: "chat" }));
+  assert.deepEqual(await idsAfter(() => step(history, 100)), [4, 5]);
+  for (const first of [3, 2, 2]) assert.equal((await idsAfter(() => step(history)))[0], first);
 });

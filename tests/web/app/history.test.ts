@@ -237,6 +237,7 @@ describe("old history in the chat app", () => {
     "one click opens a silent chat's last month, for its files and deletions, too",
     async () => {
       await anna.openChat("Silent");
+      await anna.page.getByText("Older unread messages.").waitFor();
       await anna.press(`Show ${MONTH}`);
       assert.equal(readFileSync(await anna.download("Download map.txt"), "utf8"), "north");
       await anna.act("Goodbye", "Delete");
@@ -256,13 +257,49 @@ describe("old history in the chat app", () => {
     await checkScreen("old-search");
     await anna.press(/^Search back to/);
     await anna.get("list", "Search results").getByRole("link").click();
-    await anna.message("In the hills").waitFor();
+    await anna.message("At the harbour").waitFor();
+    await anna.page.getByText(`Open to the server: ${MONTH}`, { exact: true }).waitFor();
+    await checkScreen("old-month");
     assert.deepEqual(
-      signedDates().map(({ from, to }) => Math.round((to - from) / 86_400)),
+      signedDates()
+        .slice(0, -1)
+        .map(({ from, to }) => Math.round((to - from) / 86_400)),
       [372, 737],
     );
   });
 
+  check("who leaves a group can hide their messages, and a block declines a request", async () => {
+    const chat = await bo.createGroup("Club", { members: ["@anna"] });
+    await anna.openChat("Club");
+    await anna.send("Mine");
+    await eventually(() => chat.message(1));
+    await anna.press("Chat details");
+    await anna.press("Leave chat");
+    await anna.press("Hide my messages and leave");
+    await anna.row("Club").waitFor({ state: "detached" });
+    assert.equal(await chat.message(1), undefined);
+
+    const { session } = await signUpProgram(site, "spam");
+    const request = await session.dialogue("@anna");
+    await anna.openChat("@spam");
+    await anna.press("Block");
+    await anna.press("Block", anna.get("dialog", /^Block /));
+    await eventually(async () => (await request.info()).partnerLeft);
+    session.close();
+  });
+
+  check("a program that has left hides its messages", async () => {
+    const chat = await bo.createGroup("Left", { members: ["@anna"] });
+    await chat.send({ text: "Regret" });
+    assert.equal(await chat.retryDeletions(), false);
+    await anna.openChat("Left");
+    await anna.message("Regret").waitFor();
+    await chat.leave();
+    await chat.hideOwn();
+    await anna.message("Regret").waitFor({ state: "detached" });
+  });
+
+  // Bo cannot add Anna to a chat after this, so it runs last.
   check(
     "who blocks can still delete for both, and a cancellation brings none of it back",
     async () => {
@@ -287,15 +324,4 @@ describe("old history in the chat app", () => {
       await assert.rejects(file.blob(), { kind: "not_found" });
     },
   );
-
-  check("a program that has left hides its messages", async () => {
-    const chat = await bo.createGroup("Left", { members: ["@anna"] });
-    await chat.send({ text: "Regret" });
-    assert.equal(await chat.retryDeletions(), false);
-    await anna.openChat("Left");
-    await anna.message("Regret").waitFor();
-    await chat.leave();
-    await chat.hideOwn();
-    await anna.message("Regret").waitFor({ state: "detached" });
-  });
 });

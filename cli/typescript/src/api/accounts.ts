@@ -157,8 +157,8 @@ export type Change =
   | { type: "left"; chat: string }
   /** A new message or, with a revision above 0, an edit. Also those that this device sent. */
   | { type: "message"; chat: string; message: Message }
-  /** Messages or edits were left out, because the home says that their key is over 30 days old. */
-  | { type: "gap"; chat: string; dateMs: number }
+  /** The messages or edits from `first` to `last` were left out: the home says that they need `old`. */
+  | { type: "gap"; chat: string; first: number; last: number; dateMs: number }
   /** Remove your copies of these messages. Each range has its first and its last id. */
   | { type: "deleted"; chat: string; ranges: [number, number][] }
   /** Drop your copies of this chat, or of all at `home` if `chat` is undefined, and read them again. */

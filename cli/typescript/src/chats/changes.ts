@@ -293,7 +293,7 @@ class Feed {
       for (const id of new Set(isWanted ? edited : [])) {
         const stored = await readStored(cx, chat, id, { signal }).catch((error: unknown) => {
           if (!(error instanceof QuorateError) || error.dateMs === undefined) throw error;
-          report({ type: "gap", chat, dateMs: error.dateMs });
+          report({ type: "gap", chat, first: id, last: id, dateMs: error.dateMs });
         });
         if (stored) report({ type: "message", chat, message: messageOf(cx, chat, stored) });
       }
@@ -308,10 +308,12 @@ class Feed {
     for (const stored of page?.messages ?? []) {
       report({ type: "message", chat, message: messageOf(cx, chat, stored) });
     }
-    const gap = page?.beyond ?? page?.closed?.[0];
-    if (gap) report({ type: "gap", chat, dateMs: gap.date_ms });
+    for (const { id, date_ms } of page?.closed ?? [])
+      report({ type: "gap", chat, first: id, last: id, dateMs: date_ms });
     const next = page?.next ?? page?.next_open;
     progress.last = next ? next - 1 : Math.max(last, page?.messages.at(-1)?.id ?? 0);
+    const gap = page?.beyond;
+    if (gap) report({ type: "gap", chat, first: gap.id, last: progress.last, dateMs: gap.date_ms });
     if (next) this.#due.add(chat);
   }
 }

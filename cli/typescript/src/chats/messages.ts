@@ -140,21 +140,25 @@ export async function replace(
 
 async function deleteMessage(cx: Context, chat: string, stored: Stored, options: DeleteOptions) {
   const named = options.forMe || options.keepFiles ? [] : objectsOf(stored.content);
+  const files = [...new Set(named.map(([, id]) => id))].sort();
+  if (options.hideOnly && !options.forMe) {
+    const hide = (messages: number[], objects: string[], how: DeleteOptions) =>
+      deleteTarget(cx, chat, { what: "own", messages, objects, hide_only: true }, how);
+    // Describing a file needs its key, so the home refuses each that is gone or another's.
+    for (const id of files)
+      await hide([], [id], { signal: options.signal }).catch(
+        ignoring("not_found", "statement_role_missing"),
+      );
+    return hide([stored.id], [], options);
+  }
   // A message can name anybody's file, so only those of its sender go with it.
-  const own = await mapLimited([...new Set(named.map(([, id]) => id))].sort(), 4, async (id) => {
-    // Describing a file needs its key. The home refuses to hide that of another account.
-    if (options.hideOnly) return [id];
+  const own = await mapLimited(files, 4, async (id) => {
     const described = describeObject(cx, { chat, id, old: options.old }, options.signal);
     const object = await described.catch(ignoring("not_found", "epoch_before_membership"));
     return object?.account === stored.account ? [id] : [];
   });
-  const what = options.forMe ? "me" : options.hideOnly ? "own" : "anyone";
-  return deleteTarget(
-    cx,
-    chat,
-    { what, messages: [stored.id], objects: own.flat(), hide_only: what === "own" },
-    options,
-  );
+  const what = options.forMe ? "me" : "anyone";
+  return deleteTarget(cx, chat, { what, messages: [stored.id], objects: own.flat() }, options);
 }
 
 /** An edited text is no longer that of its origin. */

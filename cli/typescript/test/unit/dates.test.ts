@@ -98,10 +98,10 @@ test("changes report a gap, and go on after it", async (t) => {
   t.after(() => me.close());
   const gaps = [];
   for await (const change of me.changes()) {
-    if (change.type === "gap") gaps.push(change.dateMs);
+    if (change.type === "gap") gaps.push(change.first, change.last, change.dateMs);
     if (change.type === "message") break;
   }
-  assert.deepEqual(gaps, [date_ms]);
+  assert.deepEqual(gaps, [2, 8, date_ms]);
   assert.ok(asked.every(({ grant }) => !grant.old));
 });
 
@@ -151,5 +151,17 @@ test("the renewed grants of an hour have the same dates", async (t) => {
   assert.deepEqual(
     asked.map(({ grant }) => grant.old),
     Array(7).fill(CLAIM),
+  );
+});
+
+test("a file that is gone does not keep its message from being hidden", async () => {
+  const { me, asked } = await sessionAt(({ body }) => {
+    if (!body) return stored({ content: { "quorate:files": { file: FILE } } });
+    return body.statement.payload.includes(FILE) ? problem(404, "not_found") : REPORT;
+  });
+  await (await me.chat(CHAT).message(1))!.delete({ hideOnly: true });
+  assert.deepEqual(
+    statementsOf(asked).map(({ messages, objects }) => [...messages, ...objects]),
+    [[FILE], [1]],
   );
 });

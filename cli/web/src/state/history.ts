@@ -12,6 +12,10 @@ export const MAX_MESSAGES = 240;
 /** The next page is read when fewer screens than this are left. */
 const AHEAD_SCREENS = 2;
 const MAX_DELETED_RANGES = 4_096;
+/** Events with a shorter pause belong to one gesture. */
+const GESTURE_PAUSE_MS = 300;
+/** Steps without a click. A home can forge messages to keep the user scrolling. */
+const MAX_STEPS = 3;
 
 /** Returns the last id of a run that does not reach the chat's end. */
 export const endOf = (page: HistoryPage) => page.newer ?? page.newerGap?.after;
@@ -43,8 +47,9 @@ export class History {
   private deleted: [number, number][] = [];
   /** The open range that reads use. */
   private old: Dates | undefined;
-  /** A step that brings no message ends the scrolling, until the user chooses dates. */
-  private mayStep = true;
+  private stepsLeft = MAX_STEPS;
+  /** It is kept here, because a home can make the screen begin again. */
+  private gesture = { lastMs: -Infinity, hasStepped: false };
 
   constructor(chat: History["chat"]) {
     this.chat = chat;
@@ -59,19 +64,24 @@ export class History {
   /** Opens dates that the user has seen and chosen, and reads on. */
   open(dates: Dates): void {
     this.dates.add(dates);
+    this.stepsLeft = MAX_STEPS;
     this.old = this.dates.rangeOf(dates.fromMs);
     if (this.position) this.move(this.position);
   }
 
-  /** Answers a gesture past the top with one more month. Returns whether it has opened one. */
-  step(): boolean {
+  /** Notes that the user scrolls up. At the top, each gesture opens one more month. */
+  scrollUp(eventMs: number): void {
+    const { gesture, position } = this;
+    if (eventMs - gesture.lastMs >= GESTURE_PAUSE_MS) gesture.hasStepped = false;
+    gesture.lastMs = eventMs;
+    this.dates.noteUse();
+    if (gesture.hasStepped || this.stepsLeft === 0 || !position || position.above > 0.5) return;
     const dateMs = this.page.peek()?.olderGap?.dateMs;
-    if (dateMs === undefined || !this.mayStep || this.dates.rangeOf(dateMs)) return false;
+    if (dateMs === undefined || this.dates.rangeOf(dateMs)) return;
     this.dates.stepTo(dateMs);
-    if (!this.dates.rangeOf(dateMs)) return false;
-    this.mayStep = false;
-    if (this.position) this.move(this.position);
-    return true;
+    gesture.hasStepped = true;
+    this.stepsLeft--;
+    this.move(position);
   }
 
   /** Scrolls to a message or to the end, and reads the page around it if needed. */
@@ -123,7 +133,7 @@ export class History {
       void this.read(
         { before },
         ({ messages, closed, older, olderGap }) => {
-          this.mayStep = messages.length > 0;
+          if (olderDates && messages.length === 0) this.stepsLeft = 0;
           this.merge(messages, { closed, older, olderGap }, "oldest");
         },
         splitUpwards,
@@ -141,20 +151,24 @@ export class History {
 
   /** Reads the messages up to `last`, if the run should have them and does not. */
   catchUp(last: number): void {
+    this.dates.expire();
     if (this.reading || this.error.peek()) return;
     const page = this.page.peek();
     if (!page || endOf(page) !== undefined || this.completeTo >= last) return;
-    void this.read({ after: this.completeTo }, ({ messages, closed, newer, newerGap }) => {
-      const end = newer ?? newerGap?.after;
-      const earlier = this.page.peek()!.messages.filter(({ id }) => id <= (end ?? Infinity));
-      this.page.value = { ...this.page.peek()!, messages: earlier };
-      this.merge(
-        messages,
-        { closed, newer, newerGap },
-        this.position?.atEnd === false ? "oldest" : "newest",
-      );
-      this.completeTo = Math.max(this.completeTo, end ?? last);
-    });
+    void this.read(
+      { after: this.completeTo, old: undefined },
+      ({ messages, closed, newer, newerGap }) => {
+        const end = newer ?? newerGap?.after;
+        const earlier = this.page.peek()!.messages.filter(({ id }) => id <= (end ?? Infinity));
+        this.page.value = { ...this.page.peek()!, messages: earlier };
+        this.merge(
+          messages,
+          { closed, newer, newerGap },
+          this.position?.atEnd === false ? "oldest" : "newest",
+        );
+        this.completeTo = Math.max(this.completeTo, end ?? last);
+      },
+    );
   }
 
   apply(change: Change): void {
@@ -218,10 +232,10 @@ export class History {
     const reading = (this.reading = new AbortController());
     const { signal } = reading;
     this.meanwhile = [];
+    this.dates.expire();
+    const old = this.dates.rangeOf(this.old?.fromMs);
     try {
-      const parts = split(
-        await this.chat.history({ ...options, limit: PAGE, old: this.old, signal }),
-      );
+      const parts = split(await this.chat.history({ old, ...options, limit: PAGE, signal }));
       for (const part of parts) {
         if (part !== parts[0]) await new Promise(requestAnimationFrame);
         if (signal.aborted) return;

@@ -6,7 +6,7 @@ import type { Dates } from "@quorate/sdk";
 /** The open chat, and the message to jump to. */
 export const route = signal<{ chat?: string; message?: number }>({});
 
-/** The dates under which the clicked hit was found. No address has dates: anybody can send a link. */
+/** The searched month of the clicked hit. No address has dates: anybody can send a link. */
 export const hitDates = signal<(Dates & { chat: string }) | undefined>(undefined);
 
 /** A link that the user has opened, and that waits for their consent. */

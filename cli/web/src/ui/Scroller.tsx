@@ -17,14 +17,12 @@ interface Props {
   live: boolean;
   target: Target | undefined;
   onMove: (position: Position) => void;
-  /** The user scrolls past the top. After it returns true, it is called again only for another gesture. */
-  onPastTop: () => boolean;
+  /** The user scrolls up. No `scroll` event counts, because layout causes those, too. */
+  onUpwards: (eventMs: number) => void;
   children: ComponentChildren;
 }
 
 const END_SLACK_PX = 32;
-/** Events with a shorter pause belong to one gesture. */
-const GESTURE_PAUSE_MS = 300;
 
 /** Finds the first row from which on `holds` is true. Measuring all rows in each frame is slow. */
 function bisect(rows: HTMLElement[], holds: (row: HTMLElement) => boolean): number {
@@ -56,7 +54,6 @@ export class Scroller extends Component<Props> {
   private anchoredAtFirst = false;
   private following = false;
   private reached: Target | undefined;
-  private gesture = { lastMs: 0, isUsed: false };
   private touchedAtPx = 0;
 
   override componentDidMount() {
@@ -146,13 +143,8 @@ export class Scroller extends Component<Props> {
     if (this.view.current!.scrollTop !== this.anchoredAtPx) this.report();
   };
 
-  /** A `scroll` event is no gesture, because the layout of a home's rows causes it, too. */
-  private onUpwards({ isTrusted, timeStamp }: Event) {
-    if (!isTrusted) return;
-    const { scrollTop, clientHeight } = this.view.current!;
-    const wasUsed = this.gesture.isUsed && timeStamp - this.gesture.lastMs < GESTURE_PAUSE_MS;
-    const isUsed = wasUsed || (scrollTop < clientHeight / 2 && this.props.onPastTop());
-    this.gesture = { lastMs: timeStamp, isUsed };
+  private onUpwards({ isTrusted, ctrlKey, timeStamp }: WheelEvent | TouchEvent | KeyboardEvent) {
+    if (isTrusted && !ctrlKey) this.props.onUpwards(timeStamp);
   }
 
   override render() {

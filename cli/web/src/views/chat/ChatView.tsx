@@ -21,6 +21,7 @@ import { KeyHoldersButton, Locked } from "../keys/KeyHolders.tsx";
 import { Composer, type Reference } from "./Composer.tsx";
 import { block, isAdmin, leave, openDetails } from "./Details.tsx";
 import { Messages } from "./Messages.tsx";
+import { OpenDatesBar } from "./OldDates.tsx";
 
 const KINDS = { own: "Only you", dialogue: "", group: "Group", channel: "Channel" };
 
@@ -144,6 +145,7 @@ export function ChatView({ chat }: { chat: ChatState }) {
           </span>
         </p>
       )}
+      <OpenDatesBar history={history} />
       <DeletionBar chat={id} />
       {chat.request && <Request chat={chat} />}
       {whyReadOnly(chat) ? (
@@ -188,7 +190,7 @@ function Request({ chat }: { chat: ChatState }) {
         </ActionButton>
         <ActionButton action={() => leave(id)}>Decline</ActionButton>
         {partner && (
-          <button class="button danger" onClick={() => block(partner)}>
+          <button class="button danger" onClick={() => block(partner, id)}>
             Block
           </button>
         )}

@@ -29,9 +29,12 @@ export async function leave(chat: string): Promise<void> {
   setChat(chat, undefined);
 }
 
-export function block(account: string): void {
-  const text =
-    "They cannot write to you or add you to a chat. This chat stays, so that you can still delete what you sent.";
+/** Also declines the chat `request`, in which the user has sent nothing. */
+export function block(account: string, request?: string): void {
+  const effect = request
+    ? "You leave this chat."
+    : "This chat stays, so that you can still delete what you sent.";
+  const text = `They cannot write to you or add you to a chat. ${effect}`;
   confirmAction(`Block ${isolate(nameOf(account))}?`, text, "Block", async () => {
     const { missingHomes } = await me().setBlocked(account, true);
     if (missingHomes.length > 0) {
@@ -40,15 +43,16 @@ export function block(account: string): void {
         `They are blocked, except in ${regions}, which did not answer. Repeat this later`,
       );
     }
+    if (request) await leave(request);
     toast("Blocked");
   });
 }
 
-function askToLeave({ id, partner }: ChatState): void {
+function askToLeave({ id, partner, role }: ChatState): void {
   async function deleteAndLeave() {
     // The partner can cancel the clearing, which must not bring this account's messages back.
     await me().chat(id).hideOwn();
-    await me().chat(id).clear();
+    if (partner) await me().chat(id).clear();
     await leave(id);
   }
   openDialog((close) => (
@@ -64,9 +68,9 @@ function askToLeave({ id, partner }: ChatState): void {
         </p>
       )}
       <div class="buttons">
-        {partner && (
+        {role !== "subscriber" && (
           <ActionButton class="danger" action={() => deleteAndLeave().then(close)}>
-            Delete for both and leave
+            {partner ? "Delete for both and leave" : "Hide my messages and leave"}
           </ActionButton>
         )}
         <ActionButton class="danger" action={() => leave(id).then(close)}>

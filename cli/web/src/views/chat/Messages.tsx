@@ -65,11 +65,20 @@ export function Messages({ chat, history, firstUnread, refer }: Props) {
 
   const { messages, closed, olderGap, newerGap } = page;
   const rows = [...messages, ...closed].sort((a, b) => a.id - b.id);
-  const offer = ({ dateMs }: { dateMs: number }) =>
+  const hasOlderUnread = !!firstUnread && firstUnread < (olderGap?.before ?? 0);
+  const olderNote = hasOlderUnread
+    ? "Older unread messages. "
+    : rows.length
+      ? ""
+      : "No recent messages. ";
+  const offer = ({ dateMs }: { dateMs: number }, note = "") =>
     history.dates.rangeOf(dateMs) ? (
       "Loading messages…"
     ) : (
-      <ShowMonth dateMs={dateMs} history={history} />
+      <>
+        {note}
+        <ShowMonth dateMs={dateMs} history={history} />
+      </>
     );
   const unsent = live
     ? outbox.value.filter((item) => item.chat === chat.id && !messages.some((m) => isEcho(m, item)))
@@ -81,11 +90,16 @@ export function Messages({ chat, history, firstUnread, refer }: Props) {
     b.sentMs - a.sentMs < BLOCK_MS &&
     sameDay(a.sentMs, b.sentMs);
   return (
-    <div class="messages" onKeyDown={onKeyDown}>
-      <Scroller live={live} target={target} onMove={onMove} onPastTop={() => history.step()}>
+    <div class="messages" onKeyDown={onKeyDown} onPointerDown={() => history.dates.noteUse()}>
+      <Scroller
+        live={live}
+        target={target}
+        onMove={onMove}
+        onUpwards={(eventMs) => history.scrollUp(eventMs)}
+      >
         <p key="edge" class="edge">
           {olderGap
-            ? (rows.length > 0 || !newerGap) && offer(olderGap)
+            ? (rows.length > 0 || !newerGap) && offer(olderGap, olderNote)
             : page.older !== undefined
               ? "Loading earlier messages…"
               : rows.length || newerGap

@@ -3,7 +3,7 @@
 import { monthOf, type Dates } from "@quorate/sdk";
 import { useEffect, useState } from "preact/hooks";
 import { neededMs } from "../../lib/errors.ts";
-import { month } from "../../lib/format.ts";
+import { list, month } from "../../lib/format.ts";
 import { spanning } from "../../state/dates.ts";
 import type { History } from "../../state/history.ts";
 import { Dialog, openDialog } from "../../ui/Dialog.tsx";
@@ -24,20 +24,33 @@ function useShown(label: string): boolean {
   return shown === label;
 }
 
+const monthsOf = ({ fromMs, toMs }: Dates) =>
+  [...new Set([fromMs, Math.max(fromMs, toMs - 1)].map(month))].join(" to ");
+
+/** A button that opens the dates in its label. */
+export function OpenButton({ label, open }: { label: string; open: () => void }) {
+  const isShown = useShown(label);
+  return (
+    <button class="link" aria-disabled={!isShown} onClick={() => isShown && open()}>
+      {label}
+    </button>
+  );
+}
+
 /** Offers the month of a date that the home has named. */
 export function ShowMonth({ dateMs, history }: { dateMs: number; history: History }) {
   const dates = monthOf(dateMs);
-  const label = month(dates.fromMs);
-  const isShown = useShown(label) && !!label;
+  const name = month(dates.fromMs);
+  return name ? <OpenButton label={`Show ${name}`} open={() => history.open(dates)} /> : null;
+}
+
+export function OpenDatesBar({ history }: { history: History }) {
+  const ranges = history.dates.ranges.value.toSorted((a, b) => a.fromMs - b.fromMs);
+  if (!ranges.length) return null;
   return (
-    <button
-      class="link"
-      title="The server can then read this month of the chat"
-      aria-disabled={!isShown}
-      onClick={() => isShown && history.open(dates)}
-    >
-      Show {label}
-    </button>
+    <p class="banner" role="status">
+      <small>Open to the server: {list(ranges.map(monthsOf))}</small>
+    </p>
   );
 }
 
@@ -67,7 +80,7 @@ export async function withDates(
     const dateMs = neededMs(error);
     if (dateMs === undefined) throw error;
     const wider = spanning(monthOf(dateMs), old ?? monthOf(dateMs));
-    const label = [...new Set([wider.fromMs, wider.toMs - 1].map(month))].join(" to ");
+    const label = monthsOf(wider);
     const isShort = wider.toMs - wider.fromMs <= ASKED_MS_MAX;
     const Question = ({ close }: { close: () => void }) => (
       <Dialog title="This needs older keys" onClose={close}>

@@ -1,8 +1,9 @@
-import type { ChatState, SearchHit, SearchOptions } from "@quorate/sdk";
+import { opens, type ChatState, type SearchHit, type SearchOptions } from "@quorate/sdk";
 import { useEffect, useState } from "preact/hooks";
 import { count, month, recent } from "../../lib/format.ts";
 import { regionOf, regionsOf } from "../../lib/regions.ts";
 import { onChange } from "../../state/changes.ts";
+import { monthWithin } from "../../state/dates.ts";
 import { chats, useSummary } from "../../state/inbox.ts";
 import { nameOf } from "../../state/people.ts";
 import { chatHref, hitDates, route } from "../../state/route.ts";
@@ -10,6 +11,7 @@ import { me } from "../../state/session.ts";
 import { Avatar } from "../../ui/Avatar.tsx";
 import { Problem, useLoad } from "../../ui/hooks.tsx";
 import { VirtualList } from "../../ui/VirtualList.tsx";
+import { OpenButton } from "../chat/OldDates.tsx";
 
 export interface Query {
   words: string;
@@ -98,9 +100,10 @@ export function SearchResults({
           result.hits.length < limit &&
           result.older.some((id) => further.chats.includes(id)) && (
             <p>
-              <button class="link" onClick={() => setQuery({ ...query, old: further })}>
-                Search back to {month(further.fromMs)}
-              </button>{" "}
+              <OpenButton
+                label={`Search back to ${month(further.fromMs)}`}
+                open={() => setQuery({ ...query, old: further })}
+              />{" "}
               This opens that time of {count(further.chats.length, "chat")} to the server.
             </p>
           )}
@@ -161,7 +164,9 @@ function Hit({
       href={chatHref(chat.id, message.id)}
       aria-current={current && "page"}
       onClick={() => {
-        if (old?.chats.includes(chat.id)) hitDates.value = { ...old, chat: chat.id };
+        const { keyMs } = message;
+        if (old?.chats.includes(chat.id) && keyMs && opens(old, keyMs))
+          hitDates.value = { ...monthWithin(old, keyMs), chat: chat.id };
         // The address stays the same, but the reader may have scrolled away.
         if (current) route.value = { ...route.value };
       }}
