@@ -15,7 +15,7 @@ use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::accounts::trust::TRUST_NEXT;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::{Client, ClientError, now_ms, small_file};
+use quorate_client::{Client, now_ms, small_file};
 use quorate_core::types::{ChatId, CustodianId, StatementHash};
 use quorate_protocol::api::{
     Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof, ShareStatus,
