@@ -429,8 +429,8 @@ fn lost_answers_double_nothing() {
     let (summary, code) = b.import(&file, &[]);
     assert_eq!(code, 0, "{summary}");
     assert_eq!(summary["warnings"], Value::Array(vec![]));
-    // 3 profiles and the archive's; 3 chat records and the end; the messages.
-    assert_eq!(b.home.stored(), 3 + 1 + 3 + 1 + 900);
+    // 3 profiles and the archive's; 3 chat records, the top level and the end; the messages.
+    assert_eq!(b.home.stored(), 3 + 1 + 3 + 2 + 900);
     let out = b.export(summary["archive"].as_str().unwrap(), "out.json", &[]);
     assert!(out == text.as_bytes());
 }
@@ -466,7 +466,7 @@ fn an_interrupted_import_goes_on_where_it_stopped() {
         let before = b.home.shared.appends.load(Ordering::SeqCst);
         let (summary, code) = b.import(&file, &[]);
         assert_eq!(code, 0, "{summary}");
-        assert_eq!(b.home.stored(), 3 + 1 + 3 + 1 + 1800);
+        assert_eq!(b.home.stored(), 3 + 1 + 3 + 2 + 1800);
         let sent = b.home.shared.appends.load(Ordering::SeqCst) - before;
         assert!(lose_journal || sent < 9, "{sent} appends on resuming");
         assert!(summary["already"].as_u64().unwrap() > 500, "{summary}");
@@ -474,7 +474,7 @@ fn an_interrupted_import_goes_on_where_it_stopped() {
         assert!(b.export(&archive, "out.json", &[]) == text.as_bytes());
         let (again, code) = b.import(&file, &[]);
         assert_eq!((code, &again["already"]), (0, &1800.into()), "{again}");
-        assert_eq!(b.home.stored(), 3 + 1 + 3 + 1 + 1800);
+        assert_eq!(b.home.stored(), 3 + 1 + 3 + 2 + 1800);
     }
 }
 
@@ -503,7 +503,7 @@ fn a_killed_import_resumes_without_doubling() {
     assert!(kills > 0, "every import ended before it was killed");
     let (summary, code) = b.import(&file, &[]);
     assert_eq!(code, 0, "{summary}");
-    assert_eq!(b.home.stored(), 4 + 1 + 4 + 1 + 4000);
+    assert_eq!(b.home.stored(), 4 + 1 + 4 + 2 + 4000);
     assert!(b.export(summary["archive"].as_str().unwrap(), "out.json", &[]) == text.as_bytes());
 }
 
@@ -537,7 +537,7 @@ fn a_file_cut_short_is_imported_as_far_as_it_goes_and_continued_when_whole() {
     assert_eq!(code, 0, "{summary}");
     assert_eq!(summary["archive"], archive.as_str());
     assert!(value(&b.export(&archive, "out.json", &[])) == value(text.as_bytes()));
-    assert_eq!(b.home.stored(), 3 + 1 + 3 + 1 + 900);
+    assert_eq!(b.home.stored(), 3 + 1 + 3 + 2 + 900);
 }
 
 #[test]
@@ -578,7 +578,7 @@ fn a_large_export_is_imported_in_windows_and_continues_after_a_crash_between_the
     // The second run completes the first window, and creates the chats of the second.
     b.home.shared.faults.refuse_above_chats.store(1 + 1024, Ordering::SeqCst);
     assert_eq!(b.import(&file, &[]).1, 3);
-    assert_eq!(b.home.stored(), 1 + 1030 + 2 * 1024);
+    assert_eq!(b.home.stored(), 2 + 1030 + 2 * 1024);
     b.home.shared.faults.refuse_above_chats.store(0, Ordering::SeqCst);
     // After a crash, the journal can lack the newest chats.
     let mut journal = value(&std::fs::read(b.journal()).unwrap());
@@ -587,8 +587,8 @@ fn a_large_export_is_imported_in_windows_and_continues_after_a_crash_between_the
 
     let (summary, code) = b.import(&file, &[]);
     assert_eq!(code, 0, "{summary}");
-    // Each chat has a profile, a message and a record in the archive, which has two more.
-    assert_eq!(b.home.stored(), 3 * 1030 + 2);
+    // Each chat has a profile, a message and a record in the archive, which has three more.
+    assert_eq!(b.home.stored(), 3 * 1030 + 3);
     assert_eq!((&summary["already"], &summary["warnings"]), (&1024.into(), &json!([])));
     assert!(b.export(summary["archive"].as_str().unwrap(), "out.json", &[]) == text.as_bytes());
 }

@@ -186,7 +186,7 @@ impl Exporter<'_> {
         Ok((fields.as_object_mut().map(std::mem::take).unwrap_or_default(), used))
     }
 
-    /// Reads fields that were too long for the profile. Returns them and the number of their records.
+    /// Reads the fields that are not in the profile. Returns them and the number of their records.
     async fn overflow(
         &mut self,
         chat: &str,
@@ -215,7 +215,6 @@ impl Exporter<'_> {
         if *version != MAPPING_VERSION {
             return Err(damaged(id, format!("this release cannot read mapping version {version}")));
         }
-        let inline = profile.get("root").and_then(Value::as_object).cloned().unwrap_or_default();
         let used = mark["profile_records"].as_u64().unwrap_or(0);
         let mut lists: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let reader = self.reader(id);
@@ -247,7 +246,7 @@ impl Exporter<'_> {
             let chat = chat.ok_or_else(|| damaged(id, "its chat is missing"))?;
             return self.chat(chat, read_profile(self.client, chat).await?).await;
         }
-        let (root, _) = self.fields(id, mark, inline, profile.get(FILES).cloned()).await?;
+        let (root, _) = self.fields(id, mark, Content::new(), profile.get(FILES).cloned()).await?;
         self.json.open(b'{');
         for (key, value) in &root {
             match value.as_object().filter(|_| value["list"].get(CHATS).is_some()) {

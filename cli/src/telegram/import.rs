@@ -50,6 +50,8 @@ const ROUND_TARGET: Duration = Duration::from_secs(1);
 const SMALL_CHAT_BYTES_MAX: u64 = 64 << 10;
 /// Batches that are read ahead for each chat.
 const BATCHES_AHEAD: usize = 2;
+/// Longer fields of a chat go into records.
+const PROFILE_BYTES_MAX: usize = 2 << 10;
 /// Marks the profile of an archive.
 pub const ARCHIVE: &str = "quorate:archive";
 /// Marks the profile of an imported chat, and the chat's record in the archive.
@@ -154,7 +156,9 @@ fn summarise(survey: &Survey, id: &str) -> ImportSummary {
     summary
 }
 
-/// A chat's profile, and the records that hold its fields if they are too long for it.
+/// A chat's profile, and the records that hold its other fields.
+///
+/// A profile's key has no date, so every grant opens it for ever. It gets little more than a title.
 type Profile = (Content, Vec<String>);
 
 fn archive_profile(survey: &Survey, file: &Path) -> Profile {
@@ -162,13 +166,10 @@ fn archive_profile(survey: &Survey, file: &Path) -> Profile {
     let mut fields = Content::from_iter([("name".to_owned(), name.into())]);
     let layout = if survey.single { "single" } else { "full" };
     let mut mark = json!({"version": MAPPING_VERSION, "source": "telegram", "layout": layout});
-    let root = Value::Object(survey.root.clone());
-    let (text, mut pieces) = (root.to_string(), Vec::new());
-    if text.len() > records::PART_BYTES_MAX {
-        pieces = records::pieces(text);
+    let mut pieces = Vec::new();
+    if !survey.single {
+        pieces = records::pieces(Value::Object(survey.root.clone()).to_string());
         mark["profile_records"] = json!(pieces.len());
-    } else {
-        fields.insert("root".into(), root);
     }
     fields.insert(ARCHIVE.into(), mark);
     (fields, pieces)
@@ -181,7 +182,7 @@ fn chat_profile(source: &SourceChat, archive: &str) -> Profile {
     }
     let mut fields = source.fields.clone();
     let (text, mut pieces) = (Value::Object(fields.clone()).to_string(), Vec::new());
-    if text.len() > records::RECORD_BYTES_MAX - 4096 {
+    if text.len() > PROFILE_BYTES_MAX {
         pieces = records::pieces(text);
         mark["profile_records"] = json!(pieces.len());
         fields.retain(|key, name| key == "name" && name.as_str().is_some_and(|n| n.len() < 1024));
@@ -355,7 +356,7 @@ impl Importer {
             return Ok(());
         }
 
-        // Without chats, the records of a long profile are still missing.
+        // Without chats, the records of the top level are still missing.
         self.send_archive(&archive, &records).await?;
         let id = archive.clone();
         self.blocking(move |this| this.update_profile(&id, &this.survey.root)).await?;
@@ -488,8 +489,7 @@ impl Importer {
             if old.content == content {
                 continue;
             }
-            let fits = id == 0 && profile_records(&old.content) == profile_records(&content);
-            if !fits && ![&old.content, &content].iter().all(|c| c.contains_key(records::PART)) {
+            if id == 0 && profile_records(&old.content) != profile_records(&content) {
                 let what = format!("the longer file's fields do not fit into chat {chat}");
                 return Err(self.not_resumable("import_not_resumable", &what));
             }

@@ -38,7 +38,8 @@ fn commands_open_old_history_only_for_the_dates_that_they_name() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (chat, file) = (world.chat("diary"), world.scratch().join("result.json"));
     let messages = [json!({"id": 1, "type": "message", "text": "imported"})];
-    let export = json!({"name": "old", "type": "private_group", "id": 1, "messages": messages});
+    let old = json!({"name": "old", "type": "private_group", "id": 1, "messages": messages});
+    let export = json!({"personal_information": {"bio": "my-bio"}, "chats": {"list": [old]}});
     std::fs::write(&file, export.to_string()).unwrap();
     let (import, mut archive) =
         (format!("--json import telegram {} --quiet", file.display()), None);
@@ -54,9 +55,11 @@ fn commands_open_old_history_only_for_the_dates_that_they_name() {
     check_reads(w, &chat);
     check_members(w, &chat);
 
-    let export =
-        format!("export telegram {} --out -", archive.unwrap()["archive"].as_str().unwrap());
-    assert!(paste(w, &export).contains("imported"));
+    let archive = archive.as_ref().unwrap()["archive"].as_str().unwrap();
+    assert!(!ok(w, &format!("chat show {archive}")).contains("my-bio"));
+    assert!(paste(w, &format!("message get {archive} 1")).contains("my-bio"));
+    let exported = paste(w, &format!("export telegram {archive} --out -"));
+    assert!(exported.contains("imported") && exported.contains("my-bio"), "{exported}");
     paste(w, &import);
     assert_eq!(shown(&ok(w, &format!("export telegram {chat} --out -"))), [true; 3]);
     let dir = w.scratch().join("account");

@@ -143,7 +143,7 @@ fn no_old_image_opens_a_deleted_message_and_the_rest_is_unchanged() {
     let client = world.client();
     let summary = json(&world, &["import", "telegram", file.to_str().unwrap(), "--quiet"]);
     let archive = summary["archive"].as_str().unwrap();
-    let first = world.wait(client.message(archive, 1)).unwrap().content;
+    let first = world.wait(client.message(archive, 2)).unwrap().content;
     let chat = first["quorate:chat"]["chat"].as_str().unwrap();
 
     let messages = expected["chats"]["list"][0]["messages"].as_array_mut().unwrap();
