@@ -51,7 +51,15 @@ async function steal(): Promise<number[]> {
 /** Counts the shares of old keys that the custodians' logs show as released. */
 async function oldReleases(): Promise<number> {
   const run = ["audit", "run", "--key", AUDITOR_KEY, "--keep", join(temporaryDirectory(), "kept")];
-  const { logs } = await eventually(() => site.deployment.json(...run));
+  // Placement and drill are inconclusive here, which gives exit code 2. The count needs only whole logs.
+  const { logs, findings } = await site.deployment.json(...run).catch((error) => {
+    if (error.code !== 2) throw error;
+    return JSON.parse(error.stdout);
+  });
+  assert.deepEqual(
+    [findings, Object.values<any>(logs).map(({ read }) => read)],
+    [[], [true, true, true]],
+  );
   return Object.values<any>(logs).reduce((sum, { tally }) => sum + tally.released_old, 0);
 }
 
@@ -289,11 +297,14 @@ describe("old history in the chat app", () => {
   });
 
   check("a program that has left hides its messages", async () => {
-    const chat = await bo.createGroup("Left", { members: ["@anna"] });
+    const chat = await bo.createGroup("Left");
+    await chat.add("@anna", { admin: true });
     await chat.send({ text: "Regret" });
     assert.equal(await chat.retryDeletions(), false);
     await anna.openChat("Left");
     await anna.message("Regret").waitFor();
+    await anna.press("Accept");
+    await anna.get("button", "Accept").waitFor({ state: "detached" });
     await chat.leave();
     await chat.hideOwn();
     await anna.message("Regret").waitFor({ state: "detached" });
