@@ -1,6 +1,7 @@
 //! Arguments that several commands share.
 
 use super::Context;
+use super::names::ChatArg;
 use crate::output::moment;
 use quorate_authz::unlock::SlotKind;
 use quorate_client::{Client, Dates, Failure, dates_between};
@@ -45,6 +46,26 @@ impl DatesArgs {
         let next = "give a --since in the past, and an --until after it; a date means the start of that day";
         let empty = || Failure::usage("no message can be between --since and --until", next);
         dates_between(since, self.until).map(Some).ok_or_else(empty)
+    }
+
+    /// Finds the chat. If dates are given, it refuses a name that the home could redirect.
+    pub(crate) async fn chat(self, given: &ChatArg, context: &Context) -> Result<ChatId, Failure> {
+        match self.since {
+            Some(_) => Ok(Box::pin(context.chat_to_open(given)).await?.0),
+            None => context.chat(given).await,
+        }
+    }
+
+    /// Like [`Self::chat`], but always tells the user which chat a name stands for.
+    pub(crate) async fn chat_to_delete(
+        self,
+        given: &ChatArg,
+        context: &Context,
+    ) -> Result<ChatId, Failure> {
+        match self.since {
+            Some(_) => self.chat(given, context).await,
+            None => context.chat_to_delete(given).await,
+        }
     }
 
     /// Returns the client of the chat's home, which opens these dates of it.

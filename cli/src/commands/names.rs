@@ -13,7 +13,7 @@ use quorate_client::accounts::{Keystore, VerifiedChain, location};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::forward::OMITTED;
 use quorate_client::names::{
-    NameBook, clean, find_short_id, fold, forget_chat, is_pinned, remember_title, short_id, unpin,
+    NameBook, clean, find_short_id, fold, forget_chat, remember_title, short_id,
 };
 use quorate_client::signin::SignInRecord;
 use quorate_core::types::content::{COMMAND, ContentView, REPORT, SearchFields};
@@ -78,12 +78,16 @@ impl Context {
             return Ok(id);
         }
         let (chat, book) = Box::pin(self.find_chat(&given.0)).await?;
+        self.remark_found(chat, &book);
+        Ok(chat)
+    }
+
+    fn remark_found(&self, chat: ChatId, book: &NameBook) {
         let label = book.label(&chat);
         remark(match self.global.json {
             true => serde_json::json!({"event": "found", "chat": chat, "label": label}).to_string(),
             false => format!("Found {label} (chat {chat})"),
         });
-        Ok(chat)
     }
 
     /// Like [`Self::chat_to_delete`], but a short id can also name one of `listed`.
@@ -189,19 +193,20 @@ impl Context {
         Ok(chat)
     }
 
-    /// Like [`Self::verified_chat`], but also takes a username, or a name that was used before.
+    /// Like [`Self::verified_chat`], but also takes the verified name of a dialogue's partner.
     pub(crate) async fn chat_to_open(&self, given: &ChatArg) -> Result<(ChatId, Client), Failure> {
-        let signer = self.homes()?.signer()?.clone();
-        let is_fixed = given.0.parse::<ChatId>().is_ok()
-            || is_pinned(&signer, &given.0)
-            || self.find_username(&given.0).await?.is_some();
-        let chat = match is_fixed {
-            true => self.chat_to_delete(given).await?,
-            // Otherwise repeating the command would pass.
-            false => Box::pin(self.verified_chat(given))
-                .await
-                .inspect_err(|_| unpin(&signer, &given.0))?,
-        };
+        if given.0.parse::<ChatId>().is_err() {
+            let (chat, book) = Box::pin(self.find_chat(&given.0)).await?;
+            // The chat's id is the hash of a genesis that names this partner.
+            let partner =
+                book.chats().iter().find(|row| row.chat == chat).and_then(|row| row.partner);
+            let person = AccountArg(given.0.clone());
+            if partner.is_some() && partner == Box::pin(self.verified_account(&person)).await.ok() {
+                self.remark_found(chat, &book);
+                return Ok((chat, self.client_of(chat).await?));
+            }
+        }
+        let chat = Box::pin(self.verified_chat(given)).await?;
         Ok((chat, self.client_of(chat).await?))
     }
 

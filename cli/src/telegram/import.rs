@@ -289,6 +289,9 @@ impl Importer {
     fn stopped(&self, e: impl Into<Failure>) -> Failure {
         let (done, e) = (self.summary.lock().messages, e.into());
         let what = format!("the import stopped after {done} messages: {}", e.what);
+        if e.code == ErrorCode::GrantDate {
+            return Failure { what, ..e };
+        }
         Failure { what, next: format!("run the same command again to continue; {}", e.next), ..e }
     }
 

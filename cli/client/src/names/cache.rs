@@ -145,18 +145,6 @@ pub fn remember_title(signer: &Signer, chat: ChatId, title: &str) {
     cache.save(signer);
 }
 
-/// Whether this device has recorded which chat `name` stands for.
-pub fn is_pinned(signer: &Signer, name: &str) -> bool {
-    NameCache::load(signer).used.former(&UsedName::new(name, ChatId::default(), None)).is_some()
-}
-
-/// Takes back the first use of `name`.
-pub fn unpin(signer: &Signer, name: &str) {
-    let (mut cache, name) = (NameCache::load(signer), UsedName::new(name, ChatId::default(), None));
-    cache.used.names.retain(|used| !used.has_name_of(&name));
-    cache.save(signer);
-}
-
 /// Records the account behind a username, which is only an authority's word.
 ///
 /// # Errors

@@ -7,7 +7,7 @@ mod cache;
 mod matching;
 mod text;
 
-pub use cache::{forget_all, forget_chat, is_pinned, pin_username, remember_title, unpin};
+pub use cache::{forget_all, forget_chat, pin_username, remember_title};
 pub use matching::find_short_id;
 pub use text::{SHORT_ID_CHARS, clean, fold, short_id};
 

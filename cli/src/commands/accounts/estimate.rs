@@ -119,7 +119,8 @@ async fn read_without_keys(client: &Client, chat: ChatId) {
 /// Returns the seconds until a custodian has released `keys` to `device`.
 fn wait_s(budget: &AccountAllowance, device: &DeviceId, keys: u64) -> u64 {
     // Old keys must leave a quarter of the budget.
-    let usable = budget.keys.saturating_sub(ACCOUNT_BUDGET.capacity / 4);
+    let reserved = ACCOUNT_BUDGET.capacity / 4;
+    let usable = budget.keys.saturating_sub(reserved);
     let (mut at_once, mut per_hour) = (usable, budget.keys_per_hour);
     for extra in &budget.extra {
         if extra.export_device.as_ref().is_none_or(|own| *own == device.to_string()) {
@@ -127,7 +128,10 @@ fn wait_s(budget: &AccountAllowance, device: &DeviceId, keys: u64) -> u64 {
             per_hour = per_hour.saturating_add(extra.keys_per_hour);
         }
     }
-    keys.saturating_sub(at_once).saturating_mul(3_600).div_ceil(per_hour.max(1))
+    let missing = keys.saturating_sub(at_once);
+    // That quarter refills first.
+    let debt = if missing > 0 { reserved.saturating_sub(budget.keys) } else { 0 };
+    missing.saturating_add(debt).saturating_mul(3_600).div_ceil(per_hour.max(1))
 }
 
 /// Returns the shortest wait after which custodians satisfy `policy`, or else the longest of all.

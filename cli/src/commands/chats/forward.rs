@@ -45,7 +45,7 @@ pub struct ReportArgs {
 
 pub(super) async fn run(args: ForwardArgs, context: &Context) -> CommandResult {
     let Original { chat, id, key, dates } = args.original;
-    let (from, to) = (context.chat(&chat).await?, context.chat_to_send(&args.to).await?);
+    let (from, to) = (dates.chat(&chat, context).await?, context.chat_to_send(&args.to).await?);
     let key = key.unwrap_or_else(idempotency_key);
     let copy = forward::forward(&context.homes()?, from, id, dates.old()?, to, &key).await;
     show(&format!("Forwarded message {id}"), &copy.map_err(|e| with_key(e, &key))?, context)
@@ -62,7 +62,7 @@ pub(super) async fn report(args: ReportArgs, context: &Context) -> CommandResult
     };
     let trusted = context.trusted(Some(&deployment))?;
     let trusted = trusted.ok_or_else(|| unverified("the timer of a report"))?;
-    let chat = context.chat(&chat).await?;
+    let chat = dates.chat(&chat, context).await?;
     let client = dates.client(chat, context).await?;
     let key = key.unwrap_or_else(idempotency_key);
     let copy = forward::report(&client, &trusted, (chat, id), moderators, &args.reason, &key).await;

@@ -31,7 +31,7 @@ pub struct HistoryArgs {
 }
 
 pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
-    let id = context.chat(&args.chat).await?;
+    let id = args.dates.chat(&args.chat, context).await?;
     let client = args.dates.client(id, context).await?;
     let (chat, names) = (id.to_string(), context.names().await);
     let (mut left, mut skipped, mut last) = (args.limit, 0, 0);
@@ -41,6 +41,7 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
         args.dates.until.is_none_or(|until| date_ms < until)
     };
     let (mut has_gap, side) = (false, if args.from.is_some() { "later" } else { "earlier" });
+    let mut first_gap = None;
     let mut lines_of = |page: &Page| {
         let mut lines = Vec::new();
         for message in page.messages.iter().filter(is_wanted) {
@@ -53,6 +54,7 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
         has_gap |= page.beyond.is_some() || !page.closed.is_empty();
         // A user who gave dates has excluded what lies beyond them.
         remark_closed(id, page, args.dates.since.is_none().then_some(side), context);
+        first_gap = first_gap.or(page.beyond);
         skipped += page.skipped;
         Ok::<_, Failure>(lines)
     };
@@ -80,6 +82,10 @@ pub async fn run(args: HistoryArgs, context: &Context) -> CommandResult {
         next = page.next.or(page.next_open).filter(|next| *next > from);
         lines_of(&page)?.iter().try_for_each(|line| context.output.line(line))?;
     }
+    // An imported message has the key of a later date than its own.
+    if let Some(gap) = first_gap.filter(|_| last == 0 && args.dates.since.is_some()) {
+        remark_gap(id, gap, &format!(" and {side} ones"), context);
+    }
     if skipped > 0 {
         remark(format!("Left out {skipped} messages from before you joined."));
     }
@@ -102,18 +108,23 @@ fn epoch_end_ms(key_ms: u64) -> u64 {
 ///
 /// `side` says where the page was going. Without it, only edited messages are named.
 pub(super) fn remark_closed(chat: ChatId, page: &Page, side: Option<&str>, context: &Context) {
-    let edited = page.closed.iter().map(|closed| (*closed, None));
-    let beyond = page.beyond.zip(side.map(Some));
-    for (Closed { id, date_ms }, side) in edited.chain(beyond) {
-        let others = side.map(|side| format!(" and {side} ones")).unwrap_or_default();
-        let (options, more) = (options_for(date_ms, epoch_end_ms(date_ms)), side.is_some());
-        let event =
-            json!({"event": "closed", "chat": chat, "id": id, "date_ms": date_ms, "more": more});
-        remark(match context.output.json {
-            true => event.to_string(),
-            false => format!(
-                "Left out old message {id}{others}. Use `{options}` with `quorate message history` to open these dates to the home."
-            ),
-        });
-    }
+    page.closed.iter().for_each(|edited| remark_gap(chat, *edited, "", context));
+    let Some((gap, side)) = page.beyond.zip(side) else { return };
+    let others = match page.next_open {
+        Some(open) if open > gap.id => format!(" and any others before {open}"),
+        _ => format!(" and {side} ones"),
+    };
+    remark_gap(chat, gap, &others, context);
+}
+
+fn remark_gap(chat: ChatId, Closed { id, date_ms }: Closed, others: &str, context: &Context) {
+    let (options, more) = (options_for(date_ms, epoch_end_ms(date_ms)), !others.is_empty());
+    let event =
+        json!({"event": "closed", "chat": chat, "id": id, "date_ms": date_ms, "more": more});
+    remark(match context.output.json {
+        true => event.to_string(),
+        false => format!(
+            "Left out old message {id}{others}. Use `{options}` with `quorate message history` to open these dates to the home."
+        ),
+    });
 }

@@ -111,7 +111,7 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
             let chat = match id {
                 // Otherwise this device would sign a title for the chat behind a forged one.
                 0 => context.verified_chat(&chat).await?,
-                _ => context.chat_to_delete(&chat).await?,
+                _ => dates.chat_to_delete(&chat, context).await?,
             };
             edit(chat, id, body, revision, former, dates, context).await
         }
@@ -121,7 +121,7 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
         MessageCommand::Report(args) => forward::report(args, context).await,
         MessageCommand::Delete(args) => messages::run(args, context).await,
         MessageCommand::Get { chat, id, dates } => {
-            let chat = context.chat(&chat).await?;
+            let chat = dates.chat(&chat, context).await?;
             let client = dates.client(chat, context).await?;
             let message = match client.message(&chat.to_string(), id).await {
                 Ok(message) => message,

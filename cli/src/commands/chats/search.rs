@@ -10,7 +10,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::SearchScope;
 use quorate_client::{Client, ClientError, Inboxes, Search, SearchEnd, SearchGap, SearchOptions};
 use quorate_core::types::content::SearchFields;
-use quorate_core::types::{AccountId, ChatId, HomeId};
+use quorate_core::types::{AccountId, ChatId, HomeId, RECENT_MS};
 use quorate_core::words::{Query, normalize};
 use quorate_protocol::api::{Content, SEARCH_HITS_DEFAULT, SearchHit, SearchRequest};
 use quorate_protocol::code::ErrorCode;
@@ -22,6 +22,7 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;
 
+const OPEN_DATES: &str = "within the open dates";
 const LIMIT_MAX: u64 = 100_000;
 const EXCERPT_CHARS_MAX: usize = 120;
 /// Characters of an excerpt before its first marked word.
@@ -141,6 +142,9 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
     let names = printer.names.unwrap_or_default();
     let has_gaps = !search.gaps().is_empty() || !missing.is_empty() || !unused_homes.is_empty();
     let describe = |(chat, gap): (ChatId, SearchGap)| Gap::new(chat, gap);
+    // The home ends the recent dates up to a day early.
+    let recent_ms = quorate_client::now_ms().saturating_sub(RECENT_MS - 86_400_000);
+    let later_closed = args.until.is_some_and(|until| until < recent_ms);
     let summary = Summary {
         event: "summary",
         hits: printer.shown,
@@ -152,7 +156,11 @@ async fn find(args: SearchArgs, context: &Context) -> CommandResult {
         keys_fetched: search.keys_fetched(),
         reached_ms: search.reached_ms(),
         older_ms: search.older_ms(),
-        complete: end == SearchEnd::Finished && !has_gaps && search.older_ms().is_none(),
+        complete: end == SearchEnd::Finished
+            && !has_gaps
+            && search.older_ms().is_none()
+            && !later_closed,
+        later_closed,
         end: match &end {
             SearchEnd::Finished => "finished".into(),
             SearchEnd::Limit => "limit".into(),
@@ -236,7 +244,7 @@ fn budget_wait_ms(retry_ms: Option<u64>) -> u64 {
 }
 
 fn reach(search: &Search) -> String {
-    let all = search.older_ms().map_or("to the beginning", |_| "within the open dates");
+    let all = search.older_ms().map_or("to the beginning", |_| OPEN_DATES);
     search.reached_ms().map_or(all.into(), |ms| format!("back to {}", time(ms)))
 }
 
@@ -392,6 +400,8 @@ struct Summary {
     older_ms: Option<u64>,
     /// Whether no other message of these chats matches.
     complete: bool,
+    /// Whether `--until` has kept keys closed that can have imports or edits of earlier messages.
+    later_closed: bool,
     end: String,
     /// The home that `--home` limits the search to.
     only_home: Option<HomeId>,
@@ -436,6 +446,7 @@ impl Summary {
         let count = |n: usize, noun| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
         let (hits, chats) = (count(self.hits, "message"), count(self.chats, "chat"));
         let except = if self.skipped.is_empty() { "" } else { ", except for the parts below" };
+        let reach = if self.later_closed && self.reached_ms.is_none() { OPEN_DATES } else { reach };
         let mut text = format!("Found {hits}. Searched {chats} {reach}{except}.");
         match end {
             SearchEnd::Finished => {}
@@ -451,6 +462,9 @@ impl Summary {
             text += &format!(
                 "\nLeft out history from {older:.10} and earlier. To open it to the home, add --since DATE."
             );
+        }
+        if self.later_closed {
+            text += "\nMessages that were imported or edited after --until may be missing. To find them, leave out --until.";
         }
         if let Some(home) = &self.only_home {
             text += &format!("\nSearched only home {home}, which --home or QUORATE_HOME names.");

@@ -75,7 +75,7 @@ pub async fn run(command: TimersCommand, context: &Context) -> CommandResult {
             context.done(&timer, || describe(timer.ttl_s))
         }
         TimersCommand::Removed { chat, after, dates } => {
-            let chat = context.chat(&chat).await?;
+            let chat = dates.chat(&chat, context).await?;
             let client = dates.client(chat, context).await?;
             let query = RemovedQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
             let page = client.call(&ListRemovedTexts { chat, query }).await?;

@@ -131,7 +131,7 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
         }
         ObjectCommand::Get { chat, id, out, force, decrypt, mark_seen, quiet, dates } => {
             let key = decrypt.as_deref().map(read_key).transpose()?;
-            let chat = context.chat(&chat).await?;
+            let chat = dates.chat(&chat, context).await?;
             let (client, chat_id, chat) =
                 (dates.client(chat, context).await?, chat, chat.to_string());
             let object = client.object(&chat, &id.to_string()).await?;
@@ -195,10 +195,10 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             context.done(&value, || text.clone())
         }
         ObjectCommand::List { chat, limit, after, dates } => {
-            list(context.chat(&chat).await?, limit, after, dates, context).await
+            list(dates.chat(&chat, context).await?, limit, after, dates, context).await
         }
         ObjectCommand::Delete { chat, ids, how, dates } => {
-            let chat = context.chat_to_delete(&chat).await?;
+            let chat = dates.chat_to_delete(&chat, context).await?;
             let target = DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(&ids);
             delete(&dates.client(chat, context).await?, chat, &[target], how, context).await
         }

@@ -45,7 +45,10 @@ async function readWaits(cx: Context, keys: number, signal: AbortSignal) {
     ];
     const sum = (field: keyof typeof allowance) =>
       usable.reduce((all, each) => all + each[field], 0);
-    const hours = Math.max(0, keys - sum("keys")) / Math.max(1, sum("keys_per_hour"));
+    const missing = Math.max(0, keys - sum("keys"));
+    // The reserved quarter refills first.
+    const debt = missing > 0 ? Math.max(0, RESERVED_KEYS - budget.keys) : 0;
+    const hours = (missing + debt) / Math.max(1, sum("keys_per_hour"));
     return { custodian, waitMs: Math.ceil(hours * 3_600_000), roundTripMs: Date.now() - sentMs };
   };
   const asked = cx.trust.policy.canonical.custodians.map(ask);

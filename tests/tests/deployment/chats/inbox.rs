@@ -180,10 +180,16 @@ fn the_home_chooses_neither_the_person_nor_the_chat_that_get_history() {
     w.wait(client.call(&EditMessage { chat: board, id: 0, revision: 0, body })).unwrap();
     let list = w.scratch().join("accounts");
     fs::write(&list, bo.account().to_string()).unwrap();
-    for _ in 0..2 {
-        let ran = phone.exits(5, "--json export telegram Club --out -");
-        assert!(ran.err.contains("name_unsigned"), "{ran:?}");
+    laptop.ok("message history Club");
+    refused("export telegram Club --out -");
+    for command in ["message history Club", "message delete Club 1", "object list Club"] {
+        refused(&format!("{command} --since 2020-01-01"));
     }
+    for name in ["bo", "eve"] {
+        laptop.ok(&format!("chat create --with {name}"));
+    }
+    laptop.ok("message history Boris --since 2020-01-01");
+    refused("message history Mum --since 2020-01-01");
     refused(&format!("chat add-many Club {} --history", list.display()));
     refused("chat add Club Boris --history");
     refused("chat invite Club --history");

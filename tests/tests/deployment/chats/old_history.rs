@@ -110,6 +110,14 @@ fn check_reads(w: &World, chat: &str) {
     assert!(paste(w, &format!("message get {chat} 1")).contains("oldest"));
     paste(w, &format!("message forward {chat} 1 {}", w.chat("copies")));
 
+    let nothing =
+        run(w, TESTER, 0, &format!("message history {chat} --since 2001-01-01 --until 2001-02-01"));
+    assert!(nothing.out.is_empty() && nothing.err.contains(month), "{nothing:?}");
+    let until = |line: String| {
+        run(w, TESTER, 7, &line).err.split("--until ").nth(1).unwrap()[..10].to_owned()
+    };
+    assert_eq!(until(format!("message delete {chat} 1-2")), until(format!("message get {chat} 2")));
+
     let search = format!("search note --chat {chat} --all");
     let recent = ok(w, &search);
     assert!(

@@ -73,7 +73,10 @@ fn search_finds_words_in_four_languages_by_chat_sender_and_date() {
     assert_eq!(found(&world, &["lunch", "--chat", "old"]), all[2..]);
     assert_eq!(found(&world, &["lunch", "--from", &me]), all[..2]);
     assert_eq!(found(&world, &["lunch", "--from", "Ana"]), all[3..]);
-    assert_eq!(found(&world, &["lunch", "--since=2006-01-01", "--until=2009-01-01"]), all[2..3]);
+    let (code, dated, summary) =
+        search(&world, &["lunch", "--since=2006-01-01", "--until=2009-01-01"]);
+    assert_eq!(dated, all[2..3]);
+    assert!(code == Some(0) && summary["complete"] == false && summary["later_closed"] == true);
     let (_, newest, summary) = search(&world, &["lunch", "--limit", "1"]);
     assert_eq!((&newest[..], &summary["end"]), (&[all[0].to_owned()][..], &json!("limit")));
     assert!(summary["reached_ms"].as_u64().is_some_and(|ms| ms < imported_ms), "{summary}");

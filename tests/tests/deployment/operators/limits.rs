@@ -195,7 +195,7 @@ fn officers_speed_up_an_export_and_a_bot_and_the_audit_follows_them() {
 
     assert_eq!(drain(world, &keys), [4_096; 3]);
     let slow = estimate();
-    assert!(slow["wait_s"].as_u64().is_some_and(|s| (30..=113).contains(&s)), "{slow}");
+    assert!(slow["wait_s"].as_u64().is_some_and(|s| (3_630..=3_713).contains(&s)), "{slow}");
     for custodian in CUSTODIANS {
         let command = slow["ask_officers"][custodian].as_str().unwrap();
         world.quorate_ok(&Vec::from_iter(command.split(' ').skip(1)));

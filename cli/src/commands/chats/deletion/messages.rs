@@ -58,7 +58,7 @@ fn for_me(range: &IdRange) -> DeletionTarget {
 
 pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandResult {
     args.ids.iter().try_for_each(|range| check(&for_me(range)))?;
-    let chat = context.chat_to_delete(&args.chat).await?;
+    let chat = args.dates.chat_to_delete(&args.chat, context).await?;
     let client = args.dates.client(chat, context).await?;
     let (singles, ranges): (Vec<IdRange>, Vec<IdRange>) =
         args.ids.iter().partition(|(a, b)| a == b);
@@ -202,7 +202,15 @@ impl Selection {
                 }
                 collector.count_kept(0)
             };
-            client.each_message(&chat, first..=last, visit).await?;
+            let mut read = client.each_message(&chat, first..=last, visit).await;
+            // The range needs no date after that of its last message.
+            if let Err(ClientError::Closed { first_ms, last_ms }) = &mut read
+                && let Some(end) =
+                    client.page_before(&chat, last.saturating_add(1), 1).await?.beyond
+            {
+                *last_ms = end.date_ms.max(*first_ms);
+            }
+            read?;
         }
         Ok(())
     }

@@ -153,7 +153,7 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
             pending::cancel(context.chat(&chat).await?, &ids, context).await
         }
         DeletionCommand::Retry { chat, id, dates, yes, until } => {
-            let chat = context.chat_to_delete(&chat).await?;
+            let chat = dates.chat_to_delete(&chat, context).await?;
             let client = dates.client(chat, context).await?;
             retry(&Tracker::new(&client, chat, until, context)?, id, yes).await
         }
@@ -172,7 +172,13 @@ async fn retry(tracker: &Tracker<'_>, id: Option<StatementHash>, yes: bool) -> C
         return match client.rekey(chat).await? {
             Some(rekey) => {
                 let exit = tracker.follow(rekey.id).await?;
-                if client.left_by_rekey(chat, &rekey).await? > 0 {
+                let mut left = client.left_by_rekey(chat, &rekey).await.map_err(Failure::from);
+                if let Err(e) = &mut left
+                    && e.code == ErrorCode::GrantDate
+                {
+                    e.what = "retried some deletions, but older deletions still wait".into();
+                }
+                if left? > 0 {
                     remark("More epochs wait for a new key. Run this command again.");
                 }
                 Ok(exit)
