@@ -14,7 +14,7 @@ use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::{ChatKind, ChatPayload};
-use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH};
+use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH, StatementHash};
 use quorate_home::command::{ChatStatement, Reply};
 use quorate_home::deletion::pending::next_due_ms;
 use quorate_home::deletion::withheld::deleted_count;
@@ -116,6 +116,8 @@ impl LeaderOperation for GetChatTip {
         ShardRef::Chat(self.chat)
     }
     /// Visible to members, holders of a valid invite, and everyone if the chat is public.
+    ///
+    /// An account that has left gets the genesis as the tip: it must find the home to hide messages.
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let chat = &self.chat;
         let who = access::admit(&leader.access, &leader.caller, GrantAction::Read, None).await?;
@@ -128,7 +130,11 @@ impl LeaderOperation for GetChatTip {
             Ok((read::chat(kv, chat)?, member, invite))
         })?;
         let counts = invite.is_some_and(|i| leader.cx.clock.wall() < i.limits.expires_ms);
-        let row = row.filter(|row| member.is_some() || row.summary.public_from.is_some() || counts);
+        let sees_tip =
+            |row: &ChatRow| member.is_some() || row.summary.public_from.is_some() || counts;
+        let has_left = self.query.invite.is_none()
+            && leader.shard.view(|kv| table::LEFT.contains(kv, (chat, who.account())))?;
+        let row = row.filter(|row| sees_tip(row) || has_left);
         let row = row.ok_or_else(|| not_found(format!("chat {chat}, or a valid invite to it,")))?;
         let (tip, public_from) = (row.summary.tip, row.summary.public_from);
         let genesis = leader.shard.view(|kv| read::genesis(kv, chat))?;
@@ -141,7 +147,9 @@ impl LeaderOperation for GetChatTip {
             let replies = relay::submit_to_all(&leader.cx, ChainId::Chat(*chat), genesis).await;
             acks = replies.to_api().acks;
         }
-        let (number, hash, genesis) = (tip.number, tip.hash, genesis.map(|first| first.payload));
+        let (number, hash) =
+            if sees_tip(&row) { (tip.number, tip.hash) } else { (0, StatementHash(chat.0)) };
+        let genesis = genesis.map(|first| first.payload);
         Ok((leader.index, ChatTip { number, hash, public_from, genesis, acks }))
     }
 }

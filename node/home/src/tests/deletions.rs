@@ -3,7 +3,7 @@
 use super::accounts::{ANNA, BORIS};
 use super::custodians::SPENT_NODE_BUDGET;
 use super::fixtures::{content, id, until, wall};
-use super::grants::{next, say};
+use super::grants::{add, next, say};
 use super::search::planned;
 use super::world::{Mode, World, append, caller};
 use crate::access;
@@ -281,5 +281,17 @@ async fn a_departure_waits_for_the_hand_over_but_no_custodian_can_prevent_it() {
     w.net.get("ch").faults().delays_deletions = false;
     while !await_hand_over(cx, cx.shard(&chat)).await.unwrap() {
         assert!(cx.clock.mono() - began < WAIT_MS, "the confirmation ends no wait");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leaver_finds_the_chats_genesis_but_not_its_tip_and_a_removed_member_neither() {
+    let (w, chat) = written().await;
+    let remove = ChatChange::Remove { account: BORIS.account() };
+    for (by, change, shown) in [(BORIS, ChatChange::Leave, Some((0, true))), (ANNA, remove, None)] {
+        say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await.unwrap();
+        say(&w, by, chat, next(&w, by, chat, change)).await.unwrap();
+        let tip = w.home().tip(BORIS.calls(&[]), chat, None).await.ok();
+        assert_eq!(tip.map(|tip| (tip.value.number, tip.value.genesis.is_some())), shown);
     }
 }
