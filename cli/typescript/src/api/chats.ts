@@ -360,7 +360,11 @@ export interface Chat {
   hideOwn(): Promise<void>;
   /** Deletes all messages and files, as an admin. Returns the deletion's id, unless the chat is empty. */
   clear(): Promise<string | undefined>;
-  /** Lets the chat's stalled deletions go on. Returns false if there is none. */
+  /**
+   * Lets the chat's stalled deletions go on. Returns false if there is none.
+   *
+   * It retries those within its dates, and then fails with `grant_date` if others wait.
+   */
   retryDeletions(options?: KeyOptions): Promise<boolean>;
   /** Lists the large deletions that an admin can still cancel. */
   pendingDeletions(): Promise<{ id: string; account: string; untilMs: number }[]>;

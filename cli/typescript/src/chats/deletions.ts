@@ -48,15 +48,17 @@ const planShape = s.object({
   is_admin: s.flag,
   pending: s.flag,
 });
-const NO_KEYS = { epochs: [], is_admin: false, pending: false };
+const NO_KEYS = { epochs: [], needs_ms: [], is_admin: false, pending: false };
 const NO_CONTENT = { messages: [], objects: [] };
 
-/** Fails with `grant_date` if the plan needs a key outside the caller's dates. */
-async function readPlan(cx: Context, chat: string, json: object, { old, signal }: KeyOptions) {
+function readPlan(cx: Context, chat: string, json: object, { old, signal }: KeyOptions) {
   const call = { path: pathOf(chat, "/deletions/plan"), json, access: write(chat, old), signal };
-  const plan = await cx.home.call(call, planShape);
-  const dateMs = plan.needs_ms?.[0];
-  if (dateMs === undefined) return plan;
+  return cx.home.call(call, planShape);
+}
+
+/** Fails with `grant_date` if a plan needs a key outside the caller's dates. */
+function requireOpen([dateMs]: number[] = []): void {
+  if (dateMs === undefined) return;
   throw new QuorateError("forbidden", "grant_date", "this needs a key that is over 30 days old", {
     nextStep: "show `dateMs` to the user; if they agree, include it in `old`",
     dateMs,
@@ -73,9 +75,11 @@ export async function withDeletion<T>(
 ): Promise<T> {
   const deadline = Date.now() + RACE_MS_MAX;
   for (let races = 0; ; races++) {
-    const { epochs, is_admin, pending } = target.hide_only
+    const { epochs, needs_ms, is_admin, pending } = target.hide_only
       ? NO_KEYS
       : await readPlan(cx, chat, target, options);
+    // A retry does the open epochs first.
+    if (target.what !== "rekey" || epochs.length === 0) requireOpen(needs_ms);
     const what = target.what === "anyone" && !is_admin ? "own" : target.what;
     const signed = {
       deployment: cx.trust.deployment,
@@ -149,7 +153,10 @@ export async function clear(cx: Context, chat: string): Promise<string | undefin
 
 export async function retryDeletions(cx: Context, chat: string, options: KeyOptions) {
   const target: Target = { what: "rekey", ...NO_CONTENT };
-  return !!(await deleteTarget(cx, chat, target, options).catch(ignoring("not_found")));
+  if (!(await deleteTarget(cx, chat, target, options).catch(ignoring("not_found")))) return false;
+  const rest = await readPlan(cx, chat, target, options).catch(ignoring("not_found"));
+  requireOpen(rest?.needs_ms);
+  return true;
 }
 
 class Tracker {

@@ -60,7 +60,6 @@ test("no reply of a home makes a device sign a date, also after a call with date
   await assert.rejects(message.files[0]!.blob(), REFUSED);
   await assert.rejects(message.edit({ text: "y" }), REFUSED);
   await assert.rejects(message.delete({ keepFiles: true }), REFUSED);
-  await assert.rejects(chat.retryDeletions(), REFUSED);
   await assert.rejects(chat.history({ old: { fromMs: NaN, toMs: 1 } }), { kind: "invalid" });
   assert.deepEqual(
     asked.filter(({ grant, body }) => grant.old || body.statement || body.former),
@@ -164,4 +163,16 @@ test("a file that is gone does not keep its message from being hidden", async ()
     statementsOf(asked).map(({ messages, objects }) => [...messages, ...objects]),
     [[FILE], [1]],
   );
+});
+
+test("a retry signs for the open epochs, and then names the date that is left", async () => {
+  const { me, asked } = await sessionAt((request) =>
+    request.body.statement ? REPORT : liar(request),
+  );
+  await assert.rejects(me.chat(CHAT).retryDeletions(), REFUSED);
+  assert.deepEqual(
+    statementsOf(asked).map(({ what, old }) => [what, old]),
+    [["rekey", undefined]],
+  );
+  assert.ok(asked.every(({ grant }) => !grant.old));
 });
