@@ -129,7 +129,10 @@ test("messages without an event are read, also behind a later one", async () => 
 const DAY_MS = 24 * 3_600_000;
 
 let eventMs = 0;
-const step = (history: History, pauseMs = 1_000) => history.scrollUp((eventMs += pauseMs));
+function step(history: History, pauseMs = 1_000) {
+  history.noteInput((eventMs += pauseMs));
+  history.scrollUp();
+}
 
 /** Opens a chat whose message `n` has a key of `ages[n - 1]` days. A lying home sends no message. */
 async function openAged(ages: number[], lies = false) {

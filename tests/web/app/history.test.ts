@@ -159,6 +159,8 @@ describe("old history in the chat app", () => {
     for (const chat of [trip, silent]) {
       await chat.add("@anna", { admin: true, history: true });
       await anna.openChat((await chat.info()).title);
+      await anna.page.getByText("Older unread messages.").waitFor();
+      if (chat === trip) await checkScreen("old-unread");
       await anna.press("Accept");
       await anna.get("button", "Accept").waitFor({ state: "detached" });
     }
@@ -221,6 +223,41 @@ describe("old history in the chat app", () => {
     await anna.message("In the hills").waitFor();
     assert.deepEqual([signedDates().length, await steal()], [1, [2, 3]]);
     await eventually(async () => (await oldReleases()) > 0);
+  });
+
+  check("a gesture goes on while its events miss the messages", async () => {
+    const message = {
+      id: 3,
+      revision: 0,
+      sent_ms: 1,
+      account: bo.account,
+      content: { text: "Today" },
+    };
+    const page = (id: number, date_ms: number) => ({
+      messages: [{ ...message, id }],
+      beyond: { id: id - 1, date_ms },
+    });
+    await lie(/messages$/, page(3, OLDER_MS));
+    await anna.openChat("Trip");
+    await anna.message("Today").waitFor();
+    await lie(/messages$/, page(2, OLDER_MS - 30 * DAY_MS));
+    // The events' own times are 200 ms apart, however busy the machine is.
+    const input = await anna.page.context().newCDPSession(anna.page);
+    let timestamp = Date.now() / 1000;
+    const wheelAt = (x: number) =>
+      input.send("Input.dispatchMouseEvent", {
+        type: "mouseWheel",
+        x,
+        y: 400,
+        deltaX: 0,
+        deltaY: -20,
+        timestamp: (timestamp += 0.2),
+      });
+    await wheelAt(700);
+    await anna.message("Today").nth(1).waitFor();
+    for (const x of [100, 100, 700]) await wheelAt(x);
+    await anna.get("button", /^Show \w+ \d+$/).click({ trial: true });
+    assert.equal(signedDates().length, 1);
   });
 
   check("a click counts only for a month that has been on the screen", async () => {

@@ -69,11 +69,15 @@ export class History {
     if (this.position) this.move(this.position);
   }
 
+  /** Notes any event that can scroll, also while no messages are on the screen. */
+  noteInput(eventMs: number): void {
+    if (eventMs - this.gesture.lastMs >= GESTURE_PAUSE_MS) this.gesture.hasStepped = false;
+    this.gesture.lastMs = eventMs;
+  }
+
   /** Notes that the user scrolls up. At the top, each gesture opens one more month. */
-  scrollUp(eventMs: number): void {
+  scrollUp(): void {
     const { gesture, position } = this;
-    if (eventMs - gesture.lastMs >= GESTURE_PAUSE_MS) gesture.hasStepped = false;
-    gesture.lastMs = eventMs;
     this.dates.noteUse();
     if (gesture.hasStepped || this.stepsLeft === 0 || !position || position.above > 0.5) return;
     const dateMs = this.page.peek()?.olderGap?.dateMs;

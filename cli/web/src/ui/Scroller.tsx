@@ -18,7 +18,7 @@ interface Props {
   target: Target | undefined;
   onMove: (position: Position) => void;
   /** The user scrolls up. No `scroll` event counts, because layout causes those, too. */
-  onUpwards: (eventMs: number) => void;
+  onUpwards: () => void;
   children: ComponentChildren;
 }
 
@@ -143,8 +143,8 @@ export class Scroller extends Component<Props> {
     if (this.view.current!.scrollTop !== this.anchoredAtPx) this.report();
   };
 
-  private onUpwards({ isTrusted, ctrlKey, timeStamp }: WheelEvent | TouchEvent | KeyboardEvent) {
-    if (isTrusted && !ctrlKey) this.props.onUpwards(timeStamp);
+  private onUpwards({ isTrusted, ctrlKey }: WheelEvent | TouchEvent | KeyboardEvent) {
+    if (isTrusted && !ctrlKey) this.props.onUpwards();
   }
 
   override render() {
@@ -156,7 +156,7 @@ export class Scroller extends Component<Props> {
         aria-label="Messages"
         tabIndex={0}
         onScroll={this.onScroll}
-        onKeyDown={(event) => event.key === "PageUp" && this.onUpwards(event)}
+        onKeyDown={(event) => event.key === "PageUp" && !event.repeat && this.onUpwards(event)}
       >
         <div class="scroller-content">{this.props.children}</div>
       </div>

@@ -26,6 +26,8 @@ interface Props {
   refer: (reference: Reference) => void;
   newDay: boolean;
   firstUnread: boolean;
+  /** The date of the unread messages before this one, if they are not open. */
+  unreadGapMs: number | undefined;
   /** Whether it is the first of a block from one sender. */
   starts: boolean;
   /** Whether the sender's name is shown. */
@@ -44,6 +46,7 @@ function Stored({
   refer,
   newDay,
   firstUnread,
+  unreadGapMs,
   starts,
   named,
   read,
@@ -69,6 +72,11 @@ function Stored({
     <>
       {newDay && <p class="day">{day(sentMs)}</p>}
       {firstUnread && <p class="divider new">New messages</p>}
+      {unreadGapMs !== undefined && (
+        <p class="divider new">
+          Older unread messages. <ShowMonth dateMs={unreadGapMs} history={history} />
+        </p>
+      )}
       <article
         data-id={id}
         class={`message ${mine ? "mine" : ""} ${starts ? "starts" : ""} ${named ? "named" : ""} ${found ? "found" : ""}`}

@@ -61,6 +61,15 @@ export function ChatView({ chat }: { chat: ChatState }) {
     };
   }, []);
 
+  // A home can take the messages off the screen, which must not look like a pause in a gesture.
+  useLayoutEffect(() => {
+    const stop = new AbortController();
+    const options = { capture: true, passive: true, signal: stop.signal };
+    for (const type of ["wheel", "touchmove", "keydown"])
+      addEventListener(type, (event) => history.noteInput(event.timeStamp), options);
+    return () => stop.abort();
+  }, []);
+
   useLayoutEffect(() => {
     const hit = route.value.message;
     const searched = hitDates.peek();

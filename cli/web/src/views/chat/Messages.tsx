@@ -91,15 +91,11 @@ export function Messages({ chat, history, firstUnread, refer }: Props) {
     sameDay(a.sentMs, b.sentMs);
   return (
     <div class="messages" onKeyDown={onKeyDown} onPointerDown={() => history.dates.noteUse()}>
-      <Scroller
-        live={live}
-        target={target}
-        onMove={onMove}
-        onUpwards={(eventMs) => history.scrollUp(eventMs)}
-      >
+      <Scroller live={live} target={target} onMove={onMove} onUpwards={() => history.scrollUp()}>
         <p key="edge" class="edge">
           {olderGap
-            ? (rows.length > 0 || !newerGap) && offer(olderGap, olderNote)
+            ? (messages.length > 0 ? !hasOlderUnread : rows.length > 0 || !newerGap) &&
+              offer(olderGap, olderNote)
             : page.older !== undefined
               ? "Loading earlier messages…"
               : rows.length || newerGap
@@ -120,10 +116,12 @@ export function Messages({ chat, history, firstUnread, refer }: Props) {
               newDay={before ? !sameDay(before.sentMs, message.sentMs) : page.older === undefined}
               firstUnread={
                 !!firstUnread &&
+                !hasOlderUnread &&
                 !message.mine &&
                 message.id >= firstUnread &&
                 (before?.id ?? page.older ?? 0) < firstUnread
               }
+              unreadGapMs={hasOlderUnread && !before ? olderGap?.dateMs : undefined}
               starts={!follows(before, message)}
               named={!chat.partner && !message.mine}
               read={message.mine && message.id <= chat.partnerMark}
