@@ -285,7 +285,8 @@ fn archived_fields_expire_within_their_last_day_without_the_bucket() {
     let time = |n| Entry::from_json(&entry_bytes(&b.kv, n).unwrap().unwrap()).unwrap().time_ms;
     let times = Vec::from_iter((0..256).map(time));
     let ended = tables::MEMBERSHIP.key((person(), chat(1)));
-    b.kv.0.insert(ended.clone(), codec::encode(1, &(T0, Some(T0))));
+    let period = rows::MembershipPeriod { from_ms: T0, until_ms: Some(T0), restricted_by: None };
+    b.kv.0.insert(ended.clone(), codec::encode(1, &period));
     let files = archive_all(&mut b);
     let all = fields(&b, &files, 0);
     assert!(all.len() > 240);

@@ -116,7 +116,8 @@ fn rows_about_people_expire_although_their_entries_were_pruned_early() {
     let start_ms = b.clock;
     let keys = [1, 2, 3].map(|n| tables::MEMBERSHIP.key((person(), chat(n))));
     for (key, until_ms) in keys.iter().zip([Some(start_ms), Some(start_ms + 30 * DAY), None]) {
-        b.kv.0.insert(key.clone(), codec::encode(1, &(start_ms, until_ms)));
+        let period = rows::MembershipPeriod { from_ms: start_ms, until_ms, restricted_by: None };
+        b.kv.0.insert(key.clone(), codec::encode(1, &period));
     }
     b.effect(signed("ch", 600, root(&b, 600), 9));
     let early = Prune { kept_from: 512, keep_ms: 0 };
