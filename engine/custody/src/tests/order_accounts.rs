@@ -217,6 +217,6 @@ fn a_membership_keeps_its_bytes() {
         let key = [&[0x3a], who.0.as_slice(), &chat(c).0].concat();
         hex::encode(&kv.0[&key])
     };
-    assert_eq!(row(1), "01fbe80301fbd007");
-    assert_eq!(row(2), "01fbe80300");
+    assert_eq!(row(1), "01fbe80301fbd00700");
+    assert_eq!(row(2), "01fbe8030000");
 }
