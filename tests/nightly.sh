@@ -89,7 +89,8 @@ part_typescript() {
     use_package
     npm ci
     npm run build
-    npm test
+    cargo build --locked --profile nightly -p quorate -p quorate-node
+    QUORATE_DEBUG_NODE=$PWD/target/nightly/quorate-node npm test
 }
 part_install() {
     install_packaging_tools

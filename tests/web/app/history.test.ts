@@ -12,10 +12,14 @@ import {
 import { type Chat, type Session, monthOf } from "@quorate/sdk";
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { after, before, describe, it } from "node:test";
 import { signUpProgram } from "./program.ts";
 import { User } from "./user.ts";
+
+// The packaged node lacks the failpoint that makes keys old.
+if (process.env.QUORATE_DEBUG_NODE)
+  process.env.QUORATE_BIN = dirname(process.env.QUORATE_DEBUG_NODE);
 
 const DAY_MS = 24 * 3_600_000;
 /** In the middle of a month, over a year ago. */
