@@ -28,6 +28,8 @@ fn two_deletions_outlast_a_freeze_of_three_days_their_keys_month_and_their_signe
     let chat = group(&world);
     let [_, anna, _] = users(&world, &chat);
     skip(28 * DAY);
+    // The device would expire during the freeze, and could not ask for the status.
+    anna.exits(0, "device renew");
     let mut ids = Vec::new();
     while_frozen(&world, || {
         ids.extend([1, 2].map(|id| anna.id(&format!("message delete CHAT {id} --now"))));
