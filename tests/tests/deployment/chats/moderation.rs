@@ -253,7 +253,8 @@ fn a_bot_gets_only_the_commands_for_it_and_answers_without_a_key() {
 
     s.ok(CY, &format!("message delete {chat} 4 --now"));
     // A bot can open no key, so an admin finishes its deletion.
-    s.refused(ANNA, &format!("message get {chat} 4"), "not_found");
+    let (code, text) = s.run(ANNA, &format!("message get {chat} 4"));
+    assert!(code == Some(5) && text.contains("not_found"), "{text}");
     s.ok(ANNA, &format!("deletion retry {chat} --yes"));
     let client = &s.cy.client;
     let deletion = s.world.wait(client.deletions(chat)).unwrap()[0].id;
