@@ -268,8 +268,9 @@ fn restore_after_deletion(world: &mut World, chat: &str) {
     let ch = node("ch", 1);
     let old = image(world, &ch);
     let delete = ["--json", "chat", "delete", chat, "--yes", "--now", "--wait", "unreadable"];
-    let key =
-        value(world.quorate(&delete), 0)["keys"][0]["key_id"].as_str().unwrap().parse().unwrap();
+    let deletion = value(world.quorate(&delete), 0);
+    let of_messages = deletion["keys"].as_array().unwrap().iter().find(|key| key["epoch"] == 0);
+    let key = of_messages.unwrap()["key_id"].as_str().unwrap().parse().unwrap();
     let attested =
         |world: &World| eventually(WAIT, || Ok(attestation(world, chat.parse()?, key)?)).unwrap();
     let first = attested(world);
