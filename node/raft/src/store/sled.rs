@@ -6,6 +6,10 @@
 //!
 //! sled cannot be told to shrink. To return space, the store serves its rows from memory while it
 //! deletes the directory and fills a new one. A crash meanwhile is an unclean stop like any other.
+//!
+//! sled rewrites a leaf of 16 values as a whole, even during reads. With large values, that would
+//! fill a disk's reserve, so values are stored in pieces. They are not written in batches either,
+//! because sled reuses no space while a batch runs.
 
 use super::memory::{Image, MemoryStore};
 use super::{
@@ -22,14 +26,10 @@ use std::sync::Arc;
 /// Present only between a clean stop and the next start.
 const CLEAN_MARKER: &str = "clean";
 const META_KEY: &[u8] = b"\0state";
-/// Rows per batch when the store is replaced.
-const REPLACE_ROWS_MAX: usize = 4096;
 /// A directory that is too large by less than this is not rebuilt.
 const SPARE_BYTES: u64 = 4 << 20;
-/// A value that sled keeps in its log. It writes larger ones to files of their own.
-const PADDING_BYTES: usize = 64 << 10;
-/// Enough to fill four segments of sled's log.
-const PADDING_WRITES: u8 = 32;
+/// Keeps a leaf below 128 KiB. sled writes larger ones to separate files, which it deletes late.
+const PIECE_BYTES: usize = 4 << 10;
 
 pub struct SledStore {
     path: PathBuf,
@@ -54,12 +54,16 @@ enum Place {
     Memory(MemoryStore, Changes),
 }
 
+#[derive(Clone)]
 struct Database {
     db: sled::Db,
+    /// The first piece of each value. A value ends with its first piece that is not full.
     rows: sled::Tree,
+    /// The other pieces, under [`piece_key`].
+    pieces: sled::Tree,
+    /// Set if a change was written only in part. The next start then wipes the directory.
+    is_torn: bool,
 }
-
-struct SledView<'a>(&'a sled::Tree);
 
 fn kv(e: impl std::fmt::Display) -> KvError {
     KvError(format!("sled: {e}"))
@@ -82,7 +86,7 @@ fn wait_until_unlocked(path: &Path) -> Result<(), StoreError> {
 }
 
 /// Returns the bytes that the files below `path` occupy.
-fn directory_bytes(path: &Path) -> u64 {
+pub(super) fn directory_bytes(path: &Path) -> u64 {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => directory_bytes(&entry.path()),
@@ -101,38 +105,71 @@ impl Database {
             .open()
             .map_err(backend(path, "opening"))?;
         let rows = db.open_tree("rows").map_err(backend(path, "opening"))?;
-        Ok(Self { db, rows })
+        let pieces = db.open_tree("pieces").map_err(backend(path, "opening"))?;
+        Ok(Self { db, rows, pieces, is_torn: false })
     }
 
-    fn apply(&self, changes: Changes) -> sled::Result<()> {
-        let mut batch = sled::Batch::default();
-        for (k, v) in changes.rows.into_pairs() {
-            match v {
-                Some(v) => batch.insert(row_key(&k), v),
-                None => batch.remove(row_key(&k)),
+    /// Replaces or removes the value under `key`, with all its pieces.
+    fn put(&self, key: &[u8], value: Option<&[u8]>) -> sled::Result<()> {
+        let old = match value {
+            Some(value) => self.rows.insert(key, &value[..value.len().min(PIECE_BYTES)])?,
+            None => self.rows.remove(key)?,
+        };
+        let mut number = 1;
+        while let Some(rest) = value.and_then(|value| value.get(number * PIECE_BYTES..)) {
+            self.pieces.insert(piece_key(key, number), &rest[..rest.len().min(PIECE_BYTES)])?;
+            number += 1;
+        }
+        if old.is_some_and(|first| first.len() == PIECE_BYTES) {
+            while self.pieces.remove(piece_key(key, number))?.is_some() {
+                number += 1;
             }
         }
-        if let Some(m) = changes.meta {
-            batch.insert(META_KEY, m);
-        }
-        self.rows.apply_batch(batch)
+        Ok(())
     }
 
-    /// Makes sled delete the files with old copies of large rows, which can be most of its size.
-    ///
-    /// It does so only when its log has left the segment that names them, so this pads the log.
-    fn drop_old_copies(&self) -> sled::Result<()> {
-        for byte in 0..PADDING_WRITES {
-            self.db.insert("padding", vec![byte; PADDING_BYTES])?;
-            self.db.flush()?;
+    /// Returns the whole value under `key`, given its first piece.
+    fn join(&self, key: &[u8], first: &[u8]) -> Result<Vec<u8>, KvError> {
+        let (mut value, mut number) = (first.to_vec(), 1);
+        while value.len() == number * PIECE_BYTES {
+            let piece = self.pieces.get(piece_key(key, number)).map_err(kv)?;
+            value.extend_from_slice(&piece.ok_or_else(|| kv("a piece of a row is missing"))?);
+            number += 1;
         }
-        self.db.remove("padding").map(drop)
+        Ok(value)
+    }
+
+    fn value(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
+        self.rows.get(key).map_err(kv)?.map(|first| self.join(key, &first)).transpose()
+    }
+
+    fn collect(
+        &self,
+        found: impl Iterator<Item = sled::Result<(sled::IVec, sled::IVec)>>,
+        limit: usize,
+    ) -> Result<Vec<Row>, KvError> {
+        let rows = found.take(limit).map(|row| {
+            let (key, first) = row.map_err(kv)?;
+            Ok((key[1..].to_vec(), self.join(&key, &first)?))
+        });
+        rows.collect()
+    }
+
+    fn apply(&mut self, changes: Changes) -> sled::Result<()> {
+        let was_torn = std::mem::replace(&mut self.is_torn, true);
+        for (key, value) in changes.rows.into_pairs() {
+            self.put(&row_key(&key), value.as_deref())?;
+        }
+        if let Some(meta) = changes.meta {
+            self.put(META_KEY, Some(&meta))?;
+        }
+        self.is_torn = was_torn;
+        Ok(())
     }
 
     fn copy(&self) -> Result<Image, KvError> {
-        let view = SledView(&self.rows);
-        let mut image = Image { meta: view.meta()?, ..Image::default() };
-        super::walk::<KvError>(&view, |k, v| {
+        let mut image = Image { meta: self.meta()?, ..Image::default() };
+        super::walk::<KvError>(self, |k, v| {
             image.rows.0.insert(k.to_vec(), v.to_vec());
             Ok(())
         })?;
@@ -162,15 +199,15 @@ impl SledStore {
     }
 
     /// Returns the rows on disk, for work that must not delay commits.
-    fn tree(&self) -> Option<sled::Tree> {
+    fn disk(&self) -> Option<Database> {
         match &*self.place.read() {
-            Place::Disk(disk) => Some(disk.rows.clone()),
+            Place::Disk(disk) => Some(disk.clone()),
             Place::Memory(..) => None,
         }
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        self.tree().map_or(Ok(()), |rows| rows.flush().map(drop).map_err(self.err("flushing")))
+        self.disk().map_or(Ok(()), |disk| disk.db.flush().map(drop).map_err(self.err("flushing")))
     }
 
     fn is_short_of_space(&self) -> bool {
@@ -189,9 +226,10 @@ impl SledStore {
         if let Place::Memory(memory, _) = &*self.place.read() {
             return Ok(memory.reclaim(false)?.live_bytes);
         }
-        let Some(rows) = self.tree() else { return self.live_bytes() };
-        let sizes = rows.iter().map(|row| row.map(|(k, v)| row_bytes(&k[1..], &v)));
-        sizes.sum::<sled::Result<u64>>().map_err(self.err("reading"))
+        let Some(disk) = self.disk() else { return self.live_bytes() };
+        let rows = disk.rows.iter().map(|row| row.map(|(k, v)| row_bytes(&k[1..], &v)));
+        let pieces = disk.pieces.iter().values().map(|piece| piece.map(|v| v.len() as u64));
+        rows.chain(pieces).sum::<sled::Result<u64>>().map_err(self.err("reading"))
     }
 
     fn wipe(&self) -> Result<(), StoreError> {
@@ -210,10 +248,10 @@ impl SledStore {
                     "the disk is too full; the rows stay in memory",
                 ));
             }
-            disk.rows.insert(row_key(k), &v[..]).map_err(self.err("writing"))?;
+            disk.put(&row_key(k), Some(v)).map_err(self.err("writing"))?;
         }
-        let meta = Changes { meta: image.meta.clone(), ..Changes::default() };
-        disk.apply(meta).and_then(|()| disk.drop_old_copies()).map_err(self.err("writing"))?;
+        disk.put(META_KEY, image.meta.as_deref()).map_err(self.err("writing"))?;
+        disk.db.flush().map_err(self.err("flushing"))?;
         Ok(disk)
     }
 
@@ -227,7 +265,7 @@ impl SledStore {
             memory.image()
         };
         self.wipe()?;
-        let disk = self.fill(&image).or_else(|e| self.wipe().and(Err(e)))?;
+        let mut disk = self.fill(&image).or_else(|e| self.wipe().and(Err(e)))?;
         // Measured before the later changes, whose garbage would otherwise count as needed.
         let live_bytes: u64 = image.rows.0.iter().map(|(k, v)| row_bytes(k, v)).sum();
         let percent = 100 * directory_bytes(&self.path) / (live_bytes + SPARE_BYTES);
@@ -241,9 +279,13 @@ impl SledStore {
     }
 }
 
-/// Rows get a prefix and share a tree with the metadata, so that one batch covers both.
+/// Rows get a prefix, because they share their trees with the metadata.
 fn row_key(key: &[u8]) -> Vec<u8> {
     [&[1], key].concat()
+}
+
+fn piece_key(key: &[u8], number: usize) -> Vec<u8> {
+    [key, &(number as u64).to_be_bytes()].concat()
 }
 
 impl Store for SledStore {
@@ -260,7 +302,7 @@ impl Store for SledStore {
 
     fn read(&self, f: &mut dyn FnMut(&dyn View)) -> Result<(), StoreError> {
         match &*self.place.read() {
-            Place::Disk(disk) => f(&SledView(&disk.rows)),
+            Place::Disk(disk) => f(disk),
             Place::Memory(memory, _) => memory.read(f)?,
         }
         Ok(())
@@ -289,7 +331,7 @@ impl Store for SledStore {
         let (before, live_bytes) = (directory_bytes(&self.path), self.live_bytes()?);
         let needed = (live_bytes + SPARE_BYTES) * upkeep.overhead_percent / 100;
         let spare = if is_urgent { SPARE_BYTES } else { needed };
-        if upkeep.is_closed || (before <= needed + spare && self.tree().is_some()) {
+        if upkeep.is_closed || (before <= needed + spare && self.disk().is_some()) {
             return Ok(Usage { allocated_bytes: before, live_bytes, returned_bytes: 0 });
         }
         upkeep.wiped_bytes = upkeep.wiped_bytes.max(before);
@@ -305,22 +347,20 @@ impl Store for SledStore {
 
     fn replace(&self, source: RowSource<'_>, meta: Vec<u8>) -> Result<(), StoreError> {
         let _upkeep = self.upkeep.lock();
-        match &*self.place.write() {
+        match &mut *self.place.write() {
             Place::Memory(memory, _) => memory.replace(source, meta)?,
-            Place::Disk(Database { rows, .. }) => {
-                rows.clear().map_err(self.err("emptying"))?;
+            Place::Disk(disk) => {
+                disk.is_torn = true;
+                disk.rows.clear().and(disk.pieces.clear()).map_err(self.err("emptying"))?;
                 while let chunk = source()?
                     && !chunk.is_empty()
                 {
-                    for part in chunk.chunks(REPLACE_ROWS_MAX) {
-                        let mut batch = sled::Batch::default();
-                        for (k, v) in part {
-                            batch.insert(row_key(k), &v[..]);
-                        }
-                        rows.apply_batch(batch).map_err(self.err("writing"))?;
+                    for (key, value) in &chunk {
+                        disk.put(&row_key(key), Some(value)).map_err(self.err("writing"))?;
                     }
                 }
-                rows.insert(META_KEY, meta).map_err(self.err("writing"))?;
+                disk.put(META_KEY, Some(&meta)).map_err(self.err("writing"))?;
+                disk.is_torn = false;
             }
         }
         self.flush()
@@ -331,36 +371,29 @@ impl Store for SledStore {
         upkeep.is_closed = true;
         let place = self.place.write();
         // Without the marker, the next start rebuilds the state from snapshot and log.
-        let Place::Disk(disk) = &*place else { return Ok(()) };
+        let Place::Disk(disk @ Database { is_torn: false, .. }) = &*place else { return Ok(()) };
         disk.db.flush().map_err(self.err("flushing"))?;
         // sled's flush does not reach the disk, so sync every file before writing the marker.
-        for entry in std::fs::read_dir(&self.path).map_err(self.err("syncing"))? {
-            let path = entry.map_err(self.err("syncing"))?.path();
-            files::sync(&path).map_err(self.err("syncing"))?;
+        for dir in [&self.path.join("blobs"), &self.path] {
+            for entry in std::fs::read_dir(dir).map_err(self.err("syncing"))? {
+                let path = entry.map_err(self.err("syncing"))?.path();
+                match files::sync(&path) {
+                    // sled's threads may still be deleting files that it no longer needs.
+                    Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
+                    other => other.map_err(self.err("syncing"))?,
+                }
+            }
         }
+        files::sync(&self.path).map_err(self.err("syncing"))?;
         let clean = marker(&self.path);
         std::fs::File::create(&clean).and_then(|f| f.sync_all()).map_err(self.err("syncing"))?;
         files::sync_parent(&self.path).map_err(self.err("syncing"))
     }
 }
 
-impl SledView<'_> {
-    fn collect(
-        iter: impl Iterator<Item = sled::Result<(sled::IVec, sled::IVec)>>,
-        limit: usize,
-    ) -> Result<Vec<Row>, KvError> {
-        iter.take(limit)
-            .map(|r| {
-                let (k, v) = r.map_err(kv)?;
-                Ok((k[1..].to_vec(), v.to_vec()))
-            })
-            .collect()
-    }
-}
-
-impl KvRead for SledView<'_> {
+impl KvRead for Database {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, KvError> {
-        Ok(self.0.get(row_key(key)).map_err(kv)?.map(|v| v.to_vec()))
+        self.value(&row_key(key))
     }
 
     fn scan(
@@ -373,14 +406,14 @@ impl KvRead for SledView<'_> {
         if from >= to {
             return Ok(Vec::new());
         }
-        let range = self.0.range(row_key(from)..row_key(to));
-        if reverse { Self::collect(range.rev(), limit) } else { Self::collect(range, limit) }
+        let range = self.rows.range(row_key(from)..row_key(to));
+        if reverse { self.collect(range.rev(), limit) } else { self.collect(range, limit) }
     }
 }
 
-impl View for SledView<'_> {
+impl View for Database {
     fn meta(&self) -> Result<Option<Vec<u8>>, KvError> {
-        Ok(self.0.get(META_KEY).map_err(kv)?.map(|v| v.to_vec()))
+        self.value(META_KEY)
     }
 
     fn rows_after(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, KvError> {
@@ -388,6 +421,6 @@ impl View for SledView<'_> {
             Some(a) => Bound::Excluded(row_key(a)),
             None => Bound::Included(vec![1]),
         };
-        Self::collect(self.0.range::<Vec<u8>, _>((from, Bound::Unbounded)), limit)
+        self.collect(self.rows.range::<Vec<u8>, _>((from, Bound::Unbounded)), limit)
     }
 }

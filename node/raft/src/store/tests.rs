@@ -310,13 +310,34 @@ fn removed_rows_return_their_space_while_others_are_read_and_written() {
 }
 
 #[test]
-fn a_rebuilt_sled_keeps_no_old_copies_of_large_rows() {
+fn sled_needs_little_space_to_remove_and_read_large_rows() {
     let home = OnDisk(StoreKind::Sled, tempfile::tempdir().unwrap());
     let store = home.open();
-    let row = |n: u8| (vec![1, n], Some(vec![1; if n < 20 { 800_000 } else { 100 }]));
+    let bytes = || super::sled::directory_bytes(home.1.path());
+    let row = |n: u8| (vec![1, n], Some(vec![1; if n < 30 { 800_000 } else { 100 }]));
     store.commit(Changes { rows: (0..60).map(row).collect(), meta: None }, true).unwrap();
+    let full = bytes();
+    let rows = (0..60).filter(|n| n % 3 > 0).map(|n| (vec![1, n], None)).collect();
+    store.commit(Changes { rows, meta: None }, true).unwrap();
+    assert_eq!(read_all(&*store).0.0.len(), 20);
+    assert!(bytes() < full + (4 << 20), "grew from {full} to {}", bytes());
     let usage = store.reclaim(true).unwrap();
-    assert!(usage.returned_bytes > 0 && usage.unused_bytes() < usage.live_bytes, "{usage:?}");
+    assert!(usage.allocated_bytes < full / 2, "{usage:?} after {full}");
+}
+
+#[test]
+fn sled_leaves_no_piece_of_a_replaced_value() {
+    let home = OnDisk(StoreKind::Sled, tempfile::tempdir().unwrap());
+    let store = home.open();
+    let lengths = [0, 4_095, 4_096, 4_097, 8_192, 20_000].map(Some).into_iter().chain([None]);
+    for length in lengths.clone().flat_map(|old| lengths.clone().flat_map(move |new| [old, new])) {
+        let value = length.map(|n: usize| (0..n).map(|at| ((n + at) % 251) as u8).collect());
+        let rows = [(vec![1], value.clone())].into_iter().collect();
+        store.commit(Changes { rows, meta: None }, false).unwrap();
+        store.read(&mut |view| assert_eq!(view.get(&[1]).unwrap(), value)).unwrap();
+        let expected = value.map_or(0, |value| super::row_bytes(&[1], &value));
+        assert_eq!(store.reclaim(false).unwrap().live_bytes, expected);
+    }
 }
 
 #[test]
