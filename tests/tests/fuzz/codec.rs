@@ -75,9 +75,13 @@ fn key(n: u8) -> KeyRef {
     KeyRef { chat: ChatId([n; 32]), key_id: KeyId([n; 16]) }
 }
 
+fn session_id(custodian: &str) -> SessionId {
+    SessionId([custodian.as_bytes()[0]; 16])
+}
+
 fn session(rng: &mut FuzzRng, custodian: &str) -> SealSession {
     SealSession {
-        id: SessionId([3; 16]),
+        id: session_id(custodian),
         custodian: name(custodian),
         version: 7,
         expires_ms: 1_900_000_000_000,
@@ -337,7 +341,7 @@ fn deletion(what: DeletionScope, messages: Vec<MessageId>) -> RecordDeletion {
         range: None,
         pending: false,
         objects: Vec::new(),
-        epochs: vec![(0, 1)],
+        epochs: vec![(0, u64::from(!what.ends_epochs()))],
         at_ms: 1_800_000_000_000,
         nonce: Nonce([1; 16]),
         retry: false,
@@ -431,7 +435,7 @@ fn script() -> Vec<Command> {
     let leaf = |rng: &mut FuzzRng, c: &str| SplitLeaf {
         custodian: name(c),
         commitment: [7; 32],
-        sealed: Some(SealedLeaf { session: SessionId([3; 16]), bytes: rng.bytes(72) }),
+        sealed: Some(SealedLeaf { session: session_id(c), bytes: rng.bytes(72) }),
     };
     let acks = |waited| EpochAck {
         key,
@@ -510,7 +514,7 @@ fn script() -> Vec<Command> {
             split: EpochIntent {
                 epoch: KeyEpoch::Admin(0),
                 key_id: KeyId([4; 16]),
-                expires_ms: Some(1_800_000_000_020),
+                expires_ms: Some(1_800_000_060_000),
                 ..split.clone()
             },
             keys: vec![SealedRecordKey { id: 1, revision: 0, sealed: rng.bytes(85) }],
