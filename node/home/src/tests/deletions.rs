@@ -4,7 +4,6 @@ use super::accounts::{ANNA, BORIS};
 use super::custodians::SPENT_NODE_BUDGET;
 use super::fixtures::{content, id, until, wall};
 use super::grants::{add, next, say};
-use super::search::planned;
 use super::world::{Mode, World, append, caller};
 use crate::access;
 use crate::deletion::{HAND_OVER_MS_MAX, await_hand_over};
@@ -34,6 +33,12 @@ async fn written() -> (World, ChatId) {
 
 pub fn of_messages(chat: ChatId, messages: &[u64]) -> Deletion {
     ANNA.deletion(chat, DeletionScope::Anyone, messages)
+}
+
+pub async fn planned(w: &World, chat: ChatId, what: DeletionScope, messages: &[u64]) -> Deletion {
+    let request = api::PlanDeletion { chat, body: api::DeletionTarget::new(what, messages) };
+    let plan = w.home().perform(caller(), request).await.unwrap().value;
+    Deletion { epochs: plan.epochs, pending: plan.pending, ..ANNA.deletion(chat, what, messages) }
 }
 
 pub async fn submit(w: &World, d: &Deletion, now: bool) -> Result<api::Deletion, HomeError> {

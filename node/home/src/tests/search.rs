@@ -2,13 +2,13 @@
 
 use super::accounts::{ANNA, BORIS, Person};
 use super::dates::{aged, around};
-use super::deletions::{of_messages, purge, submit};
+use super::deletions::{of_messages, planned, purge, submit};
 use super::fixtures::{content, until, wall};
 use super::grants::{add, next, say};
 use super::world::{World, append, caller};
 use crate::context::scans::BlockCache;
 use quorate_authz::budget::ReleaseBudget;
-use quorate_authz::deletion::{Deletion, DeletionScope};
+use quorate_authz::deletion::DeletionScope;
 use quorate_authz::grant::{Claims, GrantAction};
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::{ChatId, Dates, HomeId, KeyAge};
@@ -17,8 +17,7 @@ use quorate_home::search::Search;
 use quorate_home::{Command, read};
 use quorate_http::home_api::Perform;
 use quorate_protocol::api::{
-    Append, Content, DeletionTarget, Edit, EditMessage, NewMessage, PlanDeletion, SearchMessages,
-    SearchPage, SearchRequest,
+    Append, Content, Edit, EditMessage, NewMessage, SearchMessages, SearchPage, SearchRequest,
 };
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::peer::{FreezeScope, KeyRef};
@@ -108,12 +107,6 @@ async fn close_epoch(w: &World, chat: ChatId) {
     let shard = w.home().parts.cx.shard(&chat);
     let (_, key_id) = shard.chat(&chat).unwrap().last.unwrap();
     shard.propose(Command::CloseEpoch(KeyRef { chat, key_id })).await.unwrap();
-}
-
-pub async fn planned(w: &World, chat: ChatId, what: DeletionScope, messages: &[u64]) -> Deletion {
-    let request = PlanDeletion { chat, body: DeletionTarget::new(what, messages) };
-    let plan = w.home().perform(caller(), request).await.unwrap().value;
-    Deletion { epochs: plan.epochs, pending: plan.pending, ..ANNA.deletion(chat, what, messages) }
 }
 
 fn random_text(rng: &mut StdRng) -> String {
