@@ -211,7 +211,9 @@ impl World {
         }
         let line = format!("deletion show {} {deletion}", self.chat_id(chat));
         let shown = self.outlast_faults(|w| w.as_user(user, &line), |reply| reply.is_done).json();
-        if self.model.chats[chat].compared_deletions.len() == 1 {
+        // Such a statement names no epoch, so no attestation can prove anything about it.
+        let only_hides = shown["target"]["hide_only"] == true;
+        if self.model.chats[chat].compared_deletions.len() == 1 && !only_hides {
             keep_proof(self, user, &line);
         }
         self.wait_for_stores();
@@ -227,7 +229,10 @@ impl World {
             );
         } else if named.is_empty() && shown["target"]["messages"].get(0).is_some() {
             self.violate(Invariant::Deletion, Some(chat), format!("{what}, but names no key"));
-        } else if shown["level"] == "hidden" {
+        } else if only_hides && shown["level"] != "hidden" {
+            let what = format!("{what} by its own proof, although it only hides");
+            self.violate(Invariant::Evidence, Some(chat), what);
+        } else if !only_hides && shown["level"] == "hidden" {
             let what = format!("{what}, but its proof waits for {}", shown["waits_for"]);
             self.violate(Invariant::Evidence, Some(chat), what);
         }
