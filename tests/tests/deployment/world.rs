@@ -596,7 +596,9 @@ pub fn offline<T>(config: &Path, group: u32, look: impl FnOnce(&dyn KvRead) -> T
     let config = Config::load(config).unwrap();
     let own = Descriptor::load(&config.trust.own).unwrap();
     let read = || {
-        let storage = server::open_storage(&config).unwrap();
+        // A child of another test inherits the lock of the previous call, until its program starts.
+        let open = || Ok(server::open_storage(&config)?);
+        let storage = eventually(Duration::from_secs(5), open).unwrap();
         let open = storage.group(group, server::machine(&own).unwrap()).unwrap();
         let seen = open.reader.view(look).unwrap();
         drop(open);
