@@ -78,7 +78,8 @@ export function attacks(get: () => { world: World }): void {
       const fields = [account.toUpperCase(), number, previous.toUpperCase(), Date.now(), change];
       const { payload, signatures } = await sign(ACCOUNT, { statement: fields });
       const upper = signatures.map((each) => ({ ...each, key: each.key.toUpperCase() }));
-      await call(path, { statement: { payload, signatures: upper } });
+      await assert.rejects(call(path, { statement: { payload, signatures: upper } }), /malformed/);
+      await call(path, { statement: { payload, signatures } });
     };
     const tip = await call(path);
     await revoke(other, tip.number + 1, tip.hash);
