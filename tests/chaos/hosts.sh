@@ -39,6 +39,8 @@ create_hosts() {
     ssh-keygen -q -t ed25519 -N '' -f host.key
     ssh-keygen -q -t ed25519 -N '' -f tester.key
     printf '%s\n' "HostKey $lab/host.key" "AuthorizedKeysFile $lab/tester.key.pub" "StrictModes no" "PidFile none" >sshd_config
+    # Root's own start-up files could hang, for example at a lock that a killed shell has left.
+    echo "SetEnv HOME=$lab" >>sshd_config
     printf '%s\n' "User root" "IdentityFile $lab/tester.key" "UserKnownHostsFile $lab/known_hosts" >ssh_config
     echo "* $(cat host.key.pub)" >known_hosts
     ip link set lo up
