@@ -6,7 +6,8 @@
 //! Custodians know nothing about messages. They check the device, the membership, the epochs and
 //! the time. The home checks that the messages belong to the account and to the named epochs. A
 //! mandate therefore opens no more than a grant from the same device, but works while the device is
-//! offline. It names each epoch's round, so it never opens the key that replaces the deleted one.
+//! offline. It names each epoch's round, so it does not open the key that replaces the deleted one.
+//! The exceptions are in `docs/decisions/0068-rounds.md`.
 //!
 //! Release counts, lease keys and budgets are tracked in the custodian's state.
 

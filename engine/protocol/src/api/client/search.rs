@@ -163,7 +163,7 @@ pub struct SearchPage {
     pub keys_fetched: usize,
     /// Present if a budget ended the step.
     pub stopped: Option<SearchStop>,
-    /// If the grant's dates ended the search: the date of the next older key, Unix milliseconds.
+    /// The latest date that this step left out, as the grant does not open it. Unix milliseconds.
     pub older_ms: Option<u64>,
 }
 
