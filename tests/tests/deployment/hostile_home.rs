@@ -8,6 +8,7 @@ mod chat_forks;
 mod erasure;
 pub(crate) mod forks;
 mod impostors;
+mod lying_custodian;
 mod mandates;
 mod order_accounts;
 mod refusals;

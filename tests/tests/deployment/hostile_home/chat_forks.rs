@@ -18,7 +18,7 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(60);
 
 /// Signs the statement that follows `tip`.
-fn sign(
+pub(super) fn sign(
     h: &Hostile<'_>,
     by: &Device,
     chat: ChatId,
