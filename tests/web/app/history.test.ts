@@ -337,6 +337,26 @@ describe("old history in the chat app", () => {
     session.close();
   });
 
+  check("a last admin's refused departure hides nothing", async () => {
+    await anna.press("New chat");
+    await anna.fill("Group name", "Choir");
+    await anna.press("Create group");
+    await anna.sees("heading", "Choir");
+    await anna.press("Chat details");
+    await anna.fill("Add by username", "bo");
+    await anna.press("Add");
+    await anna.sees("button", "Actions for @bo");
+    await anna.close();
+    await anna.send("Stays");
+    const chat = bo.chat(anna.page.url().slice(-64));
+    await eventually(() => chat.message(1));
+    await anna.press("Chat details");
+    await anna.press("Leave chat");
+    await anna.press("Hide my messages and leave");
+    await anna.page.getByRole("alert").getByText("appoint another admin").waitFor();
+    assert.equal((await chat.message(1))?.text, "Stays");
+  });
+
   check("a program that has left hides its messages", async () => {
     const chat = await bo.createGroup("Left");
     await chat.add("@anna", { admin: true });

@@ -23,10 +23,14 @@ import { Handle } from "./Bubble.tsx";
 
 export const isAdmin = ({ role }: ChatState): boolean => role === "creator" || role === "admin";
 
-export async function leave(chat: string): Promise<void> {
-  await me().chat(chat).leave();
+function forget(chat: string): void {
   openChat(undefined);
   setChat(chat, undefined);
+}
+
+export async function leave(chat: string): Promise<void> {
+  await me().chat(chat).leave();
+  forget(chat);
 }
 
 /** Also declines the chat `request`, in which the user has sent nothing. */
@@ -49,11 +53,29 @@ export function block(account: string, request?: string): void {
 }
 
 function askToLeave({ id, partner, role }: ChatState): void {
+  const chat = me().chat(id);
+  let hasLeft = false;
+  /** Hiding cannot be undone, so it never precedes a departure that the rules can refuse. */
   async function deleteAndLeave() {
-    // The partner can cancel the clearing, which must not bring this account's messages back.
-    await me().chat(id).hideOwn();
-    if (partner) await me().chat(id).clear();
-    await leave(id);
+    if (!hasLeft) {
+      const { members, next } = await chat.members();
+      const stays = (one: Member) => one.account !== me().account && one.role !== "closed";
+      // The last departure deletes the chat by itself.
+      if (!next && !members.some(stays)) return leave(id);
+      // Only a member can clear. Anybody can leave a dialogue in which the partner stays.
+      if (partner) {
+        // The partner can cancel the clearing, which must not bring this account's messages back.
+        await chat.hideOwn();
+        await chat.clear();
+        return leave(id);
+      }
+      await chat.leave();
+      hasLeft = true;
+    }
+    await chat.hideOwn().catch((error: unknown) => {
+      throw new Error(`You have left, but your messages are not all hidden yet. ${explain(error)}`);
+    });
+    forget(id);
   }
   openDialog((close) => (
     <Dialog title="Leave this chat?" onClose={close}>
