@@ -5,6 +5,7 @@ import { QuorateError } from "../api/errors.ts";
 import { hex, random } from "../core/bytes.ts";
 import { recoveryCode, recoveryKey } from "../core/codes.ts";
 import * as s from "../core/shape.ts";
+import { deviceId } from "../core/statement.ts";
 import { abortable, ignoring, sleep } from "../core/tasks.ts";
 import { secureUrl } from "../net/nodes.ts";
 import type { Deployment } from "./deployment.ts";
@@ -22,7 +23,8 @@ export type FreshLogin = s.Of<typeof redeemShape>;
 
 export const loginFailed = (code: string) =>
   new QuorateError("forbidden", `login_${code}`, `the login failed (${code})`, {
-    nextStep: "log in again",
+    nextStep:
+      code === "not_allowed" ? "ask the operator of this service for access" : "log in again",
   });
 
 /** The user closed the SDK's own dialog, or the program has no standard input. */
@@ -42,6 +44,17 @@ export async function redeem(
   key: DeviceKey,
   returned: URLSearchParams,
 ): Promise<FreshLogin> {
+  // A hostile service can send the user through a login that it began elsewhere (RFC 9207).
+  const isOwn =
+    new Set(returned.keys()).size === returned.size &&
+    returned.get("iss") === d.service.url &&
+    returned.get("device") === deviceId(key.publicKey);
+  if (!isOwn) {
+    const what = "the login was for another sign-in service or device, so it was not used";
+    throw new QuorateError("unverified", "login_mix_up", what, {
+      nextStep: "tell the operator of this app: its sign-in service may be compromised",
+    });
+  }
   const ticket = returned.get("ticket");
   if (!ticket) throw loginFailed(/^\w{1,32}$/.exec(returned.get("error") ?? "")?.[0] ?? "denied");
   return d.service.call({ key }, "redeem", { ticket }, redeemShape);
@@ -67,7 +80,9 @@ export async function logIn(
     return { ...begun, url: new URL(secureUrl(begun.url)).href };
   };
   if (options.withCode) {
-    const { url, code, ticket } = await start({});
+    const { code, ticket } = await start({});
+    // The service's own link could lead to another service's page.
+    const url = `${d.service.url}/code`;
     if (options.openLogin) await options.openLogin(url, code);
     else d.platform.tell(`To log in, open ${url} and enter the code ${code}`);
     for (

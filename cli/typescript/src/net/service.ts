@@ -39,6 +39,11 @@ export class SignInService {
     return this.#nodes.urls.length > 0;
   }
 
+  /** The address in this device's settings. */
+  get url(): string | undefined {
+    return this.#nodes.urls[0];
+  }
+
   async info() {
     const info = await this.#send({ method: "GET", path: "/v1/service" }, infoShape);
     if (info.deployment !== this.#deployment)
@@ -50,7 +55,7 @@ export class SignInService {
   async call<T>(caller: Caller, name: string, fields: object, shape: s.Shape<T>): Promise<T> {
     const { key, account, proof, signal } = caller;
     const attempt = async () => {
-      const [service, at_ms] = [this.#nodes.urls[0], this.#clock.now()];
+      const [service, at_ms] = [this.url, this.#clock.now()];
       const payload = { service, at_ms, account, proof, call: { [name]: fields } };
       const body = JSON.stringify(await signStatement(SIGN_IN, this.#deployment, payload, [key]));
       return this.#send({ method: "POST", path: "/v1/calls", body, signal }, shape);

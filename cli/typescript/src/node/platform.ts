@@ -22,7 +22,7 @@ export const node: Platform = {
     const server = createServer().listen(0, "127.0.0.1");
     const returned = new Promise<URLSearchParams>((resolve) =>
       server.on("request", (request, response) => {
-        const parameters = new URLSearchParams(request.url?.split("?")[1]);
+        const parameters = new URLSearchParams(request.url?.replace(/^[^?]*/, ""));
         const isOwn = parameters.get("state") === state;
         response.writeHead(isOwn ? 200 : 404, {
           "content-type": "text/plain",
