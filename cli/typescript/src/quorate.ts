@@ -1,7 +1,8 @@
 import type { Deployment } from "./accounts/deployment.ts";
 import type { Platform } from "./accounts/platform.ts";
+import { readWaitingOfStore } from "./accounts/restrict.ts";
 import { resume, signIn } from "./accounts/sign-in.ts";
-import type { ConnectOptions, Provider, Session, SignInOptions } from "./api/accounts.ts";
+import type { ConnectOptions, Provider, Session, SignInOptions, Waiting } from "./api/accounts.ts";
 import type { HomeInfo } from "./api/chats.ts";
 import { QuorateError } from "./api/errors.ts";
 import { browser } from "./browser/platform.ts";
@@ -102,6 +103,11 @@ export class Quorate {
   async resume(): Promise<Session | undefined> {
     const identity = await resume(this.#deployment);
     return identity && openSession(this.#deployment, identity);
+  }
+
+  /** Lists what this device can stop, also after it has expired or one authority has revoked it. */
+  waiting(): Promise<Waiting[]> {
+    return readWaitingOfStore(this.#deployment);
   }
 
   /**

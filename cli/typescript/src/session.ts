@@ -13,6 +13,7 @@ import { Blocks } from "./chats/blocks.ts";
 import { followAll } from "./chats/changes.ts";
 import { chatOf } from "./chats/chat.ts";
 import { makeContext } from "./chats/context.ts";
+import { changesOf } from "./chats/device-changes.ts";
 import { findDialogue } from "./chats/dialogues.ts";
 import { keyHolders } from "./chats/holders.ts";
 import { Homes } from "./chats/homes.ts";
@@ -54,6 +55,7 @@ export function openSession(
     device: deviceId(signer.key.publicKey),
     home: identity.home,
     ...account.methods,
+    changesOf: (devices, { signal } = {}) => changesOf(homes.all, devices, signal),
 
     async inbox({ limit = 50, offset = 0, requests, previews, home, signal } = {}) {
       const end = s.givenCount(offset, "offset") + s.givenCount(limit, "limit");
@@ -111,7 +113,7 @@ export function openSession(
     async contacts({ verified } = {}) {
       const devices = verified ? (await account.read(undefined)).devices : undefined;
       return settings.contacts(
-        devices?.flatMap(({ id, state }) => (state === "revoked" ? [] : id)),
+        devices?.flatMap(({ id, mayVeto, revokedAt }) => (mayVeto && !revokedAt.length ? id : [])),
       );
     },
     saveContact: (contact) => settings.saveContact(contact.account, contact),

@@ -1,11 +1,25 @@
 // Reads the account's chain, and believes it only if enough custodians have signed its tip.
 
-import type { Device, Notice } from "../api/accounts.ts";
+import type { Device, Notice, Waiting } from "../api/accounts.ts";
 import { spelledId, struct, variant } from "../core/payload.ts";
+import {
+  REVOKED,
+  VETOED,
+  VETO_ENDED,
+  restrictionsHash,
+  restrictionsShape,
+} from "../core/restrictions.ts";
 import * as s from "../core/shape.ts";
 import { accountId, deviceId, statementHash } from "../core/statement.ts";
 import { Queues } from "../core/tasks.ts";
-import { type Tip, acksShape, requireSigned, tipFields } from "../core/trust.ts";
+import {
+  type Tip,
+  acksShape,
+  isBlocking,
+  requireSigned,
+  tipFields,
+  validAcks,
+} from "../core/trust.ts";
 import { NO_CHAT } from "../net/home.ts";
 import { askAny } from "../net/homes.ts";
 import type { Connection, Deployment, Signer } from "./deployment.ts";
@@ -13,6 +27,12 @@ import type { Connection, Deployment, Signer } from "./deployment.ts";
 /** More than the limits of `docs/identity.md` allow. */
 const STATEMENTS_MAX = 24_000;
 const CHARS_MAX = 64 << 20;
+const DAY_MS = 24 * 3_600_000;
+const ANNOUNCEMENT_WAIT_MS = 14 * DAY_MS;
+/** Each custodian's officers choose the wait, and no tip has their signature for it. */
+const RECOVERY_WAIT_MS_MIN = 3 * DAY_MS;
+/** The longest wait, the 30 days after it, and a day for the statement to arrive. */
+const OPEN_MS_MAX = 45 * DAY_MS;
 
 const replyShape = s.object({
   ...tipFields,
@@ -20,16 +40,42 @@ const replyShape = s.object({
   acks: acksShape,
   custodians: s.optional(s.record),
 });
-const viewShape = s.object({ homes: s.optional(s.list(s.name, 64)) });
+/** A signer can repeat a name as often as it fits into a statement. */
+const names = s.list(s.name, 4096);
+const unlinkShape = struct({ authority: s.name, linked_ms: s.count });
+
+/** Reads an announcement's intent. Its `subject` is a code's key, a chat's tag, or a login's time. */
+function intentShape(value: unknown, path: string) {
+  const [kind, about] = variant(value, path) as [Waiting["kind"], unknown];
+  const idIn = (field: string) => struct({ [field]: spelledId })(about, path)[field];
+  if (kind === "unlink") return { kind, subject: String(unlinkShape(about, path).linked_ms) };
+  return {
+    kind,
+    subject: kind === "code" ? idIn("next_code") : kind === "chat" ? idIn("tag") : "",
+  };
+}
+type Intent = s.Of<typeof intentShape>;
+const RECOVERY: Intent = { kind: "recovery", subject: "" };
+
+const viewShape = s.object({
+  homes: s.optional(s.list(s.name, 64)),
+  restrictions: restrictionsShape,
+  announced: s.list(
+    s.object({ statement: s.id, device: s.id, intent: intentShape, ready_ms: s.count }),
+    STATEMENTS_MAX,
+  ),
+  recovery: s.optional(s.object({ statement: s.id, public: s.id, begun_ms: s.count })),
+});
+/** The account at one custodian. Only `entry` and `items`, its restrictions, are signed. */
+type View = s.Of<typeof viewShape> & { entry: number; items: Set<string> };
 const payloadShape = s.object({
   genesis: s.optional(
     struct({
       deployment: s.anything,
       home: s.name,
-      authorities: s.anything,
+      authorities: names,
       device: spelledId,
       expires_ms: s.count,
-      secret: s.anything,
       code: s.anything,
       created_ms: s.count,
     }),
@@ -49,29 +95,35 @@ interface ChangeFields {
   public?: string;
   device?: string;
   expires_ms?: number;
+  by?: string;
+  code?: unknown;
   next_code?: string;
   revoke?: string[];
+  drop?: string[];
+  authorities?: string[];
+  intent?: Intent;
+  code_only?: boolean;
 }
 const addition = { public: spelledId, expires_ms: s.count };
 const codes = { code: s.anything, next_code: spelledId };
 const CHANGES = new Map<string, s.Shape<ChangeFields>>([
-  ["add_device", struct(addition)],
+  ["add_device", struct({ ...addition, by: spelledId })],
   ["renew", struct({ device: spelledId, expires_ms: s.count })],
-  ["revoke", struct({ device: spelledId })],
   ["recover_begin", struct({ public: spelledId })],
   ["recover_finish", struct(addition)],
-  ["recover_with_code", struct({ ...addition, ...codes, revoke: s.list(spelledId) })],
-  ["announce_code", struct({ device: spelledId, ...codes })],
+  ["recover_with_code", struct({ ...addition, ...codes, revoke: s.list(spelledId), drop: names })],
+  ["announce", struct({ device: spelledId, intent: intentShape, code: s.anything })],
+  ["set_authorities", struct({ authorities: names })],
+  ["set_recovery", struct({ code_only: s.flag })],
   ["set_code", struct(codes)],
 ]);
 
 const NOTICES = new Map<string, Notice["kind"]>([
   ["add_device", "device_added"],
-  ["revoke", "device_revoked"],
   ["recover_begin", "recovery_begun"],
   ["recover_finish", "recovered"],
   ["recover_with_code", "recovered"],
-  ["announce_code", "recovery_code_announced"],
+  ["announce", "announced"],
   ["set_code", "recovery_code_replaced"],
 ]);
 const ADDITIONS = new Map<string, Device["addedBy"]>([
@@ -81,44 +133,30 @@ const ADDITIONS = new Map<string, Device["addedBy"]>([
   ["recover_with_code", "recovery"],
 ]);
 
-export interface Link extends Tip {
+export interface Link extends Tip, ChangeFields {
   previous?: string;
   /** The account's home, in the genesis. */
   home?: string;
   atMs: number;
   change: string;
-  /** The device that it is about. */
-  device: string | undefined;
-  expiresMs: number | undefined;
-  nextCode?: string | undefined;
-  revokes: string[];
 }
+
+export type Wait = Intent & Pick<Waiting, "id" | "device" | "readyMs">;
 
 function linkOf(account: string, statement: { payload: string }): Link {
   const { genesis, statement: fields } = s.parse(statement.payload, payloadShape, "statement");
   const common = { hash: statementHash(statement.payload) };
   if (genesis && accountId(statement.payload) === account) {
-    const about = { device: deviceId(genesis.device), expiresMs: genesis.expires_ms, revokes: [] };
-    const { home, created_ms: atMs } = genesis;
+    const { home, authorities, expires_ms, created_ms: atMs } = genesis;
+    const about = { device: deviceId(genesis.device), authorities, expires_ms };
     return { ...common, ...about, home, number: 0, atMs, change: "genesis" };
   }
   if (fields?.account !== account) throw s.malformed("a statement is about another account");
   const [change, value] = fields.change;
   const about = CHANGES.get(change)?.(value, change) ?? {};
-  const device = about.public ? deviceId(about.public) : about.device;
-  const revokes = change === "revoke" && device ? [device] : (about.revoke ?? []);
+  if (about.public) about.device = deviceId(about.public);
   const { number, previous, at_ms: atMs } = fields;
-  return {
-    ...common,
-    number,
-    previous,
-    atMs,
-    change,
-    device,
-    revokes,
-    expiresMs: about.expires_ms,
-    nextCode: about.next_code,
-  };
+  return { ...common, ...about, number, previous, atMs, change };
 }
 
 export class AccountChain {
@@ -126,6 +164,7 @@ export class AccountChain {
   links: readonly Link[] = [];
   /** The homes that custodians serve. It is not signed, so it can only add to the trust file's. */
   servedHomes: string[] = [];
+  readonly #views = new Map<string, View>();
   readonly #d: Deployment;
   readonly #homes: readonly Connection[];
   readonly #signer: Signer;
@@ -149,12 +188,19 @@ export class AccountChain {
         return { ...found, tip, at };
       };
       const own = this.#homes.find(({ isOwn }) => isOwn)?.name;
-      const { links, served, tip, at } = await askAny(this.#homes, own, read, signal);
+      const { links, views, tip, at } = await askAny(this.#homes, own, read, signal);
       // A wrong clock would spoil the account's statements at all homes.
       if (at.isOwn || this.#homes.length === 1) this.#d.clock.observe(at.clock.now());
-      this.servedHomes = served;
+      const lists = [...views.values()].map(({ homes = [] }) => homes);
+      // One custodian alone must not keep every export from being complete.
+      const isServed = (name: string) =>
+        lists.filter((list) => list.includes(name)).length >= Math.min(2, lists.length);
+      this.servedHomes = [...new Set(lists.flat())].filter(isServed);
       // An old answer must not undo what this device has seen.
       if (this.links[tip.number]?.hash !== tip.hash) this.links = links;
+      for (const [name, view] of views) {
+        if (view.entry >= (this.#views.get(name)?.entry ?? 0)) this.#views.set(name, view);
+      }
       return this.links.at(-1) ?? tip;
     });
   }
@@ -176,45 +222,124 @@ export class AccountChain {
         if (links.push(link) > STATEMENTS_MAX || chars > CHARS_MAX) return undefined;
       }
       if (links[reply.number]?.hash === reply.hash) {
-        await requireSigned(this.#d.trust, { account }, reply, reply.acks, false);
-        const views = Object.values(reply.custodians ?? {}).slice(0, 64);
-        const lists = views.map((view) => viewShape(view, "custodians").homes ?? []);
-        // One custodian alone must not keep every export from being complete.
-        const isServed = (name: string) =>
-          lists.filter((list) => list.includes(name)).length >= Math.min(2, lists.length);
-        const served = [...new Set(lists.flat())].filter(isServed);
-        return { links: links.slice(0, reply.number + 1), served };
+        const views = await this.#verify(reply);
+        return { links: links.slice(0, reply.number + 1), views };
       }
       if (reply.statements.length === 0) return undefined;
     }
   }
 
-  devices(nowMs: number): Device[] {
+  /** A tip counts only with the restrictions that it names, so that a home cannot hide one. */
+  async #verify(reply: s.Of<typeof replyShape>): Promise<Map<string, View>> {
+    const [{ trust }, chain] = [this.#d, { account: this.#signer.account }];
+    const views = new Map<string, View>();
+    const shown = (await validAcks(trust, chain, reply.acks)).filter((ack) => {
+      try {
+        const view = viewShape(reply.custodians?.[ack.custodian], "custodians");
+        if (restrictionsHash(view.restrictions) !== ack.restrictions) return false;
+        views.set(ack.custodian, { ...view, entry: ack.entry, items: new Set(view.restrictions) });
+        return true;
+      } catch {
+        // One custodian's malformed answer must not make the chain unreadable.
+        return false;
+      }
+    });
+    await requireSigned(trust, chain, reply, shown, false);
+    return views;
+  }
+
+  /** Returns the custodians that have any of these restrictions. */
+  #holders(...items: string[]): string[] {
+    const has = (view: View) => items.some((item) => view.items.has(item));
+    return [...this.#views].flatMap(([name, view]) => (has(view) ? name : []));
+  }
+
+  #isInForce(...items: string[]): boolean {
+    return isBlocking(this.#d.trust, this.#holders(...items));
+  }
+
+  /** In the order of their addition. */
+  devices(): Device[] {
     const own = deviceId(this.#signer.key.publicKey);
-    const revoked = new Set(this.links.flatMap((link) => link.revokes));
+    const recovered = new Set(this.links.flatMap((link) => link.revoke ?? []));
     const devices = new Map<string, Device>();
-    for (const { change, device: id, atMs, expiresMs } of this.links) {
+    for (const { change, device: id, by: approver, atMs, expires_ms: expiresMs } of this.links) {
       if (!id || expiresMs === undefined) continue;
       const addedBy = ADDITIONS.get(change);
       const added =
-        devices.get(id) ?? (addedBy && { id, current: id === own, addedBy, addedMs: atMs });
-      const state = revoked.has(id) ? "revoked" : expiresMs <= nowMs ? "expired" : "live";
-      if (added) devices.set(id, { ...added, state, expiresMs });
+        devices.get(id) ??
+        (addedBy && { id, current: id === own, addedBy, approver, addedMs: atMs });
+      const revokedAt = this.#holders(REVOKED + id, VETO_ENDED + id);
+      const mayVeto = !recovered.has(id) && !this.#isInForce(VETO_ENDED + id);
+      const isRevoked = !mayVeto || isBlocking(this.#d.trust, revokedAt);
+      const state = isRevoked ? "revoked" : expiresMs <= this.#d.clock.now() ? "expired" : "live";
+      if (added) devices.set(id, { ...added, state, revokedAt, mayVeto, expiresMs });
     }
     return [...devices.values()];
   }
 
-  /** Lists the changes since this device was added, except for these hashes. */
-  notices(dismissed: readonly string[]): (Notice & { hash: string })[] {
+  recoverySettings() {
+    let [authorities, codeOnly] = [[] as string[], false];
+    for (const link of this.links) {
+      authorities = (link.authorities ?? authorities).filter((name) => !link.drop?.includes(name));
+      codeOnly = link.code_only ?? codeOnly;
+    }
+    return { authorities: [...new Set(authorities)], codeOnly };
+  }
+
+  /** Lists the recoveries and announcements that a veto can stop. */
+  waits(): Wait[] {
+    let waits: Wait[] = [];
+    for (const { change, hash: id, device = "", atMs, intent, ...link } of this.links) {
+      if (atMs + OPEN_MS_MAX < this.#d.clock.now()) continue;
+      if (ADDITIONS.get(change) === "recovery") waits = [];
+      if (link.next_code) waits = waits.filter(({ kind }) => kind !== "code");
+      if (link.authorities) waits = waits.filter(({ kind }) => kind !== "authorities");
+      if (change === "recover_begin")
+        waits.push({ ...RECOVERY, id, device, readyMs: atMs + RECOVERY_WAIT_MS_MIN });
+      if (intent && !link.code)
+        waits.push({ ...intent, id, device, readyMs: atMs + ANNOUNCEMENT_WAIT_MS });
+    }
+    return [...waits, ...this.#waitsOnOtherBranches()].filter(
+      ({ id, device }) => !this.#isInForce(VETOED + id, REVOKED + device, VETO_ENDED + device),
+    );
+  }
+
+  /** These are the home's word. Two custodians must name each, so that none can invent one. */
+  #waitsOnOtherBranches(): Wait[] {
+    const known = new Set(this.links.map(({ hash }) => hash));
+    const [firstNamedBy, waits] = [new Map<string, string>(), new Map<string, Wait>()];
+    for (const [name, { announced, recovery }] of this.#views) {
+      const note = (id: string, intent: Intent, device: string, readyMs: number) => {
+        if (known.has(id)) return;
+        if ((firstNamedBy.get(id) ?? name) === name) firstNamedBy.set(id, name);
+        else waits.set(id, { ...intent, id, device, readyMs });
+      };
+      for (const each of announced) note(each.statement, each.intent, each.device, each.ready_ms);
+      if (!recovery) continue;
+      const readyMs = recovery.begun_ms + RECOVERY_WAIT_MS_MIN;
+      note(recovery.statement, RECOVERY, deviceId(recovery.public), readyMs);
+    }
+    return [...waits.values()];
+  }
+
+  /** Lists what waits, then the changes since this device was added, then the revocations. */
+  notices(): Notice[] {
     const own = deviceId(this.#signer.key.publicKey);
     const start = this.links.findIndex(
       ({ change, device }) => device === own && ADDITIONS.has(change),
     );
-    const notices = [];
-    for (const { change, hash, number, device, atMs } of this.links.slice(start + 1)) {
-      if (change === "renew" || change === "veto" || dismissed.includes(hash)) continue;
-      notices.push({ number, kind: NOTICES.get(change) ?? "account_changed", device, atMs, hash });
+    const notices = new Map<string, Notice>();
+    const note = (id: string, kind: Notice["kind"], device?: string, atMs?: number) =>
+      notices.set(id, { id, kind, device, atMs });
+    for (const { id, kind, device } of this.waits())
+      note(id, kind === "recovery" ? "recovery_begun" : "announced", device);
+    for (const { change, hash, device, atMs } of this.links.slice(start + 1)) {
+      if (change !== "renew") note(hash, NOTICES.get(change) ?? "account_changed", device, atMs);
     }
-    return notices;
+    for (const { id, state } of this.devices()) {
+      if (state === "revoked") note(id, "device_revoked", id);
+    }
+    return [...notices.values()];
   }
 }

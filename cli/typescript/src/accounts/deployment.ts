@@ -63,15 +63,17 @@ export function updateIdentity(
   });
 }
 
-/** Returns the hashes of the account's statements that need no notice on this device. */
-export async function dismissed(store: Store, account: string): Promise<string[]> {
-  return ((await store.get(`${account}/dismissed`)) as string[] | undefined) ?? [];
+/** The ids of the notices that this device does not show, and of the devices that it has approved. */
+type IdList = "dismissed" | "approved";
+
+export async function readIds(store: Store, account: string, list: IdList): Promise<string[]> {
+  return ((await store.get(`${account}/${list}`)) as string[] | undefined) ?? [];
 }
 
-export function dismiss(store: Store, account: string, hashes: string[]): Promise<void> {
-  const name = `${account}/dismissed`;
+export function addIds(store: Store, account: string, list: IdList, ids: string[]): Promise<void> {
+  const name = `${account}/${list}`;
   return store.lock(name, async () =>
-    store.set(name, [...(await dismissed(store, account)), ...hashes]),
+    store.set(name, [...new Set([...(await readIds(store, account, list)), ...ids])]),
   );
 }
 

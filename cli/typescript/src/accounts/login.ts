@@ -82,9 +82,9 @@ export async function logIn(
   if (options.withCode) {
     const { code, ticket } = await start({});
     // The service's own link could lead to another service's page.
-    const url = `${d.service.url}/code`;
+    const url = `${d.service.url}/code?provider=${encodeURIComponent(provider ?? "")}`;
     if (options.openLogin) await options.openLogin(url, code);
-    else d.platform.tell(`To log in, open ${url} and enter the code ${code}`);
+    else d.platform.tell(`Open ${url}, log in, and enter the code ${code}`);
     for (
       const deadline = Date.now() + LOGIN_MS_MAX;
       Date.now() < deadline;
@@ -120,13 +120,30 @@ export async function logIn(
 export async function newRecoveryKey(
   d: Deployment,
   options: RecoveryCodeOptions,
+  code = recoveryCode(),
 ): Promise<DeviceKey> {
-  const code = recoveryCode();
   const question = `Your recovery code is ${code}\nSave it: you need it if you lose all devices. Then press Enter.`;
   if (options.showRecoveryCode)
     await abortable(Promise.resolve(options.showRecoveryCode(code)), options.signal);
   else if ((await d.platform.ask(question)) === undefined) throw unanswered("showRecoveryCode");
   return recoveryKey(code);
+}
+
+/** Codes whose statement may still take effect, by the key of the code that they replace. */
+const unsettled = new Map<string, string>();
+
+/** Runs `replace` with the next code. A retry gets the same, because either attempt can win. */
+export async function withNextCode(
+  d: Deployment,
+  present: DeviceKey,
+  options: RecoveryCodeOptions,
+  replace: (next: DeviceKey) => Promise<unknown>,
+): Promise<void> {
+  const code = unsettled.get(present.publicKey) ?? recoveryCode();
+  const next = await newRecoveryKey(d, options, code);
+  unsettled.set(present.publicKey, code);
+  await replace(next);
+  unsettled.delete(present.publicKey);
 }
 
 /** Derives the key of a typed code, which must have this public key. */

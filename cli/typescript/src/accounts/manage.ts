@@ -1,10 +1,16 @@
 // What a live device does with its account: devices, notices, logins and the recovery code.
 
-import type { DeviceKey, LoginOptions, Notice, Session } from "../api/accounts.ts";
+import type {
+  AnnounceOptions,
+  DeviceKey,
+  Intent,
+  LoginOptions,
+  Notice,
+  Session,
+} from "../api/accounts.ts";
 import * as s from "../core/shape.ts";
-import { type Statement, deviceId } from "../core/statement.ts";
-import { hasCode, hasKind, sleep } from "../core/tasks.ts";
-import { isRefusal } from "../net/problem.ts";
+import { type Statement, chatTag, deviceId } from "../core/statement.ts";
+import { hasKind, sleep } from "../core/tasks.ts";
 import type { Caller } from "../net/service.ts";
 import { AccountChain } from "./chain.ts";
 import {
@@ -13,11 +19,12 @@ import {
   IDENTITY,
   type Identity,
   type Signer,
-  dismiss,
-  dismissed,
+  addIds,
+  readIds,
 } from "./deployment.ts";
-import { logIn, newRecoveryKey, presentRecoveryKey } from "./login.ts";
+import { logIn, newRecoveryKey, presentRecoveryKey, withNextCode } from "./login.ts";
 import { Approver } from "./pairing.ts";
+import { readWaiting, signRevocation } from "./restrict.ts";
 import {
   type AccountChange,
   DEVICE_LIFE_MS,
@@ -43,9 +50,10 @@ export function manageAccount(
   const [{ store }, own] = [d, deviceId(key.publicKey)];
   const chain = new AccountChain(d, homes, signer);
   const approver = new Approver(d, signer, chain);
-  const unseen = async () => chain.notices(await dismissed(store, account));
-  const notices = async (): Promise<Notice[]> =>
-    (await unseen()).map(({ hash: _, ...notice }) => notice);
+  const notices = async (): Promise<Notice[]> => {
+    const dismissed = new Set(await readIds(store, account, "dismissed"));
+    return chain.notices().filter(({ id }) => !dismissed.has(id));
+  };
   const presentCode = async () => (await readAccount(d, signer)).state.code;
   const withLogin = async (options: LoginOptions): Promise<Caller> => ({
     ...signer,
@@ -58,80 +66,82 @@ export function manageAccount(
       await submit(d, (await countersign(d, caller, signed)).statement);
     });
 
-  /** The same revocation is submitted until it is confirmed. That needs no grant, and so no live device. */
-  const revoke = (device: string) => {
-    const name = `${account}/revocation/${s.givenId(device, "a device")}`;
-    return store.lock(name, async () => {
-      const saved = (await store.get(name)) as Statement | undefined;
-      const statement =
-        saved ??
-        (await signChange(d, account, await chain.refresh(), { revoke: { device } }, [key]));
+  /** Returns the fresh login, which can also serve for the announced change. */
+  const announce = async (given: Intent, { recoveryCode, ...options }: AnnounceOptions = {}) => {
+    const codes = recoveryCode ? [await presentRecoveryKey(recoveryCode, await presentCode())] : [];
+    const { authority } = await d.service.info();
+    const intent =
+      "chat" in given
+        ? { chat: { tag: chatTag(account, s.givenId(given.chat, "a chat")) } }
+        : { unlink: { authority, linked_ms: given.login.linkedMs } };
+    const [caller, code] = [await withLogin(options), codes[0]?.publicKey ?? null];
+    await changeWithAuthority(caller, { announce: { device: own, intent, code } }, ...codes);
+    return caller;
+  };
+
+  const revokeThisDevice = async () => {
+    const name = `${account}/revocation`;
+    let statement = (await store.get(name)) as Statement | undefined;
+    try {
+      await chain.refresh();
+      if (chain.devices().some(({ current, state }) => current && state !== "live")) return;
+      statement = await signRevocation(d, signer, chain, own);
       // A full disk must not stop a revocation.
       await store.set(name, statement).catch(() => {});
-      const result = await submit(d, statement).catch(async (error: unknown) => {
-        if (isRefusal(error)) await store.set(name, undefined);
-        throw error;
-      });
-      await store.set(name, undefined);
-      return result;
-    });
+    } catch (error) {
+      // After an earlier attempt, the home can refuse the device before enough custodians do.
+      if (!hasKind(error, "signed_out")) throw error;
+    }
+    if (statement) await submit(d, statement);
   };
 
   const methods = {
     async devices() {
       await chain.refresh();
-      return chain.devices(d.clock.now());
+      return chain.devices();
     },
     deviceRequests: ({ signal } = {}) => approver.requests(signal),
     approveDevice: (codeOrLink) => approver.approve(codeOrLink),
-    revokeDevice: (device) => racing(() => revoke(device)),
+    async revokeDevice(device) {
+      s.givenId(device, "a device");
+      await chain.refresh();
+      return submit(d, await signRevocation(d, signer, chain, device));
+    },
     async notices() {
       await chain.refresh();
       return notices();
     },
-    async dismissNotices(number) {
-      if (chain.links.length <= number) await chain.refresh();
-      const seen = (await unseen()).filter((notice) => notice.number <= number);
-      await dismiss(
-        store,
-        account,
-        seen.map(({ hash }) => hash),
-      );
+    dismissNotice: async (id) => addIds(store, account, "dismissed", [s.givenId(id, "a notice")]),
+    waiting: () => readWaiting(d, signer, chain),
+    announce: async (intent, options) => void (await announce(intent, options)),
+    async recoverySettings() {
+      await chain.refresh();
+      return chain.recoverySettings();
     },
-    vetoRecovery: () =>
-      racing(async () => {
-        await submit(d, await signChange(d, account, await chain.refresh(), "veto", [key]));
-      }),
+    async setCodeOnly(code_only, typed, options = {}) {
+      const code = await presentRecoveryKey(typed, await presentCode());
+      await changeWithAuthority(await withLogin(options), { set_recovery: { code_only } }, code);
+    },
 
     async replaceRecoveryCode(typed, options = {}) {
       const code = await presentRecoveryKey(typed, await presentCode());
-      const [caller, next] = [await withLogin(options), await newRecoveryKey(d, options)];
-      await changeWithAuthority(
-        caller,
-        { set_code: { code: code.publicKey, next_code: next.publicKey } },
-        code,
-        next,
-      );
+      const caller = await withLogin(options);
+      await withNextCode(d, code, options, (next) => {
+        const set_code = { code: code.publicKey, next_code: next.publicKey };
+        return changeWithAuthority(caller, { set_code }, code, next);
+      });
     },
     async announceRecoveryCode(options = {}) {
       const [caller, next] = [await withLogin(options), await newRecoveryKey(d, options)];
-      const fields = {
-        device: own,
-        code: (await presentCode()) ?? null,
-        next_code: next.publicKey,
-      };
-      await changeWithAuthority(caller, { announce_code: fields }, next);
-    },
-    async announcedRecoveryCode() {
-      const announced = (await readAccount(d, signer)).state.announced_code;
-      return announced && { device: announced.device, readyMs: announced.ready_ms };
+      const intent = { code: { next_code: next.publicKey } };
+      await changeWithAuthority(caller, { announce: { device: own, intent, code: null } }, next);
     },
     async finishRecoveryCode(options = {}) {
       await chain.refresh();
       // The key comes from the verified chain, so that the authority cannot put in its own.
       const next_code = chain.links.findLast(
-        (link) => link.change === "announce_code" && link.device === own,
-      )?.nextCode;
+        (link) => link.intent?.kind === "code" && link.device === own,
+      )?.intent?.subject;
       if (!next_code)
         throw s.invalid("this device has announced no recovery code", "no_announcement");
       const set_code = { code: (await presentCode()) ?? null, next_code };
@@ -161,7 +171,10 @@ export function manageAccount(
       await d.service.call(caller, "link", { other: proof }, s.anything);
     },
     async removeLogin(login, options = {}) {
-      await d.service.call(await withLogin(options), "unlink", { login }, s.anything);
+      const caller = await (options.recoveryCode
+        ? announce({ login }, options)
+        : withLogin(options));
+      await d.service.call(caller, "unlink", { login: login.id }, s.anything);
     },
     async createBot(botStore, options = {}) {
       if (await botStore.get(IDENTITY)) throw s.invalid("the bot's store has an account already");
@@ -178,7 +191,7 @@ export function manageAccount(
     methods,
     async read(signal: AbortSignal | undefined) {
       await chain.refresh(signal);
-      return { devices: chain.devices(d.clock.now()), homes: chain.servedHomes };
+      return { devices: chain.devices(), homes: chain.servedHomes };
     },
     /** Returns the notices once the chain has reached the number that a home announced. */
     async noticesUpTo(number: number, signal: AbortSignal): Promise<Notice[]> {
@@ -189,9 +202,7 @@ export function manageAccount(
     },
     /** Revokes this device, unless it is refused already, and then deletes its key. */
     async signOut(): Promise<void> {
-      await racing(() => revoke(own)).catch((error: unknown) => {
-        if (!hasKind(error, "signed_out") && !hasCode(error, "statement_revoked")) throw error;
-      });
+      await revokeThisDevice();
       await store.clear();
     },
   };

@@ -18,7 +18,7 @@ import {
 import { sleep } from "../core/tasks.ts";
 import type { Caller } from "../net/service.ts";
 import type { AccountChain } from "./chain.ts";
-import type { Deployment, Signer } from "./deployment.ts";
+import { type Deployment, type Signer, addIds } from "./deployment.ts";
 import { DEVICE_LIFE_MS, signChange } from "./statements.ts";
 
 const POLL_MS = 20_000;
@@ -45,7 +45,7 @@ const additionShape = s.object({
     number: s.count,
     previous: s.id,
     at_ms: s.count,
-    change: s.object({ add_device: s.object({ public: s.id, expires_ms: s.count }) }),
+    change: s.object({ add_device: s.object({ public: s.id, expires_ms: s.count, by: s.id }) }),
   }),
 });
 
@@ -200,9 +200,9 @@ export class Approver {
 
   async #approve(publicKey: string): Promise<void> {
     const [d, { account, key }] = [this.#d, this.#signer];
-    const change = {
-      add_device: { public: publicKey, expires_ms: d.clock.now() + DEVICE_LIFE_MS },
-    };
+    const [expires_ms, by] = [d.clock.now() + DEVICE_LIFE_MS, deviceId(key.publicKey)];
+    const change = { add_device: { public: publicKey, expires_ms, by } };
+    await addIds(d.store, account, "approved", [deviceId(publicKey)]);
     const statement = await signChange(d, account, await this.#chain.refresh(), change, [key]);
     await d.service.call(
       this.#signer,

@@ -39,7 +39,6 @@ export function renew(
     const soonMs = Math.max(identity.expiresMs, d.clock.now() + RENEW_BEFORE_MS);
     if (stored?.keyName === keyName && stored.expiresMs > soonMs) return stored.expiresMs;
     const expiresMs = await racing(async () => {
-      // An expired device gets no answer from the home.
       const { state } = await readAccount(d, asDevice);
       // That call has corrected the clock, which a home may have set.
       const expires_ms = d.clock.now() + DEVICE_LIFE_MS;

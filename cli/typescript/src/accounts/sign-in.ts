@@ -1,11 +1,11 @@
 // Makes this device a live device of an account, by whichever way applies.
 
-import type { DeviceKey, SignInOptions } from "../api/accounts.ts";
+import type { DeviceKey, Recovery, SignInOptions } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
 import { hex, random } from "../core/bytes.ts";
 import { invalid } from "../core/shape.ts";
 import { type Statement, deviceId } from "../core/statement.ts";
-import { abortable, hasCode, hasKind, ignoring } from "../core/tasks.ts";
+import { abortable, hasCode, hasKind } from "../core/tasks.ts";
 import { describeCompany } from "../core/trust.ts";
 import { isRefusal } from "../net/problem.ts";
 import type { Caller } from "../net/service.ts";
@@ -15,6 +15,7 @@ import {
   IDENTITY,
   type Identity,
   type Signer,
+  addIds,
   connectHomes,
   loadIdentity,
   updateIdentity,
@@ -26,9 +27,11 @@ import {
   newRecoveryKey,
   presentRecoveryKey,
   redeem,
+  withNextCode,
 } from "./login.ts";
 import { requestPairing } from "./pairing.ts";
 import { renew } from "./renewal.ts";
+import { signRevocation } from "./restrict.ts";
 import {
   DEVICE_LIFE_MS,
   countersign,
@@ -69,7 +72,8 @@ export async function signIn(
   const login = (key: DeviceKey) =>
     returned ? redeem(d, key, returned) : logIn(d, key, options, true);
   const former = await loadIdentity(store);
-  if (former && (await revive(d, former, login, options.signal))) return;
+  const standing = former && (await revive(d, former, login, options.signal));
+  if (standing === "live") return;
 
   const { keyName, key, sent } = await store.lock(
     CANDIDATE,
@@ -84,7 +88,17 @@ export async function signIn(
     },
   );
   const enrolment = new Enrolment(d, keyName, key, options);
-  const account = (await enrolment.finishSent(sent)) ?? (await enrolment.run(await login(key)));
+  const enrolAfterLogin = async () => {
+    const fresh = await login(key);
+    // An authority could otherwise revoke the device, deny its account, and so have the key deleted.
+    if (standing === "may_veto" && fresh.account !== former?.account) {
+      throw new QuorateError("forbidden", "wrong_login", "this device has another account", {
+        nextStep: "use that account's login, or another browser profile or store",
+      });
+    }
+    return enrolment.run(fresh);
+  };
+  const account = (await enrolment.finishSent(sent)) ?? (await enrolAfterLogin());
   const { home, expiresMs } = await readOwnDevice(d, { account, key }, options.signal).catch(
     async (error: unknown) => {
       // The next attempt must not take this key for enrolled again.
@@ -104,7 +118,11 @@ async function readOwnDevice(
 ) {
   const chain = new AccountChain(d, connectHomes(d, signer, signer.home), signer);
   await chain.refresh(signal);
-  const own = chain.devices(d.clock.now()).find((device) => device.current);
+  const devices = chain.devices();
+  // Revocations have no position, so a new device notes those that came before it.
+  const revoked = devices.flatMap(({ id, state }) => (state === "revoked" ? id : []));
+  if (!signer.home) await addIds(d.store, signer.account, "dismissed", revoked);
+  const own = devices.find((device) => device.current);
   if (own) return { ...own, home: chain.links[0]?.home };
   throw new QuorateError(
     "unverified",
@@ -113,34 +131,26 @@ async function readOwnDevice(
   );
 }
 
-/** Makes a refused or expired device work again. Returns false if it needs a new key. */
+/** Makes a refused or expired device work again. Unless it is `live` then, it needs a new key. */
 async function revive(
   d: Deployment,
   identity: Identity & Signer,
   login: (key: DeviceKey) => Promise<FreshLogin>,
   signal: AbortSignal | undefined,
-): Promise<boolean> {
-  try {
-    const { state, home, expiresMs } = await readOwnDevice(d, identity, signal);
-    if (state === "live")
-      await updateIdentity(d.store, identity.keyName, { home, expiresMs, isRefused: false });
-    if (state !== "expired") return state === "live";
-  } catch (error) {
-    if (!hasCode(error, "device_expired")) {
-      if (hasKind(error, "signed_out")) return false;
-      throw error;
-    }
-  }
+): Promise<"live" | "may_veto" | "revoked"> {
+  const own = await readOwnDevice(d, identity, signal).catch((error: unknown) => {
+    if (!hasKind(error, "signed_out")) throw error;
+  });
+  if (!own?.mayVeto) return "revoked";
+  const { state, home, expiresMs } = own;
+  await updateIdentity(d.store, identity.keyName, { home, expiresMs, isRefused: state !== "live" });
+  if (state !== "expired") return state === "live" ? state : "may_veto";
   // A bot needs no login.
   await renew(d, identity, { signal }).catch(async (error: unknown) => {
     if (!hasCode(error, "login_required")) throw error;
     await renew(d, identity, { signal, proof: (await login(identity.key)).proof });
   });
-  if (!identity.home) {
-    const { home } = await readOwnDevice(d, identity, signal);
-    await updateIdentity(d.store, identity.keyName, { home });
-  }
-  return true;
+  return "live";
 }
 
 class Enrolment {
@@ -187,7 +197,7 @@ class Enrolment {
       const code = await presentRecoveryKey(choice.code, state.code).catch(
         (error: Error) => void (mistake = error),
       );
-      if (code) return this.#recover(caller, code, choice.keepDevices);
+      if (code) return this.#recover(caller, code, choice);
     }
   }
 
@@ -221,14 +231,15 @@ class Enrolment {
     return this.#send({ account: caller.account, statement }, caller);
   }
 
-  async #recover(caller: Caller & Signer, code: DeviceKey, keepDevices = false): Promise<string> {
+  async #recover(caller: Caller & Signer, code: DeviceKey, choice: Recovery): Promise<string> {
     const [d, { account, key }] = [this.#d, caller];
-    const next = await newRecoveryKey(d, this.#options);
-    await racing(async () => {
+    const { keepDevices, dropOtherAuthorities } = choice;
+    const { authority } = await d.service.info();
+    const attempt = async (next: DeviceKey) => {
       const { state } = await readAccount(d, caller);
-      // An expired device could be renewed, so it is revoked too.
+      // An expired device could be renewed, and one that an authority revoked could still veto.
       const lost = state.devices.filter(
-        (device) => !keepDevices && device.revoked_ms === undefined,
+        ({ id }) => !keepDevices && !state.restrictions.revoked[id],
       );
       const latest = lost.sort((a, b) => b.expires_ms - a.expires_ms).slice(0, REVOKED_MAX);
       const [revoke, expires_ms] = [
@@ -241,6 +252,7 @@ class Enrolment {
         code: code.publicKey,
         next_code: next.publicKey,
         revoke,
+        drop: state.authorities.filter((name) => dropOtherAuthorities && name !== authority),
       };
       const signed = await signChange(d, account, state, { recover_with_code: fields }, [
         key,
@@ -251,7 +263,8 @@ class Enrolment {
         { account, statement: (await countersign(d, caller, signed)).statement },
         caller,
       );
-    });
+    };
+    await withNextCode(d, code, this.#options, (next) => racing(() => attempt(next)));
     if (!keepDevices) await this.#revokeOthers(caller);
     return account;
   }
@@ -264,12 +277,9 @@ class Enrolment {
       key,
     });
     await chain.refresh(signal);
-    for (const { id: device, current, state } of chain.devices(d.clock.now())) {
-      if (current || state === "revoked") continue;
-      await racing(async () => {
-        const tip = await chain.refresh(signal);
-        await submit(d, await signChange(d, account, tip, { revoke: { device } }, [key]), signal);
-      }).catch(ignoring("statement_revoked"));
+    for (const { id, current, mayVeto } of chain.devices()) {
+      if (!current && mayVeto)
+        await submit(d, await signRevocation(d, { account, key }, chain, id), signal);
     }
   }
 

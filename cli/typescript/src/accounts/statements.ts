@@ -1,7 +1,7 @@
 // Signs and submits statements about the account (`docs/identity.md`).
 
 import type { DeviceKey } from "../api/accounts.ts";
-import type { FromHomes } from "../api/chats.ts";
+import type { FromHomes, Outcome } from "../api/chats.ts";
 import { hex, random } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
 import {
@@ -17,7 +17,7 @@ import { type Tip, acksShape, requireSigned, tipFields } from "../core/trust.ts"
 import { type HomeNodes, askAll, askAny } from "../net/homes.ts";
 import { readJson } from "../net/nodes.ts";
 import type { Caller } from "../net/service.ts";
-import { type Deployment, IDENTITY, type Identity, dismiss } from "./deployment.ts";
+import { type Deployment, IDENTITY, type Identity, addIds } from "./deployment.ts";
 
 /** Just under the 30 days that custodians allow, because clocks differ. */
 export const DEVICE_LIFE_MS = 30 * 24 * 3_600_000 - 10 * 60_000;
@@ -26,29 +26,23 @@ const AHEAD_MS_MAX = 3 * 60_000;
 const RACES_MAX = 4;
 
 type Codes = { code: string | null; next_code: string };
+type Addition = { public: string; expires_ms: number };
 export type AccountChange =
-  | "veto"
-  | { add_device: { public: string; expires_ms: number } }
+  | { add_device: Addition & { by: string } }
   | { renew: { device: string; expires_ms: number } }
-  | { revoke: { device: string } }
   | { set_code: Codes }
-  | { announce_code: Codes & { device: string } }
-  | { recover_with_code: Codes & { public: string; expires_ms: number; revoke: string[] } };
-
-const restricts = (change: AccountChange) => change === "veto" || "revoke" in change;
-const needsOwnHome = (change: AccountChange) =>
-  change !== "veto" && !("revoke" in change || "renew" in change || "recover_with_code" in change);
+  | { set_recovery: { code_only: boolean } }
+  | { announce: { device: string; intent: object; code: string | null } }
+  | { recover_with_code: Addition & Codes & { revoke: string[]; drop: string[] } };
 
 const accountShape = s.object({
   state: s.object({
     ...tipFields,
     at_ms: s.optional(s.count),
     code: s.optional(s.id),
-    announced_code: s.optional(s.object({ device: s.id, ready_ms: s.count })),
-    devices: s.list(
-      s.object({ id: s.id, expires_ms: s.count, revoked_ms: s.optional(s.count) }),
-      24_000,
-    ),
+    authorities: s.list(s.name),
+    restrictions: s.object({ revoked: s.record }),
+    devices: s.list(s.object({ id: s.id, expires_ms: s.count }), 24_000),
   }),
   logins: s.list(s.object({ id: s.id, provider: s.text(), linked_ms: s.optional(s.count) })),
 });
@@ -67,14 +61,11 @@ export async function signChange(
   change: AccountChange,
   keys: DeviceKey[],
 ): Promise<Statement> {
-  // A restriction is never too old, so no server's false time can make custodians refuse it.
-  const at_ms = restricts(change)
-    ? Math.max(Math.min(clock.now(), Date.now()), tip.atMs)
-    : Math.min(Math.max(clock.now(), tip.atMs), clock.now() + AHEAD_MS_MAX);
+  const at_ms = Math.min(Math.max(clock.now(), tip.atMs), clock.now() + AHEAD_MS_MAX);
   const statement = { account, number: tip.number + 1, previous: tip.hash, at_ms, change };
   const signed = await signStatement(ACCOUNT, trust.deployment, { statement }, keys);
   // Any other statement gets a notice, even with this device's key: a thief may have used that.
-  await dismiss(store, account, [statementHash(signed.payload)]).catch(() => {});
+  await addIds(store, account, "dismissed", [statementHash(signed.payload)]).catch(() => {});
   return signed;
 }
 
@@ -94,19 +85,16 @@ export async function countersign(
 /**
  * Submits a statement through any home, and verifies that it is in force. It is safe to repeat.
  *
- * Some changes pass only the account's home. A revocation then goes to all others, too, so that
- * they end the device's streams at once.
+ * Some changes pass only the account's home. A restriction then goes to all others, too, so that
+ * they end a device's streams at once, and reach a custodian that the first home left out.
  */
 export async function submit(
   d: Deployment,
   statement: Statement,
   signal?: AbortSignal,
-): Promise<FromHomes> {
-  const { account, number, change } = JSON.parse(statement.payload).statement as {
-    account: string;
-    number: number;
-    change: AccountChange;
-  };
+): Promise<Outcome & FromHomes> {
+  const { statement: numbered, restriction } = JSON.parse(statement.payload);
+  const { account, number = 0, change } = numbered ?? restriction;
   const tip = { number, hash: statementHash(statement.payload) };
   const send = async (home: HomeNodes, signal: AbortSignal | undefined) => {
     const { acks } = await home.nodes.send({
@@ -118,24 +106,25 @@ export async function submit(
       signal,
       read: (response) => readJson(response, s.object({ acks: acksShape })),
     });
-    await requireSigned(d.trust, { account }, tip, acks, !restricts(change));
-    return home;
+    return { home, outcome: await requireSigned(d.trust, { account }, tip, acks, !restriction) };
   };
   const identity = (await d.store.get(IDENTITY)) as Identity | undefined;
-  const own = identity?.account === account ? identity.home : undefined;
-  const first = await askAny(d.homes, own, send, signal, needsOwnHome(change));
-  if (change === "veto" || !("revoke" in change || "recover_with_code" in change))
-    return { missingHomes: [] };
+  const own = identity?.account === account ? identity?.home : undefined;
+  const needsAll = restriction || change.recover_with_code;
+  const first = await askAny(d.homes, own, send, signal, !needsAll && !change.renew);
+  let { outcome } = first;
+  if (!needsAll) return { ...outcome, missingHomes: [] };
   const stop = new AbortController();
   const repeat = async (home: HomeNodes) => {
-    if (home === first) return;
-    await send(home, stop.signal).catch((error: unknown) => {
+    if (home === first.home) return;
+    const again = await send(home, stop.signal).catch((error: unknown) => {
       // The statement is in force, so no answer of another home may fail the call.
       if (!hasKind(error, "signed_out")) throw error;
     });
+    if (again?.outcome.assurance === "confirmed") outcome = again.outcome;
   };
   const { missingHomes } = await askAll(d.homes, repeat, { signal }).finally(() => stop.abort());
-  return { missingHomes };
+  return { ...outcome, missingHomes };
 }
 
 /** Repeats `attempt`, which reads the tip and signs, while another statement takes its place. */
@@ -172,7 +161,6 @@ export async function signGenesis(
     authorities: [...new Set([authority, ...(others ?? (second ? [second.name] : []))])].sort(),
     device: key.publicKey,
     expires_ms: clock.now() + DEVICE_LIFE_MS,
-    secret: null,
     code: code?.publicKey,
     created_ms: clock.now(),
     nonce: hex(random(16)),

@@ -9,6 +9,7 @@ import type {
   InboxOptions,
   KeyHolders,
   Message,
+  Outcome,
   Person,
   SearchOptions,
   SearchResult,
@@ -73,6 +74,20 @@ export interface RecoveryCodeOptions extends LoginOptions {
   showRecoveryCode?: (code: string) => void | Promise<void>;
 }
 
+export interface AnnounceOptions extends LoginOptions {
+  /** The present recovery code, which stays valid. With it, nothing waits. */
+  recoveryCode?: string | undefined;
+}
+
+export interface Recovery {
+  method: "recover";
+  code: string;
+  /** By default, all other devices are revoked. */
+  keepDevices?: boolean;
+  /** Keeps only the service's authority. Use it if another one revokes each new device. */
+  dropOtherAuthorities?: boolean;
+}
+
 /** The callbacks ask the user. Their defaults use the browser's dialogs, or the terminal. */
 export interface SignInOptions extends RecoveryCodeOptions {
   /**
@@ -87,14 +102,8 @@ export interface SignInOptions extends RecoveryCodeOptions {
    * By default one of another company, because a recovery without the code needs two.
    */
   otherAuthorities?: readonly string[];
-  /**
-   * The login has an account already. After a wrong code it is called again, with the error.
-   *
-   * A recovery revokes all other devices, unless `keepDevices` is set.
-   */
-  chooseAccess?: (
-    error: Error | undefined,
-  ) => Promise<{ method: "pair" } | { method: "recover"; code: string; keepDevices?: boolean }>;
+  /** The login has an account already. After a wrong code it is called again, with the error. */
+  chooseAccess?: (error: Error | undefined) => Promise<{ method: "pair" } | Recovery>;
   /** Shows `link` as a QR code. Called again with `code` when the other device calls `deviceRequests`. */
   showPairing?: (pairing: { link: string; code: string | undefined }) => void;
 }
@@ -104,7 +113,13 @@ export interface Device {
   /** Whether it is this device. */
   current: boolean;
   state: "live" | "expired" | "revoked";
+  /** The custodians that report it as revoked. If they are too few for `state`, warn the user. */
+  revokedAt: string[];
+  /** Whether it can stop what waits. It still can after one authority has revoked it. */
+  mayVeto: boolean;
   addedBy: "sign_up" | "approval" | "recovery";
+  /** The device that approved it. */
+  approver: string | undefined;
   addedMs: number;
   expiresMs: number;
 }
@@ -117,20 +132,50 @@ export interface DeviceRequest {
   reject(): Promise<void>;
 }
 
+/** What an announcement allows: to hand over or empty a chat, or to remove a login. */
+export type Intent = { chat: string } | { login: Login };
+
+/** A recovery without the code, or an announcement without it. */
+export interface Waiting {
+  /** The hash of its statement. */
+  id: string;
+  kind: "recovery" | "close" | "code" | "authorities" | "unlink" | "chat";
+  /** The device that can act after the wait. */
+  device: string;
+  /** The earliest end of the wait. */
+  readyMs: number;
+  isFor(intent: Intent): boolean;
+  /** Stops it. After `readyMs` that is never `confirmed`, because the device may have acted. */
+  veto(): Promise<Outcome>;
+}
+
 /** A change of the account that was not made here, from the chain that custodians signed. */
 export interface Notice {
-  /** The number of its statement. */
-  number: number;
+  /** The hash of its statement, or the id of a revoked device. */
+  id: string;
   kind:
     | "device_added"
     | "device_revoked"
     | "recovered"
     | "recovery_begun"
-    | "recovery_code_announced"
+    | "announced"
     | "recovery_code_replaced"
     | "account_changed";
   device: string | undefined;
+  /** Undefined if it is not known, as for a revocation. */
+  atMs: number | undefined;
+}
+
+/** A statement that a device has signed in a chat, by the word of that chat's home. */
+export interface DeviceChange {
+  device: string;
+  chat: string;
+  home: string;
   atMs: number;
+  /** A pending `deletion`, or a change of `docs/identity.md`, such as `add`, `remove` or `leave`. */
+  kind: string;
+  /** The members that it is about. */
+  accounts: string[];
 }
 
 export interface Login {
@@ -309,31 +354,44 @@ export interface Session {
   deviceRequests(options?: Abortable): Promise<DeviceRequest[]>;
   /** Approves the device that shows this QR link or, after `deviceRequests`, this code. */
   approveDevice(codeOrLink: string): Promise<void>;
-  /** Revokes a device through any home. A missing home learns of it from the custodians. */
-  revokeDevice(device: string): Promise<FromHomes>;
-  /** Gets the notices that were not dismissed on this device, the oldest first. */
+  /**
+   * Revokes a device through any home, and ends its veto. Repeat it to ask for `confirmed` again.
+   *
+   * Of the devices that it has approved, only those that `devices` lists now stay.
+   */
+  revokeDevice(device: string): Promise<Outcome & FromHomes>;
+  /** Lists what these devices have signed in chats, the latest first. Show it after a revocation. */
+  changesOf(devices: readonly string[], options?: Abortable): Promise<DeviceChange[] & FromHomes>;
+  /** Gets the notices that were not dismissed on this device. */
   notices(): Promise<Notice[]>;
-  /** Dismisses the notices up to this number. */
-  dismissNotices(number: number): Promise<void>;
-  /** Stops a slow recovery that somebody has begun. */
-  vetoRecovery(): Promise<void>;
+  dismissNotice(id: string): Promise<void>;
+  /** Lists what a veto can stop. Its notice has the same id. */
+  waiting(): Promise<Waiting[]>;
+  /**
+   * Tells all devices of an intent, after a fresh login. Repeat the refused call 14 days later.
+   *
+   * Call it only for the user's own wish, never because a home asks: see `isUnannounced`.
+   */
+  announce(intent: Intent, options?: AnnounceOptions): Promise<void>;
+  /** Gets the account's authorities, and whether each recovery needs the code. */
+  recoverySettings(): Promise<{ authorities: string[]; codeOnly: boolean }>;
+  /** Switches recoveries without the code off, or on again, after a fresh login. */
+  setCodeOnly(codeOnly: boolean, recoveryCode: string, options?: LoginOptions): Promise<void>;
   /** Replaces the recovery code, after a fresh login. It needs the present code. */
   replaceRecoveryCode(code: string, options?: RecoveryCodeOptions): Promise<void>;
   /** Announces a new code to all devices, if the present one is lost. That one works meanwhile. */
   announceRecoveryCode(options?: RecoveryCodeOptions): Promise<void>;
-  /** Gets the device that has announced a code, and when its wait of about a week ends. */
-  announcedRecoveryCode(): Promise<{ device: string; readyMs: number } | undefined>;
   /** Puts the code that this device has announced into effect, after its wait and a fresh login. */
   finishRecoveryCode(options?: LoginOptions): Promise<void>;
   logins(): Promise<Login[]>;
   /** Links another login, after a fresh one of the account. It calls `openLogin` for each. */
   linkLogin(options?: LoginOptions & { newProvider?: string }): Promise<void>;
-  /** Removes a login, after a fresh one of the account. */
-  removeLogin(id: string, options?: LoginOptions): Promise<void>;
+  /** Removes a login, after a fresh one. It needs the recovery code, or an announcement's wait. */
+  removeLogin(login: Login, options?: AnnounceOptions): Promise<void>;
   /** Creates a bot at this account's home, after a fresh login. It signs in from the empty `store`. */
   createBot(store: Store, options?: LoginOptions): Promise<string>;
 
-  /** Revokes this device, and deletes its key and state. */
+  /** Revokes this device, with its veto and its announcements, and deletes its key and state. */
   signOut(): Promise<void>;
   /** Ends streams and timers. The device stays signed in. */
   close(): void;

@@ -39,6 +39,15 @@ export interface FromHomes {
   missingHomes: MissingHome[];
 }
 
+/** How far a change has come, by the custodians' verified signatures. */
+export interface Outcome {
+  /** `in_force`: the missing custodians can open no key. `confirmed`: not even with one signer. */
+  assurance: "in_force" | "confirmed";
+  signed: string[];
+  /** Unless it is `confirmed`, tell the user of these. */
+  missing: string[];
+}
+
 export type ChatKind = "own" | "dialogue" | "group" | "channel";
 export type Role = "creator" | "admin" | "member" | "subscriber";
 
@@ -344,8 +353,8 @@ export interface Chat {
   members(options?: { after?: string }): Promise<{ members: Member[]; next: string | undefined }>;
   /** Adds an account or `@username`. With `history` it can also read earlier messages. */
   add(who: string, options?: { admin?: boolean; history?: boolean }): Promise<void>;
-  remove(account: string): Promise<void>;
-  setRole(account: string, role: "admin" | "member"): Promise<void>;
+  remove(account: string): Promise<Outcome>;
+  setRole(account: string, role: "admin" | "member"): Promise<Outcome>;
   /** Leaves the chat, or declines a request. */
   leave(): Promise<void>;
   /** Creates a secret link for `join` or `quorate chat join`: one use and 7 days by default. */
@@ -355,7 +364,7 @@ export interface Chat {
     history?: boolean;
   }): Promise<Invite & { link: string }>;
   invites(): Promise<Invite[]>;
-  revokeInvite(key: string): Promise<void>;
+  revokeInvite(key: string): Promise<Outcome>;
   /** Hides all messages and files of this account, like `hideOnly`. It also works after leaving. */
   hideOwn(): Promise<void>;
   /** Deletes all messages and files, as an admin. Returns the deletion's id, unless the chat is empty. */

@@ -88,3 +88,7 @@ export class NameChangedError extends QuorateError {
     this.account = account;
   }
 }
+
+/** Whether a call cannot be undone, and so needs `announce` first. */
+export const isUnannounced = (error: unknown): boolean =>
+  error instanceof QuorateError && /^(statement_)?unannounced$/.test(error.code);

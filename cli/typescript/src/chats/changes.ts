@@ -182,7 +182,7 @@ class Feed {
       if (this.#wasRestored) this.#push({ type: "reset", chat: undefined, home });
       [this.#isOnline, this.#wasRestored] = [true, false];
     } else if (event.type === "account") {
-      // A revocation on another branch can have announced the same number before.
+      // A revocation does not change the number.
       this.#due.add(ACCOUNT);
       this.#accountNumber = event.number;
     } else if (event.type === "row" && this.#progress) {
@@ -255,9 +255,8 @@ class Feed {
 
   async #reportNotices(): Promise<void> {
     for (const notice of await this.#readNotices(this.#accountNumber, this.#stop.signal)) {
-      const name = JSON.stringify(notice);
-      if (!this.#noticed.has(name)) this.#push({ type: "notice", notice });
-      this.#noticed.add(name);
+      if (!this.#noticed.has(notice.id)) this.#push({ type: "notice", notice });
+      this.#noticed.add(notice.id);
     }
   }
 

@@ -177,8 +177,8 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
     remove: async (account) => change({ remove: { account: s.givenId(account, "an account") } }),
     setRole: async (account, role) =>
       change({ set_role: { account: s.givenId(account, "an account"), role } }),
-    leave: () =>
-      change("leave").catch(async (error: unknown) => {
+    async leave() {
+      await change("leave").catch(async (error: unknown) => {
         if (!hasCode(error, "subscriber")) throw error;
         const cx = await home();
         await cx.home.call(
@@ -186,7 +186,8 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
           s.anything,
         );
         cx.inbox.expect(id);
-      }),
+      });
+    },
     invite: async (options = {}) => createInvite(await home(), id, options),
     async invites() {
       const cx = await home();

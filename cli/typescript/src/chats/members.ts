@@ -1,7 +1,7 @@
 // Creates chats, and signs the statements that change their members (`docs/identity.md`).
 
 import type { DeviceKey } from "../api/accounts.ts";
-import type { Content, Member } from "../api/chats.ts";
+import type { Content, Member, Outcome } from "../api/chats.ts";
 import { hex, random, unhex } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";
 import { signName } from "../core/signed-names.ts";
@@ -78,7 +78,7 @@ export function changeChat(
   chat: string,
   change: ChatChange,
   invite?: DeviceKey,
-): Promise<void> {
+): Promise<Outcome> {
   const name = `${cx.account}/chat/${chat}`;
   const submit = async ({ number, statement }: Saved) => {
     const call = {
@@ -89,14 +89,15 @@ export function changeChat(
     try {
       const { acks } = await cx.home.call(call, s.object({ acks: acksShape }));
       const tip = { number, hash: statementHash(statement.payload) };
-      await requireSigned(cx.trust, { chat }, tip, acks, givesAccess(change));
+      const outcome = await requireSigned(cx.trust, { chat }, tip, acks, givesAccess(change));
+      await cx.store.set(name, undefined);
+      return outcome;
     } catch (error) {
       if (isRefusal(error)) await cx.store.set(name, undefined);
       throw error;
     } finally {
       cx.inbox.expect(chat);
     }
-    await cx.store.set(name, undefined);
   };
   // Only members can list members. Custodians notice a false tip.
   const readTip = (): Promise<Tip> => {

@@ -27,6 +27,10 @@ export const chatId = (genesis: string) => hex(derive("quorate/chat-genesis/1", 
 export const statementHash = (payload: string) =>
   hex(derive("quorate/statement-hash/1", utf8(payload)));
 
+/** Names a chat in an account's chain, which every home can read. */
+export const chatTag = (account: string, chat: string) =>
+  hex(derive("quorate/chat-tag/1", unhex(account + chat)));
+
 export function keyOf(privateKey: CryptoKey, publicKey: string): DeviceKey {
   const sign = async (bytes: Uint8Array) =>
     new Uint8Array(await crypto.subtle.sign("Ed25519", privateKey, bytes as Bytes));

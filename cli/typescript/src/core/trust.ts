@@ -1,6 +1,6 @@
 // The trust file, and whether enough custodians have signed for a statement.
 
-import type { Custodian } from "../api/chats.ts";
+import type { Custodian, Outcome } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
 import { type Bytes, codec, unhex } from "./bytes.ts";
 import { policyShape, without } from "./policy.ts";
@@ -110,6 +110,8 @@ export type Chain = { account: string } | { chat: string };
 
 const ackShape = s.object({
   ...tipFields,
+  /** The hash of an account's revocations and vetoes. Zeros unless its chain was read. */
+  restrictions: s.id,
   custodian: s.name,
   entry: s.count,
   time_ms: s.count,
@@ -127,30 +129,46 @@ export function tipBytes(deployment: string, chain: Chain, ack: Omit<Ack, "signa
     ...("account" in chain ? [integer(0), id(chain.account)] : [integer(1), id(chain.chat)]),
     integer(ack.number),
     unhex(ack.hash),
+    unhex(ack.restrictions),
     integer(ack.entry),
     integer(ack.time_ms),
   );
 }
 
+export const validAcks = (trust: Trust, chain: Chain, acks: readonly Ack[]) =>
+  signedByPresentKeys(trust, acks, (ack) => tipBytes(trust.deployment, chain, ack));
+
 /** Returns the custodians whose valid signature is among `acks`. */
 async function signersOf(trust: Trust, chain: Chain, acks: readonly Ack[]): Promise<string[]> {
-  const valid = await signedByPresentKeys(trust, acks, (ack) =>
-    tipBytes(trust.deployment, chain, ack),
-  );
-  return [...new Set(valid.map(({ custodian }) => custodian))];
+  return [...new Set((await validAcks(trust, chain, acks)).map(({ custodian }) => custodian))];
 }
 
-/** Whether the other custodians can open no key. */
-function isBlocking(trust: Trust, signed: readonly string[]): boolean {
+/** Returns the custodians that have not signed, and are not lost. */
+function missingFrom(trust: Trust, signed: readonly string[]): string[] {
   const lost = trust.custodians.filter((each) => each.lost).map((each) => each.name);
-  const absent = [...signed, ...without(lost, trust.policy.canonical.custodians)];
-  return trust.policies.every((each) => !each.opens(without(each.custodians, absent)));
+  const all = new Set(trust.policies.flatMap((each) => each.custodians));
+  return without([...all], [...signed, ...without(lost, trust.policy.canonical.custodians)]);
+}
+
+const opens = (trust: Trust, set: readonly string[]) =>
+  trust.policies.some((each) => each.opens(set));
+
+/** Whether the other custodians can open no key. */
+export const isBlocking = (trust: Trust, signed: readonly string[]) =>
+  !opens(trust, missingFrom(trust, signed));
+
+/** Judges the signers of a statement. Returns undefined if its outcome is unknown. */
+export function outcomeOf(trust: Trust, signed: string[]): Outcome | undefined {
+  if (!isBlocking(trust, signed)) return undefined;
+  const missing = missingFrom(trust, signed);
+  const survivesOneLiar = signed.every((liar) => !opens(trust, [...missing, liar]));
+  return { assurance: survivesOneLiar ? "confirmed" : "in_force", signed, missing };
 }
 
 /** Throws unless a blocking set or a quorum has signed any tip of a chat, and so has checked its genesis. */
 export async function requireKnown(trust: Trust, chat: string, acks: readonly Ack[], home: string) {
   const signed = await signersOf(trust, { chat }, acks);
-  if (isBlocking(trust, signed) || trust.policies.some((each) => each.opens(signed))) return;
+  if (isBlocking(trust, signed) || opens(trust, signed)) return;
   const what = `too few custodians confirm that this chat of home ${home} exists`;
   throw new QuorateError("unverified", "chat_unconfirmed", what, {
     nextStep: "try again; if it persists, do not write there, and tell the operator of your home",
@@ -169,18 +187,13 @@ export async function requireSigned(
   tip: Tip,
   acks: readonly Ack[],
   givesAccess: boolean,
-): Promise<void> {
+): Promise<Outcome> {
   const ofTip = acks.filter(({ number, hash }) => number === tip.number && hash === tip.hash);
   const signed = await signersOf(trust, chain, ofTip);
-  const isBlocked = isBlocking(trust, signed);
-  if (isBlocked && (!givesAccess || trust.policies.some((each) => each.opens(signed)))) return;
+  const outcome = outcomeOf(trust, signed);
+  if (outcome && (!givesAccess || opens(trust, signed))) return outcome;
   const who = signed.length > 0 ? `only ${signed.join(", ")}` : "no custodian";
-  throw new QuorateError(
-    "unverified",
-    "statement_not_done",
-    `${who} signed statement ${tip.number}`,
-    {
-      nextStep: "try again; if it persists, check this device's clock, and update the app",
-    },
-  );
+  throw new QuorateError("unverified", "statement_not_done", `${who} signed the statement`, {
+    nextStep: "try again; if it persists, check this device's clock, and update the app",
+  });
 }

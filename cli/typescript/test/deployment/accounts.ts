@@ -5,7 +5,12 @@ import { eventually, temporaryDirectory } from "@quorate/harness";
 import { IDENTITY, type Identity, loadIdentity } from "../../src/accounts/deployment.ts";
 import { recoveryCode } from "../../src/core/codes.ts";
 import { ACCOUNT, signStatement, statementHash } from "../../src/core/statement.ts";
-import { NameChangedError, type SignInOptions, memoryStore } from "../../src/node/index.ts";
+import {
+  NameChangedError,
+  type SignInOptions,
+  isUnannounced,
+  memoryStore,
+} from "../../src/node/index.ts";
 import { type Device, Wire, type World, callOf, follow, loginAs } from "./world.ts";
 
 /** Starts a second device's sign-in, and returns once it waits for approval. */
@@ -44,7 +49,7 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
     const { notice } = await feed.next("notice");
     assert.deepEqual([notice.kind, notice.device], ["device_added", third.me.device]);
     assert.deepEqual([await second.me.notices(), await third.me.notices()], [[], []]);
-    await first.me.dismissNotices(notice.number);
+    await first.me.dismissNotice(notice.id);
     assert.deepEqual(await first.me.notices(), []);
 
     const refused = await beginPairing(world, "di");
@@ -140,7 +145,10 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
       showRecoveryCode: (code) => void (third = code),
     });
     await found.me.announceRecoveryCode({ ...loginAs("fay"), showRecoveryCode: () => {} });
-    assert.equal((await found.me.announcedRecoveryCode())?.device, found.me.device);
+    assert.deepEqual(
+      (await found.me.waiting()).map(({ kind, device }) => [kind, device]),
+      [["code", found.me.device]],
+    );
     await assert.rejects(found.me.finishRecoveryCode(loginAs("fay")), {
       code: "statement_too_early",
     });
@@ -215,7 +223,7 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
     // On a busy machine, the time can be over before custodians get the statement.
     await eventually(() => shorten(5_000).then(() => true));
     await eventually(() =>
-      assert.rejects(me.devices(), { code: "device_expired" }).then(() => true),
+      assert.rejects(me.changesOf([me.device]), { code: "device_expired" }).then(() => true),
     );
     await assert.rejects(world.signIn("somebody else", {}, store), { code: "wrong_login" });
     const renewed = await world.signIn("gus", {}, store);
@@ -230,9 +238,10 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
     const openLogin = async (url: string, code: string | undefined) => {
       const post = (path: string, fields: Record<string, string>) =>
         fetch(new URL(path, url), { method: "POST", body: new URLSearchParams(fields) });
-      const state = new URL((await fetch(`${url}&code=${code}`)).url).searchParams.get("state")!;
+      const state = new URL((await fetch(url)).url).searchParams.get("state")!;
       const page = await (await post("/trial", { state, name: "kim" })).text();
-      assert.ok((await post("/confirm", { ticket: /"ticket" value="(.*?)"/.exec(page)![1]! })).ok);
+      const ticket = /"ticket" value="(.*?)"/.exec(page)![1]!;
+      assert.ok((await post("/confirm", { ticket, code: code! })).ok);
     };
     const { me } = await world.signIn("kim", { withCode: true, openLogin });
     const dir = join(temporaryDirectory(), "kim");
@@ -245,12 +254,28 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
     assert.equal((await (await third.device).me.devices()).length, 3);
   });
 
+  it("shows the same next code again after an unknown outcome", async () => {
+    const { me, wire, code } = await get().world.signIn("ida");
+    const shown: string[] = [];
+    const options = {
+      ...loginAs("ida"),
+      showRecoveryCode: (next: string) => void shown.push(next),
+    };
+    wire.intercept = async ({ method, path }, pass) =>
+      method === "POST" && path.endsWith("/statements") ? Response.json({ acks: [] }) : pass();
+    await assert.rejects(me.replaceRecoveryCode(code, options), { code: "statement_not_done" });
+    wire.intercept = undefined;
+    await me.replaceRecoveryCode(code, options);
+    assert.deepEqual(shown, [shown[0], shown[0]]);
+  });
+
   it("links and removes a login", async () => {
     const { world } = get();
     const { me, code } = await world.signIn("old number");
     const [old] = await me.logins();
     await me.linkLogin(loginAs("old number", "new number"));
-    await me.removeLogin(old!.id, loginAs("new number"));
+    await assert.rejects(me.removeLogin(old!, loginAs("new number")), isUnannounced);
+    await me.removeLogin(old!, { ...loginAs("new number"), recoveryCode: code });
     assert.equal((await me.logins()).length, 1);
     assert.equal((await world.signIn("new number", recoverWith(code))).me.account, me.account);
   });

@@ -57,7 +57,7 @@ export function attacks(get: () => { world: World }): void {
     assert.deepEqual([row?.id, row?.partner], [chat, stranger.me.account]);
   });
 
-  it("recovers, however a thief spells and numbers a revocation", async () => {
+  it("recovers, however a thief spells a revocation", async () => {
     const { world } = get();
     const recover = (code: string) =>
       world.signIn("tia", {
@@ -69,25 +69,26 @@ export function attacks(get: () => { world: World }): void {
     const { account } = stolen.me;
     const { call, sign } = await hijack(world, stolen);
     const path = `/v1/accounts/${account}/statements`;
-    const revoke = async ({ me }: Device, number: number, previous: string) => {
-      const change = { revoke: [me.device.toUpperCase()] };
-      const fields = [account.toUpperCase(), number, previous.toUpperCase(), Date.now(), change];
-      const { payload, signatures } = await sign(ACCOUNT, { statement: fields });
+    const revoke = async ({ me }: Device) => {
+      const change = { revoke: [me.device.toUpperCase(), [], true] };
+      const restriction = [account.toUpperCase(), Date.now(), change];
+      const { payload, signatures } = await sign(ACCOUNT, { restriction });
       const upper = signatures.map((each) => ({ ...each, key: each.key.toUpperCase() }));
       await assert.rejects(call(path, { statement: { payload, signatures: upper } }), /malformed/);
       await call(path, { statement: { payload, signatures } });
     };
-    const tip = await call(path);
-    await revoke(other, tip.number + 1, tip.hash);
-    await revoke(stolen, 2 ** 60, tip.hash);
+    await revoke(other);
+    await revoke(stolen);
 
     const changes = owner.me.changes();
     for await (const change of changes) {
       if (change.type === "offline") assert.ok(!hasCode(change.error, "malformed_answer"));
       if (change.type === "notice") break;
     }
-    const [notice] = await owner.me.notices();
-    assert.deepEqual([notice?.kind, notice?.device], ["device_revoked", other.me.device]);
+    assert.deepEqual(
+      (await owner.me.notices()).map(({ kind, device }) => [kind, device]),
+      [stolen, other].map(({ me }) => ["device_revoked", me.device]),
+    );
     const back = await world.signIn("tia", {
       chooseAccess: async () => ({ method: "recover", code: owner.code }),
     });

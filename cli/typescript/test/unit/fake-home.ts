@@ -2,6 +2,7 @@
 
 import { IDENTITY, type Identity } from "../../src/accounts/deployment.ts";
 import { hex, utf8 } from "../../src/core/bytes.ts";
+import { restrictionsHash, restrictionsShape } from "../../src/core/restrictions.ts";
 import { chatId, keyFromSeed } from "../../src/core/statement.ts";
 import { abortable } from "../../src/core/tasks.ts";
 import { type Chain, type Tip, readTrust, tipBytes } from "../../src/core/trust.ts";
@@ -58,15 +59,27 @@ export const twoHomes = {
 };
 export const trust = readTrust(trustFile);
 
-export function acks(chain: Chain, tip: Tip, names = NAMES) {
+export function acks(chain: Chain, tip: Tip, names = NAMES, restrictions = "00".repeat(32)) {
   const sign = async (custodian: string) => {
-    const ack = { custodian, ...tip, entry: 7, time_ms: 9 };
+    const ack = { custodian, ...tip, restrictions, entry: 7, time_ms: 9 };
     return {
       ...ack,
       signature: hex(await (await logKey(custodian)).sign(tipBytes(DEPLOYMENT, chain, ack))),
     };
   };
   return Promise.all(names.map(sign));
+}
+
+/** Returns the signed tips and the views of a reply with an account's chain. `sets` is by custodian. */
+export async function accountViews(account: string, tip: Tip, sets: Record<string, object> = {}) {
+  const [signed, custodians] = [[] as object[], {} as Record<string, any>];
+  for (const name of NAMES) {
+    const restrictions = { revoked: {}, vetoed: [], ...sets[name] };
+    const hash = restrictionsHash(restrictionsShape(restrictions, name));
+    signed.push(...(await acks({ account }, tip, [name], hash)));
+    custodians[name] = { restrictions, announced: [] };
+  }
+  return { acks: signed, custodians };
 }
 
 export const problem = (status: number, code: string, more = {}, headers = {}) =>

@@ -19,6 +19,7 @@ import {
   CHAT,
   OPENED,
   OTHER,
+  accountViews,
   acks,
   chatAt,
   inbox,
@@ -94,7 +95,7 @@ async function withChain(homes = ["ae", "us"]) {
   const store = memoryStore();
   const device = (await store.createKey("key")).publicKey;
   const payload = JSON.stringify({
-    genesis: { home: "ae", device, expires_ms: 2 ** 50, created_ms: 1 },
+    genesis: { home: "ae", authorities: [], device, expires_ms: 2 ** 50, created_ms: 1 },
   });
   const [account, tip] = [accountId(payload), { number: 0, hash: statementHash(payload) }];
   const serving =
@@ -103,17 +104,14 @@ async function withChain(homes = ["ae", "us"]) {
       const { path, body, query } = request;
       if (!/^\/v1\/accounts\/.*statements$/.test(path)) return rest(request);
       if (body) {
-        const next = { number: 1, hash: statementHash(body.statement.payload) };
+        const next = { number: 0, hash: statementHash(body.statement.payload) };
         return { acks: await acks({ account }, next) };
       }
       const statements = query.get("from") === "0" ? [{ payload }] : [];
-      return {
-        ...tip,
-        statements,
-        acks: await acks({ account }, tip),
-        custodians: { ch: { homes }, is: { homes }, sg: { homes: [...homes, "invented"] } },
-        unreachable: [],
-      };
+      const views = await accountViews(account, tip);
+      for (const [name, view] of Object.entries(views.custodians))
+        view.homes = name === "sg" ? [...homes, "invented"] : homes;
+      return { ...tip, statements, ...views, unreachable: [] };
     };
   return { account, store, serving };
 }
@@ -400,7 +398,7 @@ test("no home can keep a revocation from the others, by a refusal or a false tim
         : Response.json(await serving(honest())(request), { headers: { date } });
     const { me, at } = await session(t, { ae, us: serving(honest()) }, account, store);
     assert.deepEqual(missing(await me.revokeDevice(OTHER)), ["ae"]);
-    assert.ok(JSON.parse(at("us").at(-1)!.body.statement.payload).statement.at_ms <= Date.now());
+    assert.ok(JSON.parse(at("us").at(-1)!.body.statement.payload).restriction.at_ms <= Date.now());
   }
 });
 

@@ -10,6 +10,7 @@ import {
   CHAT,
   OPENED,
   OTHER,
+  accountViews,
   acks,
   chatAt,
   events,
@@ -140,7 +141,12 @@ test("a removal counts only with valid signatures of a blocking set", async () =
     );
     return me.chat(CHAT).remove(OTHER);
   };
-  await remove((tip) => acks({ chat: CHAT }, tip, ["ch", "sg"]));
+  assert.equal((await remove((tip) => acks({ chat: CHAT }, tip))).assurance, "confirmed");
+  assert.deepEqual(await remove((tip) => acks({ chat: CHAT }, tip, ["ch", "sg"])), {
+    assurance: "in_force",
+    signed: ["ch", "sg"],
+    missing: ["is"],
+  });
   for (const sign of [
     (tip) => acks({ chat: CHAT }, tip, ["ch", "ch", "nz"]),
     (tip) => acks({ chat: OTHER }, tip),
@@ -178,7 +184,7 @@ test("a home cannot hide a device from the chain that custodians signed", async 
   const { publicKey } = await store.createKey("key");
   const expires_ms = Date.now() + 2 ** 31;
   const genesis = JSON.stringify({
-    genesis: { home: "ae", device: publicKey, expires_ms, created_ms: 1 },
+    genesis: { home: "ae", authorities: [], device: publicKey, expires_ms, created_ms: 1 },
   });
   const account = accountId(genesis);
   const next = (change: object) =>
@@ -186,7 +192,7 @@ test("a home cannot hide a device from the chain that custodians signed", async 
       statement: { account, number: 1, previous: statementHash(genesis), at_ms: 2, change },
     });
   const [added, harmless] = [
-    next({ add_device: { public: OTHER, expires_ms } }),
+    next({ add_device: { public: OTHER, expires_ms, by: deviceId(publicKey) } }),
     next({ renew: { device: deviceId(publicKey), expires_ms } }),
   ];
   const tip = tipOf({ payload: added });
@@ -196,12 +202,12 @@ test("a home cannot hide a device from the chain that custodians signed", async 
       statements: payloads
         .slice(Number(query.get("from")))
         .map((payload) => ({ payload, signatures: [] })),
-      acks: await acks({ account }, tip),
+      ...(await accountViews(account, tip)),
     });
     return (await sessionAt(answer, account, store)).me.notices();
   };
   assert.deepEqual(await noticesOf([genesis, added]), [
-    { number: 1, kind: "device_added", device: deviceId(OTHER), atMs: 2 },
+    { id: tip.hash, kind: "device_added", device: deviceId(OTHER), atMs: 2 },
   ]);
   await assert.rejects(noticesOf([genesis]), MALFORMED);
   await assert.rejects(noticesOf([genesis, harmless]), MALFORMED);
@@ -307,4 +313,49 @@ test("an authority cannot send the user to a script, and grants never travel une
     /not an https address/,
   );
   await assert.rejects(Quorate.connect("https://one.test", { trust: "{}" }), { code: "trust" });
+});
+
+test("a ticket goes only to the service and from the device that its redirect names", async () => {
+  /** Returns the code of the error. The service answers each ticket with `redeemed`. */
+  const returnWith = async (edit: (query: string) => string) => {
+    const fetch: typeof globalThis.fetch = async (_, init) => {
+      const { payload, signatures } = JSON.parse(init?.body as string);
+      const { start } = JSON.parse(payload).call;
+      if (!start) return problem(403, "redeemed");
+      const query = `ticket=t&iss=https%3A%2F%2Fid.test&device=${deviceId(signatures[0].key)}`;
+      return Response.json({ url: `${start.return_to}?state=${start.state}&${edit(query)}` });
+    };
+    const q = await NodeQuorate.connect("https://one.test", {
+      trust: trustFile,
+      store: memoryStore(),
+      fetch,
+    });
+    const openLogin = async (url: string) => void (await globalThis.fetch(url));
+    return q.signIn({ provider: "p", openLogin }).catch(({ code }) => code);
+  };
+  assert.equal(await returnWith((query) => query), "redeemed");
+  for (const [from, to] of [
+    [/id\.test/, "id.test.other"],
+    [/iss=/, "x="],
+    [/device=.*/, `device=${OTHER}`],
+    [/device=/, "x="],
+    [/$/, "&iss=other"],
+    [/$/, "&x=?&iss=other"],
+    [/ticket=t&iss=/, "error=denied&iss=other"],
+  ] as const) {
+    assert.equal(await returnWith((query) => query.replace(from, to)), "login_mix_up", to);
+  }
+});
+
+test("a login by code shows only the page of the device's own service", async () => {
+  const fetch = async () => Response.json({ url: "https://other.test/code", code: "AB" });
+  const q = await NodeQuorate.connect("https://one.test", {
+    trust: trustFile,
+    store: memoryStore(),
+    fetch,
+  });
+  const openLogin = (url: string) => Promise.reject(new Error(url));
+  await assert.rejects(q.signIn({ provider: "p", withCode: true, openLogin }), {
+    message: "https://id.test/code?provider=p",
+  });
 });

@@ -3,12 +3,12 @@ import { it } from "node:test";
 import type { DeviceKey } from "../../src/api/accounts.ts";
 import { signName } from "../../src/core/signed-names.ts";
 import { accountId, deviceId, statementHash } from "../../src/core/statement.ts";
-import { acks, chatAt, inbox, logKey, row, sessionAt, stored, trust } from "./fake-home.ts";
+import { accountViews, chatAt, inbox, logKey, row, sessionAt, stored, trust } from "./fake-home.ts";
 
 it("verifies a contact only if a device of the account signed it, until its revocation", async () => {
   const [phone, stranger] = await Promise.all([logKey("ph"), logKey("st")]);
   const genesis = JSON.stringify({
-    genesis: { home: "ae", device: phone.publicKey, expires_ms: 2, created_ms: 1 },
+    genesis: { home: "ae", authorities: [], device: phone.publicKey, expires_ms: 2, created_ms: 1 },
   });
   const [account, chain] = [accountId(genesis), [genesis]];
   const id = (n: number) => String(n).repeat(64);
@@ -21,6 +21,7 @@ it("verifies a contact only if a device of the account signed it, until its revo
     { ...(await sign(phone, 1)), account: id(4) },
     { ...(await sign(phone, 5)), name: "Mum" },
   ];
+  const sets: Record<string, object> = {};
   const { me } = await sessionAt(async ({ path, query }) => {
     if (path.endsWith("/messages")) {
       return {
@@ -32,14 +33,12 @@ it("verifies a contact only if a device of the account signed it, until its revo
     }
     const tip = { number: chain.length - 1, hash: statementHash(chain.at(-1)!) };
     const statements = chain.slice(Number(query.get("from"))).map((payload) => ({ payload }));
-    return { ...tip, statements, acks: await acks({ account }, tip) };
+    return { ...tip, statements, ...(await accountViews(account, tip, sets)) };
   }, account);
   const verified = async () => (await me.contacts({ verified: true })).map((c) => c.account);
   assert.deepEqual(await verified(), [id(1)]);
 
-  const change = { revoke: { device: deviceId(phone.publicKey) } };
-  const statement = { account, number: 1, previous: statementHash(genesis), at_ms: 3, change };
-  chain.push(JSON.stringify({ statement }));
+  sets.sg = { revoked: { [deviceId(phone.publicKey)]: false } };
   assert.deepEqual(await verified(), []);
   assert.equal((await me.contacts()).length, 5);
   me.close();

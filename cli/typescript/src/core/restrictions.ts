@@ -1,0 +1,25 @@
+// One custodian's set of an account's revocations and vetoes (`docs/identity.md`).
+
+import { derive, hex, unhex } from "./bytes.ts";
+import * as s from "./shape.ts";
+
+/** More than the limits of `docs/identity.md` allow. */
+const ITEMS_MAX = 24_000;
+
+/** An item is one of these bytes and an id, in hex. */
+export const [REVOKED, VETO_ENDED, VETOED] = ["00", "01", "02"];
+
+const setShape = s.object({ revoked: s.record, vetoed: s.list(s.id, ITEMS_MAX) });
+
+/** Reads a set as its sorted items. */
+export const restrictionsShape: s.Shape<string[]> = (value, path) => {
+  const { revoked, vetoed } = setShape(value, path);
+  const devices = s.list(s.id, ITEMS_MAX)(Object.keys(revoked), path);
+  return [
+    ...devices.map((id) => (s.flag(revoked[id], path) ? VETO_ENDED : REVOKED) + id),
+    ...vetoed.map((hash) => VETOED + hash),
+  ].sort();
+};
+
+export const restrictionsHash = (items: readonly string[]) =>
+  hex(derive("quorate/restrictions/1", unhex(items.join(""))));

@@ -1,0 +1,104 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { addIds } from "../../src/accounts/deployment.ts";
+import { accountId, deviceId, statementHash } from "../../src/core/statement.ts";
+import { memoryStore } from "../../src/index.ts";
+import { type Asked, accountViews, acks, sessionAt } from "./fake-home.ts";
+
+const DAY_MS = 24 * 3_600_000;
+const keyOf = (n: number) => n.toString(16).padStart(64, "0");
+const idOf = (n: number) => deviceId(keyOf(n));
+
+/** An account whose first device is number 0. It has approved `others` devices, and then this one. */
+async function setUp(others = 0) {
+  const [store, expires_ms] = [memoryStore(), 2 ** 50];
+  const genesis = { home: "ae", authorities: [], device: keyOf(0), expires_ms, created_ms: 1 };
+  const chain = [JSON.stringify({ genesis })];
+  const account = accountId(chain[0]!);
+  const tip = () => ({ number: chain.length - 1, hash: statementHash(chain.at(-1)!) });
+  function append(change: object, at_ms = Date.now()) {
+    const statement = { account, number: chain.length, previous: tip().hash, at_ms, change };
+    chain.push(JSON.stringify({ statement }));
+  }
+  const add = (key: string) => append({ add_device: { public: key, expires_ms, by: idOf(0) } });
+  for (let n = 1; n <= others; n++) add(keyOf(n));
+  add((await store.createKey("key")).publicKey);
+  const home = { sets: {} as Record<string, object>, edit: (_reply: any): unknown => undefined };
+  async function answer({ body, query }: Asked) {
+    const hash = body && statementHash(body.statement.payload);
+    if (hash) return { acks: await acks({ account }, { number: 0, hash }) };
+    const statements = chain.slice(Number(query.get("from"))).map((payload) => ({ payload }));
+    const reply = { ...tip(), statements, ...(await accountViews(account, tip(), home.sets)) };
+    await home.edit(reply);
+    return reply;
+  }
+  const { me, asked } = await sessionAt(answer, account, store);
+  const signed = () =>
+    JSON.parse(asked.findLast(({ body }) => body)!.body.statement.payload).restriction.change;
+  return { me, home, store, tip, append, signed };
+}
+
+test("a home cannot hide a revocation, and one custodian cannot invent one", async () => {
+  const { me, home, tip } = await setUp();
+  const first = async () => {
+    const { state, revokedAt, mayVeto } = (await me.devices())[0]!;
+    return [state, revokedAt, mayVeto, (await me.notices()).length];
+  };
+  home.sets.ch = { revoked: { [idOf(0)]: true } };
+  assert.deepEqual(await first(), ["live", ["ch"], true, 0]);
+  home.sets.is = { revoked: { [idOf(0)]: false } };
+  assert.deepEqual(await first(), ["revoked", ["ch", "is"], true, 1]);
+  home.sets.is = home.sets.ch;
+  home.edit = ({ custodians }) => (custodians.sg.announced = "malformed");
+  assert.deepEqual(await first(), ["revoked", ["ch", "is"], false, 1]);
+
+  const { custodians } = await accountViews(me.account, tip());
+  const acknowledgements = await acks({ account: me.account }, tip());
+  for (const lie of [{ custodians }, { custodians: {} }, { custodians, acks: acknowledgements }]) {
+    home.edit = (reply) => Object.assign(reply, lie);
+    await assert.rejects(me.devices(), { code: "statement_not_done" });
+  }
+});
+
+test("a revocation keeps its signer, whatever one custodian says and however many were added", async () => {
+  const { me, home, signed } = await setUp(40);
+  home.sets.sg = { revoked: { [idOf(1)]: true, [me.device]: true } };
+  await me.revokeDevice(idOf(0));
+  const oldest = Array.from({ length: 31 }, (_, n) => idOf(n + 1));
+  assert.deepEqual(signed().revoke.keeps, [me.device, ...oldest].sort());
+});
+
+test("signing out keeps an approved device that the home does not show", async () => {
+  const { me, store, signed } = await setUp();
+  await addIds(store, me.account, "approved", [idOf(7)]);
+  await me.signOut();
+  assert.deepEqual(signed(), { revoke: { device: me.device, keeps: [idOf(7)], ends_veto: true } });
+});
+
+test("a veto names one recovery, and is confirmed only before its wait can have ended", async () => {
+  for (const [days, assurance] of [
+    [2, "confirmed"],
+    [4, "in_force"],
+  ] as const) {
+    const { me, tip, append, signed } = await setUp();
+    append({ recover_begin: { public: keyOf(9) } }, Date.now() - days * DAY_MS);
+    const [recovery] = await me.waiting();
+    assert.equal((await recovery!.veto()).assurance, assurance);
+    assert.deepEqual(signed(), { veto: { statement: tip().hash } });
+    append({ recover_finish: { public: keyOf(9), expires_ms: 1 } });
+    await assert.rejects(recovery!.veto(), { code: "veto_too_late" });
+  }
+});
+
+test("one custodian neither ends a wait nor invents one on another branch", async () => {
+  const { me, home, tip, append } = await setUp();
+  const kinds = async () => (await me.waiting()).map(({ kind }) => kind);
+  const announced = { statement: keyOf(5), device: idOf(0), intent: "close", ready_ms: 1 };
+  append({ recover_begin: { public: keyOf(9) } });
+  home.sets.ch = { vetoed: [tip().hash] };
+  home.edit = ({ custodians: { ch } }) => (ch.announced = [announced, announced]);
+  assert.deepEqual(await kinds(), ["recovery"]);
+  home.sets.is = home.sets.ch;
+  home.edit = ({ custodians: { ch, is } }) => (ch.announced = is.announced = [announced]);
+  assert.deepEqual(await kinds(), ["close"]);
+});
