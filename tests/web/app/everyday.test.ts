@@ -35,17 +35,6 @@ const texts = async (chat: Chat) => (await chat.history()).messages.map(({ text 
 const checkScreen = async (name: string) =>
   assert.deepEqual(await screenFaults(anna.page, name), []);
 
-/** Follows the link of a dialog that asks for a fresh login. */
-async function logInAgain(which: RegExp, name: string): Promise<void> {
-  await anna.page.getByRole("dialog").getByText(which).waitFor();
-  const [tab] = await Promise.all([
-    anna.page.context().waitForEvent("page"),
-    anna.get("link", "Open the login page").click(),
-  ]);
-  await new User(tab).fill("Name", name);
-  await new User(tab).get("button", "Log in").click({ noWaitAfter: true });
-}
-
 /** Like `it`, but the page starts afresh, and must have no incident. */
 function check(name: string, run: () => Promise<void>): void {
   it(name, async () => {
@@ -219,11 +208,7 @@ describe("everyday use of the chat app", () => {
 
   check("a login is linked and removed, and the recovery code is replaced", async () => {
     const logins = anna.get("list", "Logins").getByRole("listitem");
-    const proceed = async () => {
-      await anna.get("combobox", "Confirm with").getByRole("option").waitFor({ state: "attached" });
-      await anna.press("Continue");
-      await logInAgain(/use a login that your account has/, "anna");
-    };
+    const proceed = () => anna.confirmAs("anna");
     await anna.press("Settings");
     await anna.press("Replace recovery code");
     await anna.fill("Present recovery code", annasCode);
@@ -240,9 +225,10 @@ describe("everyday use of the chat app", () => {
 
     await anna.press("Link another login");
     await proceed();
-    await logInAgain(/use the new login/, "anna-at-work");
+    await anna.logInAgain(/use the new login/, "anna-at-work");
     await eventually(async () => (await logins.count()) === 2);
     await anna.press(/^Remove login/, logins.last());
+    await anna.fill("Recovery code", code);
     await proceed();
     await eventually(async () => (await logins.count()) === 1);
 
@@ -252,7 +238,7 @@ describe("everyday use of the chat app", () => {
     await anna.press("I have saved it");
     await anna.fill("Recovery code", announced);
     await anna.press("Confirm");
-    await anna.page.getByText("has announced a new recovery code").waitFor();
+    await anna.page.getByText("has asked to replace your recovery code").waitFor();
   });
 
   check(

@@ -64,6 +64,7 @@ session.close();
 const browser = await launch();
 const [anna, bo] = [await User.open(browser, site), await User.open(browser, site)];
 await anna.recover("anna", recoveryCode);
+await anna.close();
 await anna.row("History").waitFor();
 
 /** Loads the page, and returns the time until a chat's title is on the screen. */

@@ -293,6 +293,8 @@ describe("the chat app", () => {
     await checkScreen(bo, "settings");
     await bo.press(/^Revoke device/);
     await bo.press("Revoke");
+    await bo.get("list", "Changes").getByText("Joined").waitFor();
+    await checkScreen(bo, "revoked");
     await lost.sees("button", "Continue with Example");
     assert.equal(await lost.messages.count(), 0);
     await lost.page.close();
@@ -311,6 +313,7 @@ describe("the chat app", () => {
     await bo.fill("Recovery code", bosCode);
     await bo.press("Recover account");
     await bo.saveRecoveryCode();
+    await bo.close();
     await lost.sees("button", "Continue with Example");
     await lost.page.close();
     await bo.openChat(ANNA);
@@ -408,8 +411,7 @@ describe("the chat app", () => {
       await page.context().clearCookies();
       await page.goto(url);
       if (code) {
-        await checkScreen(person, "enter-code");
-        await person.fill("Code", code);
+        await checkScreen(person, "choose-provider");
         await person.press("Continue with Example");
       }
       await person.fill("Name", name);
@@ -417,6 +419,7 @@ describe("the chat app", () => {
       if (code) {
         await person.sees("button", "Yes, this is my device");
         await checkScreen(person, "confirm-code");
+        await person.fill("Code", code);
         await person.press("Yes, this is my device");
       }
       await eventually(() => !command.running);

@@ -49,6 +49,24 @@ export class User {
     await this.press("Log in");
   }
 
+  /** Follows the link of a dialog that asks for a fresh login. */
+  async logInAgain(which: RegExp, name: string): Promise<void> {
+    await this.page.getByRole("dialog").getByText(which).waitFor();
+    const [tab] = await Promise.all([
+      this.page.context().waitForEvent("page"),
+      this.get("link", "Open the login page").click(),
+    ]);
+    await new User(tab).fill("Name", name);
+    await new User(tab).get("button", "Log in").click({ noWaitAfter: true });
+  }
+
+  /** Submits such a dialog, and logs in. */
+  async confirmAs(name: string): Promise<void> {
+    await this.get("combobox", "Confirm with").getByRole("option").waitFor({ state: "attached" });
+    await this.press("Continue");
+    await this.logInAgain(/use a login that your account has/, name);
+  }
+
   /** Reads the recovery code that the app shows, and types it back. */
   async saveRecoveryCode(): Promise<string> {
     await this.sees("heading", /^Save your (new )?recovery code$/);
@@ -74,10 +92,12 @@ export class User {
     return code;
   }
 
-  async recover(name: string, code: string): Promise<string> {
+  /** `choice` is a box to tick. Returns the new code. */
+  async recover(name: string, code: string, choice?: RegExp): Promise<string> {
     await this.logIn(name);
     await this.press("Use recovery code");
     await this.fill("Recovery code", code);
+    if (choice) await this.get("checkbox", choice).check();
     await this.press("Recover account");
     return this.saveRecoveryCode();
   }

@@ -93,7 +93,6 @@ export class Device {
       authorities: [service.authority],
       device: this.public,
       expires_ms: inAWeekMs(),
-      secret: null,
       code: code.public,
       created_ms: Date.now(),
       nonce: randomBytes(16).toString("hex"),

@@ -48,6 +48,7 @@ async function signUp(name: string) {
   const state = async () => (await device.call(first, { account: {} }, { account })).state;
   /** Writes the account's next statement. */
   async function next(change: object) {
+    if ("revoke" in change) return { restriction: { account, at_ms: Date.now(), change } };
     const { number, hash } = await state();
     return {
       statement: { account, number: number + 1, previous: hash, at_ms: Date.now(), change },
@@ -251,13 +252,19 @@ describe("the sign-in service", () => {
     const login = await thief.logIn(first, real.name, "fay");
     assert.equal(login.account, account);
     const adding = { public: thief.public, expires_ms: inAWeekMs() };
+    const add_device = { ...adding, by: owner.device.id };
+    const intent = { code: { next_code: code.public } };
     const codes = { code: owner.code.public, next_code: code.public };
-    const recovery = { ...adding, ...codes, revoke: [owner.device.id] };
+    const recovery = { ...adding, ...codes, revoke: [owner.device.id], drop: [] };
     const attempts: [string, object, Device[]][] = [
-      ["add its device", { add_device: adding }, []],
-      ["approve its device with another", { add_device: adding }, [helper]],
+      ["add its device", { add_device }, []],
+      ["approve its device with another", { add_device: { ...adding, by: helper.id } }, [helper]],
       ["renew its device", { renew: { device: thief.id, expires_ms: inAWeekMs() } }, []],
-      ["revoke the owner's device", { revoke: { device: owner.device.id } }, []],
+      [
+        "revoke the owner's device",
+        { revoke: { device: owner.device.id, keeps: [], ends_veto: false } },
+        [],
+      ],
       ["recover without the code", { recover_with_code: recovery }, [code]],
       [
         "recover with a code of its own",
@@ -265,7 +272,7 @@ describe("the sign-in service", () => {
         [helper, code],
       ],
       ["set a code", { set_code: codes }, [code]],
-      ["announce a code", { announce_code: { device: thief.id, ...codes } }, [code]],
+      ["announce a code", { announce: { device: thief.id, intent, code: null } }, [code]],
       ["finish a recovery that has not begun", { recover_finish: adding }, []],
       ["name another authority", { set_authorities: { authorities: AUTHORITIES } }, []],
     ];
@@ -287,7 +294,7 @@ describe("the sign-in service", () => {
     assert.equal((await owner.state()).number, 0);
 
     // The same login does get in together with a device, or with the code.
-    const approved = thief.sign(await owner.next({ add_device: adding }), [owner.device]);
+    const approved = thief.sign(await owner.next({ add_device }), [owner.device]);
     await owner.submit(await countersign(first, thief, login.proof, approved));
     await eventually(() => thief.listChats(account));
     const recover_with_code = { ...recovery, public: helper.public, revoke: [] };

@@ -1,5 +1,7 @@
 // Formats times, sizes and countries.
 
+import type { Outcome } from "@quorate/sdk";
+
 const DAY_MS = 86_400_000;
 const format = (options: Intl.DateTimeFormatOptions) => {
   // Creating a formatter takes milliseconds, so none is created before its first use.
@@ -47,6 +49,13 @@ export const count = (n: number, noun: string): string =>
   `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
 
 export const list = (items: string[]): string => new Intl.ListFormat("en").format(items);
+
+/** Says whether a change also holds if one custodian lies. `done` is its result, such as "Removed". */
+export function assured(done: string, { assurance, signed, missing }: Outcome): string {
+  if (assurance === "confirmed") return `${done}, and confirmed by the custodians.`;
+  const why = missing.length ? `no answer from ${list(missing)}` : "its wait may have been over";
+  return `${done}. In force at ${list(signed)}. Not confirmed: ${why}.`;
+}
 
 /** Returns the English name of an ISO 3166 country code, or the text itself if it is none. */
 export function country(code: string): string {

@@ -1,7 +1,7 @@
 // Follows the account's changes, and passes each to the state that it concerns.
 
 import { batch, computed, signal } from "@preact/signals";
-import type { Change, Notice } from "@quorate/sdk";
+import type { Change, Notice, Waiting } from "@quorate/sdk";
 import { isKind, sleep } from "../lib/errors.ts";
 import { homes } from "../lib/regions.ts";
 import { loadDrafts, saveDrafts } from "./drafts.ts";
@@ -23,9 +23,9 @@ export const isLoading = computed(() =>
   homes.some(({ name }) => !loadedHomes.value.has(name) && !outages.value.has(name)),
 );
 export const notices = signal<Notice[]>([]);
+export const waiting = signal<Waiting[]>([]);
 
-const SIGNED_OUT =
-  "This device has expired, or was revoked by another device or with your recovery code. Sign in again.";
+const SIGNED_OUT = "This device has expired, or was revoked. Sign in again.";
 
 const listeners = new Set<(change: Change) => void>();
 
@@ -36,7 +36,7 @@ export function onChange(listener: (change: Change) => void): () => void {
 }
 
 export async function loadNotices(): Promise<void> {
-  notices.value = await me().notices();
+  [notices.value, waiting.value] = await Promise.all([me().notices(), me().waiting()]);
 }
 
 /** Applies a change. This device's own writes come here at once, and again from the home. */

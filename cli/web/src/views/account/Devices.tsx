@@ -1,12 +1,13 @@
 import { shortId, type Device } from "@quorate/sdk";
-import { dateTime } from "../../lib/format.ts";
-import { notices } from "../../state/changes.ts";
+import { assured, dateTime, list } from "../../lib/format.ts";
+import { loadNotices, notices } from "../../state/changes.ts";
 import { me } from "../../state/session.ts";
 import { Dialog, openDialog } from "../../ui/Dialog.tsx";
 import { ActionButton, confirmAction } from "../../ui/forms.tsx";
 import { Problem, useLoad } from "../../ui/hooks.tsx";
 import { Icon } from "../../ui/Icon.tsx";
 import { toast } from "../../ui/Toasts.tsx";
+import { reviewRevoked } from "./Revoked.tsx";
 
 const ADDED_BY: Record<Device["addedBy"], string> = {
   sign_up: "Signed up",
@@ -18,10 +19,11 @@ export function Devices() {
   const devices = useLoad(() => me().devices(), [notices.value], 5_000);
   function revoke(id: string) {
     const text =
-      "It loses access to your chats for ever, and its invite links end. It keeps what it has already shown.";
-    confirmAction(`Revoke device ${shortId(id)}?`, text, "Revoke", () =>
-      me().revokeDevice(id).then(devices.reload),
-    );
+      "It loses access to your chats for ever, and its invite links end. It keeps what it has already shown. The listed devices that it approved stay. After a theft, it is safer to sign in anew with your recovery code.";
+    confirmAction(`Revoke device ${shortId(id)}?`, text, "Revoke", async () => {
+      reviewRevoked(assured("Revoked", await me().revokeDevice(id)));
+      loadNotices().catch(console.warn);
+    });
   }
   return (
     <section>
@@ -29,16 +31,24 @@ export function Devices() {
       <Problem error={devices.error} />
       <ul class="rows" aria-label="Devices">
         {devices.value
-          ?.filter(({ state }) => state !== "revoked")
-          .map(({ id, current, state, addedBy, addedMs }) => (
+          ?.filter(({ mayVeto }) => mayVeto)
+          .map(({ id, current, state, revokedAt, addedBy, approver, addedMs }) => (
             <li key={id}>
               <Icon name="device" />
               <div class="grow">
                 <b>Device {shortId(id)}</b> {current && <span class="tag">This device</span>}
                 {state === "expired" && <span class="tag">Expired</span>}
                 <small>
-                  {ADDED_BY[addedBy]} on {dateTime(addedMs)}
+                  {ADDED_BY[addedBy]} {approver && `by device ${shortId(approver)}`} on{" "}
+                  {dateTime(addedMs)}
                 </small>
+                {revokedAt.length > 0 && (
+                  <small>
+                    {state === "revoked"
+                      ? "An identity authority has revoked it. It can still stop a recovery."
+                      : `Only ${list(revokedAt)} of the custodians reported it as revoked.`}
+                  </small>
+                )}
               </div>
               {!current && (
                 <button
@@ -52,12 +62,19 @@ export function Devices() {
             </li>
           ))}
       </ul>
-      <button
-        class="button"
-        onClick={() => openDialog((close) => <AddDeviceDialog close={close} />)}
-      >
-        <Icon name="plus" /> Add a device
-      </button>
+      <div class="buttons">
+        <button
+          class="button"
+          onClick={() => openDialog((close) => <AddDeviceDialog close={close} />)}
+        >
+          <Icon name="plus" /> Add a device
+        </button>
+        {devices.value?.some(({ revokedAt }) => revokedAt.length) && (
+          <button class="button" onClick={() => reviewRevoked()}>
+            Review revoked devices
+          </button>
+        )}
+      </div>
     </section>
   );
 }

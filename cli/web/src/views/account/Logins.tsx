@@ -1,7 +1,14 @@
-import { shortId, type RecoveryCodeOptions } from "@quorate/sdk";
+import {
+  isUnannounced,
+  type AnnounceOptions,
+  type Intent,
+  type Login,
+  type RecoveryCodeOptions,
+} from "@quorate/sdk";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { date, dateTime } from "../../lib/format.ts";
+import { date, dateTime, list } from "../../lib/format.ts";
+import { loadNotices, waiting } from "../../state/changes.ts";
 import { deployment, me } from "../../state/session.ts";
 import { Dialog, openDialog } from "../../ui/Dialog.tsx";
 import { Field, Form } from "../../ui/forms.tsx";
@@ -9,6 +16,7 @@ import { Problem, useLoad } from "../../ui/hooks.tsx";
 import { Icon } from "../../ui/Icon.tsx";
 import { toast } from "../../ui/Toasts.tsx";
 import { RecoveryCode } from "./RecoveryCode.tsx";
+import { WaitingList } from "./Waiting.tsx";
 
 interface Task {
   title: string;
@@ -17,7 +25,8 @@ interface Task {
   /** What to log in with, for each login that the task needs. */
   logins?: string[];
   run: (options: RecoveryCodeOptions, field: (name: string) => string) => Promise<unknown>;
-  result: string;
+  /** Undefined if `run` shows its own. */
+  result?: string;
 }
 
 /** Runs a change that needs a fresh login. The login happens in another tab, so that this page keeps its state. */
@@ -47,7 +56,7 @@ function FreshLoginDialog({
     };
     await task.run(options, field).finally(() => setStep(null));
     close();
-    toast(task.result);
+    if (task.result) toast(task.result);
   }
 
   return (
@@ -107,6 +116,42 @@ function start(task: Task): void {
   ));
 }
 
+const ownWait = (intent: Intent) =>
+  waiting.peek().find((wait) => wait.device === me().device && wait.isFor(intent));
+
+/** Asks for the recovery code, and calls `withCode`. Without the code, it announces the intent. */
+function askForCode(
+  title: string,
+  intent: Intent,
+  withCode: (options: AnnounceOptions) => Promise<unknown>,
+): void {
+  const wait = ownWait(intent);
+  const hint = wait
+    ? `You have announced this. Without the code, repeat it here after ${dateTime(wait.readyMs)}.`
+    : "Leave it empty to wait. Your other devices are told, and can stop it.";
+  start({
+    title,
+    text: "This cannot be undone, so a stolen device must not do it at once. Enter your recovery code, or wait 14 days.",
+    fields: <Field label="Recovery code" name="code" hint={hint} verbatim required={!!wait} />,
+    async run(options, field) {
+      if (field("code")) return withCode({ ...options, recoveryCode: field("code") });
+      await me().announce(intent, options);
+      toast("Announced. Repeat it on this device in 14 days.");
+      await loadNotices();
+    },
+  });
+}
+
+/** Runs an action of the user in a chat. If that needs an announcement, a dialog offers one. */
+export async function withAnnouncement(chat: string, run: () => Promise<unknown>): Promise<void> {
+  await run().catch((error: unknown) => {
+    if (!isUnannounced(error)) throw error;
+    askForCode("Allow this device to hand over or empty this chat", { chat }, (options) =>
+      me().announce({ chat }, options).then(run),
+    );
+  });
+}
+
 export function Logins() {
   const logins = useLoad(() => me().logins(), []);
   const link = () =>
@@ -121,13 +166,14 @@ export function Logins() {
           .then(logins.reload),
       result: "Linked the login",
     });
-  const remove = (id: string) =>
-    start({
-      title: "Remove this login",
-      text: "It will no longer lead to your account. Your chats and devices stay.",
-      run: (options) => me().removeLogin(id, options).then(logins.reload),
-      result: "Removed the login",
-    });
+  function remove(login: Login) {
+    const title = "Remove this login";
+    const run = (options: AnnounceOptions) => me().removeLogin(login, options).then(logins.reload);
+    if ((ownWait({ login })?.readyMs ?? Infinity) > Date.now())
+      return askForCode(title, { login }, run);
+    const text = "It will no longer lead to your account. Your chats and devices stay.";
+    start({ title, text, run, result: "Removed the login" });
+  }
   const replaceCode = () =>
     start({
       title: "Replace the recovery code",
@@ -136,26 +182,41 @@ export function Logins() {
       run: (options, field) => me().replaceRecoveryCode(field("code"), options),
       result: "Replaced the recovery code",
     });
-  const announced = useLoad(() => me().announcedRecoveryCode(), []);
   const announceCode = () =>
     start({
       title: "Replace a lost recovery code",
-      text: "Without the present code, a new one takes about a week, and all your devices are told. Come back here then to finish. The present code works until you do.",
-      run: (options) => me().announceRecoveryCode(options).then(announced.reload),
+      text: "Without the present code, a new one takes 14 days, and all your devices are told. Come back here then to finish. The present code works until you do.",
+      run: (options) => me().announceRecoveryCode(options).then(loadNotices),
       result: "Announced the new recovery code",
     });
   const finishCode = () =>
     start({
       title: "Use the new recovery code",
       text: "The code that you saved when you announced it replaces the old one.",
-      run: (options) => me().finishRecoveryCode(options).then(announced.reload),
+      run: (options) => me().finishRecoveryCode(options).then(loadNotices),
       result: "Replaced the recovery code",
     });
-  const waiting = announced.value;
+  const newCode = waiting.value.findLast(
+    ({ kind, device }) => kind === "code" && device === me().device,
+  );
+  const settings = useLoad(() => me().recoverySettings(), []);
+  const { authorities, codeOnly } = settings.value ?? {};
+  const switchTitle = `${codeOnly ? "Allow" : "Forbid"} recovery without the code`;
+  const switchRecovery = () =>
+    start({
+      title: switchTitle,
+      text: codeOnly
+        ? "Two identity authorities together can then add a device after several days, unless you stop them."
+        : "Not even all identity authorities together can then get in. If you lose your devices and the code, your account is lost for good.",
+      fields: <Field label="Recovery code" name="code" verbatim required />,
+      run: (options, field) =>
+        me().setCodeOnly(!codeOnly, field("code"), options).then(settings.reload),
+      result: "Changed how your account can be recovered",
+    });
   return (
     <section>
       <h3>Logins and recovery</h3>
-      <Problem error={logins.error} />
+      <Problem error={logins.error ?? settings.error} />
       <ul class="rows" aria-label="Logins">
         {logins.value?.map(({ id, provider, linkedMs }, _, all) => (
           <li key={id}>
@@ -170,7 +231,7 @@ export function Logins() {
               <button
                 class="button quiet danger"
                 aria-label={`Remove login ${id.slice(0, 8)}`}
-                onClick={() => remove(id)}
+                onClick={() => remove({ id, provider, linkedMs })}
               >
                 Remove
               </button>
@@ -178,6 +239,7 @@ export function Logins() {
           </li>
         ))}
       </ul>
+      {authorities && <small>Identity authorities of this account: {list(authorities)}</small>}
       <div class="buttons">
         <button class="button" onClick={link}>
           Link another login
@@ -185,23 +247,23 @@ export function Logins() {
         <button class="button" onClick={replaceCode}>
           Replace recovery code
         </button>
-        {!waiting && (
+        {settings.value && (
+          <button class="button" onClick={switchRecovery}>
+            {switchTitle}
+          </button>
+        )}
+        {!newCode && (
           <button class="button" onClick={announceCode}>
             I lost my recovery code
           </button>
         )}
-        {waiting?.device === me().device && waiting.readyMs <= Date.now() && (
+        {newCode && newCode.readyMs <= Date.now() && (
           <button class="button primary" onClick={finishCode}>
             Use the new recovery code
           </button>
         )}
       </div>
-      {waiting && (
-        <p class="note warning">
-          Device {shortId(waiting.device)} has announced a new recovery code, and can put it into
-          effect from {dateTime(waiting.readyMs)}. Revoking that device stops this.
-        </p>
-      )}
+      <WaitingList all={waiting.value} reload={loadNotices} />
     </section>
   );
 }

@@ -2,18 +2,19 @@ import { shortId, type Notice } from "@quorate/sdk";
 import { isKind } from "../../lib/errors.ts";
 import { dateTime } from "../../lib/format.ts";
 import { regionOf } from "../../lib/regions.ts";
-import { loadNotices, notices, outage, outages } from "../../state/changes.ts";
+import { loadNotices, notices, outage, outages, waiting } from "../../state/changes.ts";
 import { me } from "../../state/session.ts";
 import { ActionButton } from "../../ui/forms.tsx";
 import { Icon } from "../../ui/Icon.tsx";
 import { openSettings } from "./Settings.tsx";
+import { describeWait, StopButton } from "./Waiting.tsx";
 
 const TEXTS: Record<Notice["kind"], string> = {
   device_added: "A new device was added to your account",
   device_revoked: "A device was revoked",
   recovered: "Your account was recovered on a new device",
   recovery_begun: "Somebody has begun to recover your account",
-  recovery_code_announced: "A device has asked to replace your recovery code without knowing it",
+  announced: "A device has announced a change that cannot be undone",
   recovery_code_replaced: "Your recovery code was replaced",
   account_changed: "Another device changed your account's security settings",
 };
@@ -26,26 +27,32 @@ function whyDown(error: unknown): string {
     : "Its server refuses this device.";
 }
 
-/** Shows the oldest change of the account that the user has not dismissed, and which homes do not answer. */
+/** Shows the first change of the account that the user has not dismissed, and which homes do not answer. */
 export function Notices() {
   const [notice, ...later] = notices.value;
-  const dismiss = () => me().dismissNotices(notice!.number).then(loadNotices);
+  const dismiss = () => me().dismissNotice(notice!.id).then(loadNotices);
+  const wait = waiting.value.find(({ id }) => id === notice?.id);
   return (
     <div class="notices">
       {notice && (
-        <div key={notice.number} class="banner warning" role="alert">
+        <div key={notice.id} class="banner warning" role="alert">
           <Icon name="warning" />
           <p class="grow">
-            <b>{TEXTS[notice.kind]}</b> on {dateTime(notice.atMs)}
-            {notice.device && ` (device ${shortId(notice.device)})`}. If that was not you,{" "}
-            {notice.kind === "recovery_begun" ? "stop it now." : "review your devices now."}
+            {wait ? (
+              <b>{describeWait(wait)}</b>
+            ) : (
+              <>
+                <b>{TEXTS[notice.kind]}</b>
+                {!!notice.atMs && ` on ${dateTime(notice.atMs)}`}
+                {notice.device && ` (device ${shortId(notice.device)})`}.
+              </>
+            )}{" "}
+            If that was not you, {wait ? "stop it now." : "review your devices now."}
             {later.length > 0 && ` ${later.length} more to review.`}
           </p>
           <div class="buttons">
-            {notice.kind === "recovery_begun" ? (
-              <ActionButton action={() => me().vetoRecovery().then(dismiss)}>
-                Stop the recovery
-              </ActionButton>
+            {wait ? (
+              <StopButton wait={wait} reload={loadNotices} />
             ) : (
               <button class="button" onClick={openSettings}>
                 Review devices

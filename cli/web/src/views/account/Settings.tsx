@@ -15,7 +15,7 @@ export const openSettings = (): void => openDialog((close) => <Settings close={c
 
 function signOut() {
   const text =
-    "To sign in here again, you need your login, and either another device or your recovery code.";
+    "To sign in here again, you need your login, and either another device or your recovery code. This device can then stop no recovery, and what it has announced ends.";
   confirmAction("Sign out of this device?", text, "Sign out for good", () =>
     me()
       .signOut()

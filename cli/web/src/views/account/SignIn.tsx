@@ -1,4 +1,4 @@
-import type { Quorate, SignInOptions } from "@quorate/sdk";
+import { shortId, type Quorate, type SignInOptions } from "@quorate/sdk";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { isAbort } from "../../lib/errors.ts";
@@ -7,9 +7,12 @@ import { connect, session, takeRestartReason } from "../../state/session.ts";
 import { Field, Form } from "../../ui/forms.tsx";
 import { Problem, StepHeading, useLoad } from "../../ui/hooks.tsx";
 import { Qr } from "../../ui/Qr.tsx";
+import { toast } from "../../ui/Toasts.tsx";
 import { askForName } from "./Profile.tsx";
 import { RecoveryCode } from "./RecoveryCode.tsx";
 import { ChooseRegion } from "./Region.tsx";
+import { reviewRevoked } from "./Revoked.tsx";
+import { WaitingList } from "./Waiting.tsx";
 
 type Access = Awaited<ReturnType<NonNullable<SignInOptions["chooseAccess"]>>>;
 
@@ -57,6 +60,12 @@ export function SignIn() {
         showPairing: (pairing) => setStep(<Pairing {...pairing} cancel={() => stop.abort()} />),
       });
       if (madeCode && !access) askForName();
+      if (access?.method === "recover" && !access.keepDevices) reviewRevoked();
+      // A hostile service could have led this device into an account of its own.
+      if (access?.method === "pair")
+        toast(
+          `Joined account ${shortId(session.value.account)}. Settings on your other device must show the same.`,
+        );
     } catch (error) {
       welcome(q, isAbort(error) ? undefined : error);
     }
@@ -114,6 +123,7 @@ function Welcome({
   choose: (provider: string) => void;
 }) {
   const providers = useLoad(() => q.providers(), []);
+  const waiting = useLoad(() => q.waiting(), [], 60_000);
   return (
     <>
       <StepHeading>{`Welcome to ${q.serviceName}`}</StepHeading>
@@ -124,7 +134,8 @@ function Welcome({
       {openedLink.value?.kind === "join" && (
         <p class="note">You are invited to a chat. Sign in to join it.</p>
       )}
-      <Problem error={error ?? providers.error} />
+      <WaitingList all={waiting.value ?? []} reload={waiting.reload} />
+      <Problem error={error || providers.error || waiting.error} />
       {!!providers.error && (
         <button class="button" onClick={providers.reload}>
           Try again
@@ -165,7 +176,12 @@ function ChooseAccess({
         <Form
           submit="Recover account"
           action={async (field) =>
-            choose({ method: "recover", code: field("code"), keepDevices: !!field("keep") })
+            choose({
+              method: "recover",
+              code: field("code"),
+              keepDevices: !!field("keep"),
+              dropOtherAuthorities: !!field("drop"),
+            })
           }
         >
           <Field label="Recovery code" name="code" verbatim required />
@@ -173,6 +189,15 @@ function ChooseAccess({
             <input type="checkbox" name="keep" />
             <span>
               Keep my other devices signed in<small>Leave this off if one is lost or stolen.</small>
+            </span>
+          </label>
+          <label class="row">
+            <input type="checkbox" name="drop" />
+            <span>
+              Remove my other identity authorities
+              <small>
+                Only if one keeps revoking your devices. You then cannot recover without the code.
+              </small>
             </span>
           </label>
         </Form>

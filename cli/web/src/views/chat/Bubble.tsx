@@ -13,6 +13,7 @@ import { ActionButton, copy } from "../../ui/forms.tsx";
 import { Problem, useLoad } from "../../ui/hooks.tsx";
 import { Icon } from "../../ui/Icon.tsx";
 import { openMenu } from "../../ui/Menu.tsx";
+import { withAnnouncement } from "../account/Logins.tsx";
 import { Attachments } from "./Attachments.tsx";
 import type { Reference } from "./Composer.tsx";
 import { ShowMonth, useOldKey, withDates } from "./OldDates.tsx";
@@ -239,14 +240,15 @@ function Quote({ id, history }: { id: number; history: History }) {
 
 function askToDelete(message: Message, history: History, forEveryone: boolean): void {
   openDialog((close) => {
-    const run = async (options: DeleteOptions) => {
-      await deleteMessage(message, options);
-      close();
-      // The button that had the focus has gone with its message.
-      setTimeout(() =>
-        document.querySelector<HTMLElement>(".scroller")?.focus({ preventScroll: true }),
-      );
-    };
+    const run = (options: DeleteOptions) =>
+      withAnnouncement(message.chat, async () => {
+        await deleteMessage(message, options);
+        close();
+        // The button that had the focus has gone with its message.
+        setTimeout(() =>
+          document.querySelector<HTMLElement>(".scroller")?.focus({ preventScroll: true }),
+        );
+      });
     const remove = (forMe: boolean) => () =>
       withDates(
         history.dates.monthOf(message.keyMs),

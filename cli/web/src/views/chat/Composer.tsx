@@ -9,6 +9,7 @@ import { send } from "../../state/outbox.ts";
 import { nameOf } from "../../state/people.ts";
 import { Problem, useAction } from "../../ui/hooks.tsx";
 import { Icon, IconButton } from "../../ui/Icon.tsx";
+import { withAnnouncement } from "../account/Logins.tsx";
 import { withDates } from "./OldDates.tsx";
 
 /** The message that the user answers or edits. */
@@ -57,11 +58,17 @@ export function Composer({ chat, history, reference, refer }: Props) {
     if (editing) {
       if (!final && !editing.files.length) return;
       void saving.run(() =>
-        withDates(history.dates.monthOf(editing.keyMs), async (old) => {
-          if (final !== editing.text)
-            apply({ type: "message", chat, message: await editing.edit({ text: final }, { old }) });
-          refer(undefined);
-        }),
+        withDates(history.dates.monthOf(editing.keyMs), (old) =>
+          withAnnouncement(chat, async () => {
+            if (final !== editing.text)
+              apply({
+                type: "message",
+                chat,
+                message: await editing.edit({ text: final }, { old }),
+              });
+            refer(undefined);
+          }),
+        ),
       );
     } else if (final || files.length) {
       send(chat, final, reference?.message.id, files);

@@ -1,7 +1,7 @@
-import { shortId, type Chat, type ChatState, type Member } from "@quorate/sdk";
+import { shortId, type Chat, type ChatState, type Member, type Outcome } from "@quorate/sdk";
 import { useState } from "preact/hooks";
-import { explain } from "../../lib/errors.ts";
-import { count, date } from "../../lib/format.ts";
+import { explain, isKind } from "../../lib/errors.ts";
+import { assured, count, date } from "../../lib/format.ts";
 import { regionsOf } from "../../lib/regions.ts";
 import { isolate } from "../../lib/text.ts";
 import { chats, expireSummary, setChat, useSummary } from "../../state/inbox.ts";
@@ -16,6 +16,7 @@ import { Icon } from "../../ui/Icon.tsx";
 import { openMenu } from "../../ui/Menu.tsx";
 import { Qr } from "../../ui/Qr.tsx";
 import { toast } from "../../ui/Toasts.tsx";
+import { withAnnouncement } from "../account/Logins.tsx";
 import { Region } from "../account/Region.tsx";
 import { withAccount } from "../inbox/NewChat.tsx";
 import { RecentDeletions } from "../keys/Deletions.tsx";
@@ -28,10 +29,11 @@ function forget(chat: string): void {
   setChat(chat, undefined);
 }
 
-export async function leave(chat: string): Promise<void> {
-  await me().chat(chat).leave();
-  forget(chat);
-}
+export const leave = (chat: string): Promise<void> =>
+  withAnnouncement(chat, async () => {
+    await me().chat(chat).leave();
+    forget(chat);
+  });
 
 /** Also declines the chat `request`, in which the user has sent nothing. */
 export function block(account: string, request?: string): void {
@@ -58,10 +60,10 @@ function askToLeave({ id, partner, role }: ChatState): void {
   /** Hiding cannot be undone, so it never precedes a departure that the rules can refuse. */
   async function deleteAndLeave() {
     if (!hasLeft) {
-      const { members, next } = await chat.members();
-      const stays = (one: Member) => one.account !== me().account && one.role !== "closed";
+      const { members } = await chat.members();
+      const isDeserted = partner && members.some((member) => member.role === "closed");
       // The last departure deletes the chat by itself.
-      if (!next && !members.some(stays)) return leave(id);
+      if (members.length === 1 || isDeserted) return leave(id);
       // Only a member can clear. Anybody can leave a dialogue in which the partner stays.
       if (partner) {
         // The partner can cancel the clearing, which must not bring this account's messages back.
@@ -73,6 +75,7 @@ function askToLeave({ id, partner, role }: ChatState): void {
       hasLeft = true;
     }
     await chat.hideOwn().catch((error: unknown) => {
+      if (isKind(error, "not_found")) return;
       throw new Error(`You have left, but your messages are not all hidden yet. ${explain(error)}`);
     });
     forget(id);
@@ -91,7 +94,10 @@ function askToLeave({ id, partner, role }: ChatState): void {
       )}
       <div class="buttons">
         {role !== "subscriber" && (
-          <ActionButton class="danger" action={() => deleteAndLeave().then(close)}>
+          <ActionButton
+            class="danger"
+            action={() => withAnnouncement(id, deleteAndLeave).then(close)}
+          >
             {partner ? "Delete for both and leave" : "Hide my messages and leave"}
           </ActionButton>
         )}
@@ -188,9 +194,13 @@ function Members({ chat, state, manages }: { chat: Chat; state: ChatState; manag
   function showActions(anchor: Element, { account, role }: Member) {
     const name = isolate(nameOf(account));
     const other = role === "admin" ? "member" : "admin";
-    const change = () =>
-      chat.setRole(account, other).then(page.reload, (error) => toast(explain(error)));
-    const remove = () => chat.remove(account).then(page.reload);
+    const report = (done: string) => (outcome: Outcome) => {
+      toast(assured(done, outcome));
+      page.reload();
+    };
+    const setRole = () => chat.setRole(account, other).then(report("Changed the role"));
+    const change = () => withAnnouncement(chat.id, setRole).catch((error) => toast(explain(error)));
+    const remove = () => chat.remove(account).then(report("Removed"));
     openMenu(anchor, "Member actions", [
       role !== "closed" && { label: `Make ${other}`, icon: "key", run: change },
       {
@@ -269,7 +279,7 @@ function Invites({ chat }: { chat: Chat }) {
     invites.reload();
   }
   async function revoke(key: string) {
-    await chat.revokeInvite(key);
+    toast(assured("Revoked the link", await chat.revokeInvite(key)));
     if (key === made?.key) setMade(undefined);
     invites.reload();
   }
