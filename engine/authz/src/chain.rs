@@ -2,9 +2,11 @@
 //!
 //! Statements are numbered, and each contains the hash of its predecessor.
 
+use quorate_core::policy::Policy;
 use quorate_core::refusal::require;
-use quorate_core::types::{AccountId, ChatId, StatementHash, WallMs};
+use quorate_core::types::{AccountId, ChatId, CustodianId, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Maximum age of a statement when a custodian first receives it.
 ///
@@ -23,18 +25,113 @@ pub enum ChainId {
 
 quorate_core::key_part! { enum ChainId { Account(account) = 0, Chat(chat) = 1 } }
 
-/// The source of a statement.
+pub type Names = BTreeSet<CustodianId>;
+
+/// What other custodians say about a statement. It decides which checks are repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
-    /// From a client, an authority or a home. The statement must be recent.
+    /// Nothing. The statement must be recent, and valid in the present state.
     Client,
-    /// Committed by a peer custodian. Treated like `Client`, but a member's recent conflict proves
-    /// a fork. A chat's statement that this custodian refused before does not count.
-    Peer,
-    /// A blocking set of peers acknowledged it or a successor. They checked its date, so its age is
-    /// ignored.
+    /// Too few to be believed say that it was valid. It may be old, but must still be valid.
+    Attested,
+    /// A quorum has vouched for it. Its age and its signers' revocations are ignored.
     Vouched,
+    /// Like `Vouched`, but enough peers say that they have stored it.
+    Held,
+}
+
+impl Source {
+    pub fn is_vouched(self) -> bool {
+        matches!(self, Self::Vouched | Self::Held)
+    }
+}
+
+/// The policies whose custodians can vouch for a statement.
+#[derive(Clone, Debug, Default)]
+pub struct Deciders {
+    /// A set counts if it is large enough under all of these.
+    pub present: Vec<Policy>,
+    /// The policies from which shares move here. Any one of them is enough.
+    pub sources: Vec<Policy>,
+}
+
+impl Deciders {
+    /// Whether `set` can open a key.
+    pub fn is_quorum(&self, set: &Names) -> bool {
+        self.decide(&|policy| policy.satisfied_by(set))
+    }
+
+    /// Whether nobody can open a key without `set`. One custodian is never enough.
+    pub fn is_blocking(&self, set: &Names) -> bool {
+        self.decide(&|policy| {
+            let all = policy.custodians();
+            all.intersection(set).count() >= 2 && !policy.satisfied_by(&(&all - set))
+        })
+    }
+
+    fn decide(&self, is_enough: &dyn Fn(&Policy) -> bool) -> bool {
+        self.sources.iter().any(is_enough)
+            || (!self.present.is_empty() && self.present.iter().all(is_enough))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StatementKind {
+    /// Any statement of a chat, including its genesis.
+    Chat,
+    /// A statement of an account that has a predecessor.
+    Account,
+    /// An account's genesis, a revocation or a veto.
+    Unnumbered,
+}
+
+/// Returns how a custodian judges a statement, or `None` if it must ignore the statement.
+///
+/// `peers` say that they hold it, and are empty if a home or a client submits it. `vouchers` have
+/// signed a voucher or an acknowledgement with their present keys.
+pub fn admit(d: &Deciders, kind: StatementKind, peers: &Names, vouchers: &Names) -> Option<Source> {
+    let attested_by = |by: &Names| if by.is_empty() { Source::Client } else { Source::Attested };
+    match kind {
+        _ if d.is_blocking(peers) => Some(Source::Held),
+        StatementKind::Chat if !peers.is_empty() => None,
+        // Peers that can open every key decide an account's access anyway.
+        _ if d.is_quorum(peers) => Some(Source::Held),
+        // No later statement outdates it, so its vouchers would work for ever.
+        StatementKind::Unnumbered => Some(attested_by(peers)),
+        _ if d.is_quorum(&(peers | vouchers)) => Some(Source::Vouched),
+        _ => peers.is_empty().then(|| attested_by(vouchers)),
+    }
+}
+
+/// What custodians' acknowledgements prove about a removal, a revocation or a veto.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Assurance {
+    /// The custodians that have not signed can open a key.
+    Unknown,
+    /// It holds if all signers are honest.
+    InForce,
+    /// It also holds if the home and any one signer lie.
+    Confirmed,
+}
+
+/// Returns what the acknowledgements of `signed` prove under all `policies`.
+pub fn assurance(policies: &[Policy], lost: &Names, signed: &Names) -> Assurance {
+    let signed = signed - lost;
+    let under = |policy: &Policy| {
+        let others = &(&policy.custodians() - lost) - &signed;
+        let completes =
+            |liar: &CustodianId| policy.satisfied_by(&(&others | &Names::from([liar.clone()])));
+        if signed.is_empty() || policy.satisfied_by(&others) {
+            Assurance::Unknown
+        } else if signed.iter().any(completes) {
+            Assurance::InForce
+        } else {
+            Assurance::Confirmed
+        }
+    };
+    policies.iter().map(under).min().unwrap_or(Assurance::Unknown)
 }
 
 /// The newest statement of a chain.
@@ -100,9 +197,7 @@ pub fn check_position(
 pub enum BadDate {
     #[error("dated {at_ms}, but the log's time is {now_ms}; correct the device's clock")]
     Ahead { at_ms: WallMs, now_ms: WallMs },
-    #[error(
-        "dated {at_ms}, more than an hour before {now_ms}; sign it again, or attach acknowledgements from a blocking set"
-    )]
+    #[error("dated {at_ms}, more than an hour before {now_ms}; sign it again")]
     Old { at_ms: WallMs, now_ms: WallMs },
     #[error("dated {at_ms}, before its predecessor at {before_ms}; sign it again")]
     BeforePredecessor { at_ms: WallMs, before_ms: WallMs },
@@ -122,7 +217,7 @@ pub fn check_date(
     let latest_ms = now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
     require(at_ms <= latest_ms, BadDate::Ahead { at_ms, now_ms })?;
     let recent = at_ms.saturating_add(STATEMENT_AGE_MS_MAX) >= now_ms;
-    require(recent || source == Source::Vouched || restricts, BadDate::Old { at_ms, now_ms })
+    require(recent || source != Source::Client || restricts, BadDate::Old { at_ms, now_ms })
 }
 
 #[cfg(test)]
@@ -151,11 +246,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_restrictions_and_vouched_statements_may_be_old(at in 0u64..20_000_000, before in 0u64..20_000_000, now in 0u64..20_000_000, restricts: bool, which in 0u8..3) {
-            let source = [Source::Client, Source::Peer, Source::Vouched][which as usize];
+        fn only_a_restriction_may_be_old_without_a_custodians_word(at in 0u64..20_000_000, before in 0u64..20_000_000, now in 0u64..20_000_000, restricts: bool, which in 0u8..4) {
+            let source = [Source::Client, Source::Attested, Source::Vouched, Source::Held][which as usize];
             let ok = check_date(at, before, now, source, restricts).is_ok();
             let old = at + STATEMENT_AGE_MS_MAX < now;
-            let expected = at >= before && at <= now + STATEMENT_AHEAD_MS_MAX && (!old || restricts || source == Source::Vouched);
+            let expected = at >= before && at <= now + STATEMENT_AHEAD_MS_MAX && (!old || restricts || which > 0);
             prop_assert_eq!(ok, expected);
         }
     }

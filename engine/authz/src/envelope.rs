@@ -123,15 +123,6 @@ impl Envelope {
         Ok(out)
     }
 
-    /// Returns a copy that names the signers' keys, but has no signatures. Nobody accepts it.
-    pub fn without_signatures(&self) -> Self {
-        let blank = |s: &Signature| Signature { key: s.key.clone(), signature: String::new() };
-        Self {
-            payload: self.payload.clone(),
-            signatures: self.signatures.iter().map(blank).collect(),
-        }
-    }
-
     /// Returns the keys that the statement names as its signers, and verifies nothing.
     pub fn claimed_signers(&self) -> BTreeSet<[u8; PUBLIC_LEN]> {
         self.signatures.iter().filter_map(|s| hex::FromHex::from_hex(&s.key).ok()).collect()

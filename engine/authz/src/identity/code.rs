@@ -1,21 +1,21 @@
-//! The rules of the recovery code.
+//! The rules of the recovery code, and of the announcements that can replace its signature.
 //!
 //! They assume the worst thief: one with a live device *and* an authority's signature. That thief
-//! can neither stop the code from working, nor replace it before a wait that all devices see.
+//! can neither stop the code from working, nor do anything final before a wait that all devices see.
 //!
 //! Each statement names the code that it replaces, so the codes form a chain of their own. A fork
 //! of the account therefore cannot put them in dispute, or bring a used code back.
 
-use super::{AccountStep, IdentityRefusal};
-use super::{REVOCATIONS_MAX, check_lifetime, require_signed};
+use super::{ANNOUNCEMENTS_MAX, AccountStep, IdentityRefusal, Intent};
+use super::{AUTHORITIES_MAX, REVOCATIONS_MAX, check_authorities, check_lifetime, require_signed};
 use quorate_core::refusal::require;
-use quorate_core::types::{DeviceId, PublicKey, WallMs};
+use quorate_core::types::{AuthorityId, DeviceId, PublicKey, WallMs};
 use std::collections::BTreeSet;
 
 type Decision = Result<(), IdentityRefusal>;
 
 impl AccountStep<'_> {
-    /// Checks what all three changes share.
+    /// Checks what all changes of the code share.
     fn check_codes(&self, code: Option<&PublicKey>, next_code: &PublicKey) -> Decision {
         self.require_authority()?;
         require(self.state.code.as_ref() == code, IdentityRefusal::WrongCode)?;
@@ -26,7 +26,7 @@ impl AccountStep<'_> {
         &self,
         (public, expires_ms): (&PublicKey, WallMs),
         (code, next_code): (&PublicKey, &PublicKey),
-        revoke: &BTreeSet<DeviceId>,
+        (revoke, drop): (&BTreeSet<DeviceId>, &BTreeSet<AuthorityId>),
     ) -> Decision {
         require(self.state.closed_ms.is_none(), IdentityRefusal::Closed)?;
         let id = self.check_new_device(public)?;
@@ -36,37 +36,56 @@ impl AccountStep<'_> {
         self.require_key(public, "the new device")?;
         let is_valid = revoke.len() <= REVOCATIONS_MAX && !revoke.contains(&id);
         require(is_valid, IdentityRefusal::Revocations)?;
+        require(drop.len() <= AUTHORITIES_MAX, IdentityRefusal::Authorities(drop.len()))?;
+        let remains = self.by_authorities().iter().any(|a| !drop.contains(&a.id));
+        require_signed(remains, "an authority that the recovery does not drop")?;
         check_lifetime(expires_ms, self.at_ms)
     }
 
-    pub(super) fn announce_code(
+    pub(super) fn announce(
         &self,
         device: &DeviceId,
+        intent: &Intent,
         code: Option<&PublicKey>,
-        next_code: &PublicKey,
     ) -> Decision {
-        self.check_codes(code, next_code)?;
-        self.require_this_device(device)?;
-        self.require_key(next_code, "the next recovery code")?;
-        self.require_secret()
+        self.require_authority()?;
+        self.find_device(device)?;
+        require_signed(self.is_live_signer(device), "the live device that it names")?;
+        if let Some(code) = code {
+            require(self.state.code == Some(*code), IdentityRefusal::WrongCode)?;
+            self.require_key(code, "the recovery code")?;
+        }
+        match intent {
+            Intent::Code { next_code } => {
+                require(self.state.code != Some(*next_code), IdentityRefusal::SameCode)?;
+                self.require_key(next_code, "the next recovery code")?;
+            }
+            Intent::Authorities { authorities } => check_authorities(authorities, self.ctx)?,
+            Intent::Close | Intent::Unlink { .. } | Intent::Chat { .. } => {}
+        }
+        let open = self.state.open_announcements(self.ctx.now_ms).filter(|a| a.device == *device);
+        let has_room = open.count() < ANNOUNCEMENTS_MAX || self.ctx.source.is_vouched();
+        require(has_room, IdentityRefusal::TooManyAnnouncements)
     }
 
     pub(super) fn set_code(&self, code: Option<&PublicKey>, next_code: &PublicKey) -> Decision {
         self.check_codes(code, next_code)?;
-        if code.is_some_and(|code| self.signers.contains(&code.0)) {
-            self.require_live_device(None)?;
-            return self.require_key(next_code, "the next recovery code");
+        self.require_live_device()?;
+        if self.is_signed_by_code() {
+            self.require_key(next_code, "the next recovery code")?;
         }
-        let announced = self.state.announced_code.filter(|a| a.public == *next_code);
-        let missing = "the recovery code, unless the next code was announced";
-        let announced = announced.ok_or(IdentityRefusal::Unsigned(missing))?;
-        self.require_this_device(&announced.device)?;
-        self.check_wait(announced.ready_ms)
+        self.require_code_or_wait(&Intent::Code { next_code: *next_code })
     }
 
-    fn require_this_device(&self, device: &DeviceId) -> Decision {
-        let record = self.find_device(device)?;
-        let has_signed = self.at_ms < record.expires_ms && self.signers.contains(&record.public.0);
-        require_signed(has_signed, "the live device that announces the code")
+    pub(super) fn is_signed_by_code(&self) -> bool {
+        self.state.code.is_some_and(|code| self.signers.contains(&code.0))
+    }
+
+    /// Requires the code's signature, or that of a device whose announcement is ripe.
+    pub(super) fn require_code_or_wait(&self, intent: &Intent) -> Decision {
+        let all = self.state.announced.iter();
+        let own = all.filter(|a| a.intent == *intent && self.is_live_signer(&a.device));
+        let by_code = require(self.is_signed_by_code(), IdentityRefusal::Unannounced);
+        own.map(|a| self.check_wait(a.ready_ms, a.until_ms)).fold(by_code, Result::or)
     }
 }

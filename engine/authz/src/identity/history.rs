@@ -1,73 +1,83 @@
 //! All accepted statements of an account, and the state that follows from them.
 //!
-//! The statements form a tree, which is a single chain unless the account forked. The devices and
-//! the tip depend on the set of statements, not on their order of arrival, so custodians agree once
-//! they have exchanged them. No branch is ever dropped: a stolen device could otherwise undo
-//! changes by starting a branch before them.
+//! The numbered statements form a tree, which is a single chain unless the account forked.
+//! Revocations and vetoes are a set beside it. The devices and the tip do not depend on the order
+//! of arrival, so custodians agree once they have the same statements. Only the recovery code can
+//! drop a branch: a stolen device could otherwise undo changes by starting a branch before them.
 //!
-//! 1. Revocations, vetoes, closings and renewals count on every branch. Renewals have least weight.
-//! 2. A revocation also covers devices that its target added on other branches.
-//! 3. Other changes are *disputed* if they are on different branches. A disputed device has no
+//! 1. Renewals and changes of the code count on every branch.
+//! 2. A recovery with the code makes all other statements on other branches *void*, unless they
+//!    follow a rival recovery. Their new devices are revoked.
+//! 3. Otherwise closings and announcements count on every branch.
+//! 4. Other changes are *disputed* if they are on different branches. A disputed device has no
 //!    access. Revoking it ends its dispute.
-//! 4. A revocation or closing is disputed, but stays in force, if another branch revoked its signer.
-//!    An undisputed revocation of the same devices ends the dispute about a revocation.
 //! 5. Officers settle the remaining disputes by discarding statements.
-//! 6. Statements about the recovery code count on every branch, and are never disputed.
 
 use super::state::{
-    AccountState, DeviceRecord, ForkStatus, ForkedStatement, INACTIVITY_MONTHS, Recovery,
-    RevokedDevice, absence_ms,
+    AccountState, Announcement, DAY_MS, DeviceRecord, ForkStatus, ForkedStatement,
+    INACTIVITY_MONTHS, Recovery, RevokedDevice, absence_ms,
 };
-use super::statement::{AccountChange, AccountGenesis, device_id};
-use super::{AnnouncedCode, RECOVERY_WAIT_MS_MIN};
-use crate::chain::{STATEMENT_AGE_MS_MAX, Tip};
+use super::statement::{AccountChange, AccountGenesis, Intent, Restrict, device_id};
+use super::{ANNOUNCEMENT_WAIT_MS, RECOVERY_OPEN_MS, RECOVERY_WAIT_MS_MAX, RECOVERY_WAIT_MS_MIN};
+use crate::chain::Tip;
 use quorate_core::refusal::require;
 use quorate_core::types::{
-    AccountId, AuthorityId, DeviceId, HomeId, PublicKey, StatementHash, WallMs,
+    AccountId, AuthorityId, DeviceId, HomeId, PublicKey, StatementHash, WallMs, codec,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Range;
 
-/// An accepted statement, without its signatures. The genesis counts as adding its device.
+/// A numbered statement, without its signatures. The genesis counts as adding its device.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Link {
     pub(super) tip: Tip,
     pub(super) previous: Option<StatementHash>,
     pub(super) change: AccountChange,
-    /// The devices that it relies on, other than the one that it is about.
-    pub(super) signers: BTreeSet<DeviceId>,
     /// When this custodian accepted it.
     pub(super) accepted_ms: WallMs,
     /// This custodian's waiting period for recoveries at that time.
     pub(super) recovery_wait_ms: u64,
-    pub(super) ruling: Option<Ruling>,
-}
-
-/// The officers' decision about a disputed statement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Ruling {
-    Kept,
-    Discarded,
+    /// Whether officers decided that it has no effect.
+    pub(super) is_discarded: bool,
 }
 
 impl Link {
-    fn counts(&self) -> bool {
-        self.ruling != Some(Ruling::Discarded)
-    }
-
     fn added(&self) -> Option<(DeviceId, DeviceRecord)> {
         let (public, expires_ms) = self.change.added()?;
-        Some((device_id(&public), DeviceRecord { public, expires_ms, added_ms: self.tip.at_ms }))
+        let by = match self.change {
+            AccountChange::AddDevice { by, .. } if self.previous.is_some() => Some(by),
+            _ => None,
+        };
+        let record = DeviceRecord { public, expires_ms, added_ms: self.tip.at_ms, by };
+        Some((device_id(&public), record))
     }
 
-    fn is_revocation(&self) -> bool {
-        self.counts() && matches!(self.change, AccountChange::Revoke { .. })
+    fn recovers_with_code(&self) -> bool {
+        matches!(self.change, AccountChange::RecoverWithCode { .. })
     }
+}
 
-    /// Returns the end of the waiting period that this statement starts.
-    pub(super) fn ready_ms(&self) -> WallMs {
-        self.accepted_ms.saturating_add(self.recovery_wait_ms.max(RECOVERY_WAIT_MS_MIN))
+/// The accepted revocations and vetoes, merged so that their order does not matter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RestrictionSet {
+    /// For each named device, the additions that keep their access (`false`) or veto (`true`).
+    pub(super) keeps: BTreeMap<(DeviceId, bool), BTreeSet<DeviceId>>,
+    vetoed: BTreeSet<StatementHash>,
+}
+
+impl RestrictionSet {
+    pub(super) fn with(&self, change: &Restrict) -> Self {
+        let mut next = self.clone();
+        match change {
+            Restrict::Revoke { device, keeps, ends_veto } => {
+                for of_veto in [false, *ends_veto] {
+                    let entry = next.keeps.entry((*device, of_veto));
+                    entry.or_insert_with(|| keeps.clone()).retain(|id| keeps.contains(id));
+                }
+            }
+            Restrict::Veto { statement } => next.vetoed.extend([*statement]),
+        }
+        next
     }
 }
 
@@ -76,7 +86,6 @@ impl Link {
 struct InitialSettings {
     home: HomeId,
     authorities: BTreeSet<AuthorityId>,
-    secret: Option<PublicKey>,
     code: Option<PublicKey>,
 }
 
@@ -97,6 +106,9 @@ pub struct AccountHistory {
     genesis: InitialSettings,
     /// In order of arrival.
     pub(super) links: Vec<Link>,
+    pub(super) set: RestrictionSet,
+    /// The restrictions that changed `set`, by their position among all arrivals.
+    set_hashes: BTreeMap<usize, StatementHash>,
     /// When the custodians agreed to close the account. No statement or ruling undoes that.
     final_ms: Option<WallMs>,
     state: AccountState,
@@ -117,27 +129,38 @@ impl AccountHistory {
         now_ms: WallMs,
     ) -> Self {
         let AccountGenesis { device: public, expires_ms, created_ms, .. } = genesis;
-        let AccountGenesis { home, authorities, secret, code, .. } = genesis;
-        let genesis = InitialSettings { home, authorities, secret, code };
+        let AccountGenesis { home, authorities, code, .. } = genesis;
+        let genesis = InitialSettings { home, authorities, code };
         let links = vec![Link {
             tip: Tip { number: 0, hash, at_ms: created_ms },
             previous: None,
-            change: AccountChange::AddDevice { public, expires_ms },
-            signers: BTreeSet::new(),
+            change: AccountChange::AddDevice { public, expires_ms, by: device_id(&public) },
             accepted_ms: now_ms,
             recovery_wait_ms: 0,
-            ruling: None,
+            is_discarded: false,
         }];
-        let state = Tree::of(&links).state(account, &genesis);
-        Self { genesis, links, final_ms: None, state }
+        let set = RestrictionSet::default();
+        let state = Tree::of(&links).state(account, &genesis, &set, now_ms);
+        Self { genesis, links, set, set_hashes: BTreeMap::new(), final_ms: None, state }
     }
 
-    fn with_links(&self, links: Vec<Link>) -> Self {
-        let mut state = Tree::of(&links).state(self.account, &self.genesis);
-        if let Some(at_ms) = self.final_ms {
+    /// Returns a changed copy. Devices that the change revokes count as revoked since `now_ms`.
+    fn changed(&self, now_ms: WallMs, change: impl FnOnce(&mut Self)) -> Self {
+        let mut next = self.clone();
+        change(&mut next);
+        next.update_state(now_ms);
+        next
+    }
+
+    fn update_state(&mut self, now_ms: WallMs) {
+        let mut state = Tree::of(&self.links).state(self.account, &self.genesis, &self.set, now_ms);
+        for (device, before) in self.revoked.iter().filter(|(_, r)| !r.by_closing) {
+            state.revoked.entry(*device).and_modify(|r| r.revoked_ms = before.revoked_ms);
+        }
+        if let Some(at_ms) = state.closed_ms.or(self.final_ms) {
             state.close(at_ms);
         }
-        Self { genesis: self.genesis.clone(), links, final_ms: self.final_ms, state }
+        self.state = state;
     }
 
     /// Returns the home that the genesis names.
@@ -154,16 +177,21 @@ impl AccountHistory {
 
     /// Returns the account with no arrival later than `max_ms`, or `None` if it has none.
     pub fn capped_at(&self, max_ms: WallMs) -> Option<Self> {
-        let cap = |link: &Link| Link { accepted_ms: link.accepted_ms.min(max_ms), ..link.clone() };
-        let is_ahead = self.links.iter().any(|link| link.accepted_ms > max_ms);
-        is_ahead.then(|| self.with_links(self.links.iter().map(cap).collect()))
+        let is_ahead = self.links.iter().any(|link| link.accepted_ms > max_ms)
+            || self.revoked.values().any(|r| !r.by_closing && r.revoked_ms > max_ms);
+        let cap = |next: &mut Self| {
+            let accepted = next.links.iter_mut().map(|link| &mut link.accepted_ms);
+            for at_ms in accepted.chain(next.state.revoked.values_mut().map(|r| &mut r.revoked_ms))
+            {
+                *at_ms = max_ms.min(*at_ms);
+            }
+        };
+        is_ahead.then(|| self.changed(max_ms, cap))
     }
 
     /// Returns when the account closes by this custodian's clock, or 0 if it is closed.
     pub fn closes_ms(&self) -> WallMs {
-        // An authority can revoke a device without the owner.
-        let by_owner = self.links.iter().filter(|link| !link.is_revocation());
-        let seen_ms = by_owner.map(|link| link.accepted_ms).max().unwrap_or(0);
+        let seen_ms = self.links.iter().map(|link| link.accepted_ms).max().unwrap_or(0);
         self.closed_ms.map_or(seen_ms.saturating_add(absence_ms(self.inactivity_months)), |_| 0)
     }
 
@@ -172,65 +200,89 @@ impl AccountHistory {
         self.links.iter().filter(move |link| link.tip.at_ms > after_ms).map(|link| &link.change)
     }
 
-    /// Counts the revocations and vetoes beyond one for each named device and each recovery.
-    pub(super) fn repeated_restrictions(&self) -> usize {
-        let changes = || self.links.iter().map(|link| &link.change);
-        let recoveries = changes().filter(|c| matches!(c, AccountChange::RecoverBegin { .. }));
-        let named = changes().filter(|change| change.restricts()).filter_map(AccountChange::device);
-        let needed = named.collect::<BTreeSet<_>>().len() + recoveries.count();
-        changes().filter(|change| change.restricts()).count().saturating_sub(needed)
-    }
-
-    /// Whether `next` has the same devices and recovery, and ends no dispute.
-    pub(super) fn is_unaffected_in(&self, next: &Self) -> bool {
-        let disputed: BTreeSet<_> = next.disputed().map(|s| s.hash).collect();
-        (&self.devices, &self.recovery) == (&next.devices, &next.recovery)
-            && self.revoked.keys().eq(next.revoked.keys())
-            && self.disputed().all(|s| disputed.contains(&s.hash))
-    }
-
     pub(super) fn with(&self, link: Link) -> Self {
-        self.with_links(self.links.iter().cloned().chain([link]).collect())
+        self.changed(link.accepted_ms, |next| next.links.push(link))
     }
 
-    /// Returns the statements' hashes in order of arrival.
+    /// Returns the account with the `set` that results from the restriction `hash`.
+    pub(super) fn with_set(
+        &self,
+        set: RestrictionSet,
+        hash: StatementHash,
+        now_ms: WallMs,
+    ) -> Self {
+        self.changed(now_ms, |next| {
+            next.set = set;
+            next.set_hashes.insert(self.hashes().len(), hash);
+        })
+    }
+
+    /// Returns the hashes of the stored statements and restrictions, in order of arrival.
     pub fn hashes(&self) -> impl ExactSizeIterator<Item = StatementHash> + '_ {
-        self.links.iter().map(|link| link.tip.hash)
+        let mut numbered = 0;
+        (0..self.links.len() + self.set_hashes.len()).map(move |position| {
+            self.set_hashes.get(&position).copied().unwrap_or_else(|| {
+                numbered += 1;
+                self.links[numbered - 1].tip.hash
+            })
+        })
     }
 
-    /// Returns all that the account stores about its statements, except their order of arrival.
-    #[cfg(test)]
-    pub(super) fn sorted_links(&self) -> Vec<&Link> {
-        Tree::of(&self.links).links
+    /// Whether a restriction would change nothing, whoever signed it.
+    pub fn is_in_effect(&self, change: &Restrict) -> bool {
+        self.set.with(change) == self.set
     }
 
-    /// Returns a hash of the set of statements, by which custodians compare them.
+    /// Returns a hash of the statements and merged restrictions, by which custodians compare them.
     pub fn digest(&self) -> [u8; 32] {
-        let sorted: BTreeSet<[u8; 32]> = self.hashes().map(|hash| hash.0).collect();
-        blake3::hash(&sorted.into_iter().flatten().collect::<Vec<u8>>()).into()
+        let sorted = BTreeSet::from_iter(self.links.iter().map(|link| link.tip.hash));
+        blake3::hash(&codec::encode(1, &(sorted, &self.set))).into()
     }
 
-    /// Returns the chain from the genesis to `tip`, unless one of its statements is missing.
+    /// Returns the chain from the genesis to `tip`, without restrictions.
     pub fn branch(&self, tip: &StatementHash) -> Option<Self> {
         let tree = Tree::of(&self.links);
         let end = tree.links.iter().position(|link| link.tip.hash == *tip)?;
-        let mut links: Vec<Link> = tree.path(end).map(|n| tree.links[n].clone()).collect();
-        links.reverse();
-        links[0].previous.is_none().then(|| self.with_links(links))
+        Some(self.changed(0, |next| {
+            next.links = tree.path(end).map(|n| tree.links[n].clone()).collect();
+            next.links.reverse();
+            (next.set, next.set_hashes) = Default::default();
+        }))
     }
 
-    pub(super) fn without_revocations(&self) -> Self {
-        let mut links = self.links.clone();
-        for link in &mut links {
-            match &mut link.change {
-                AccountChange::Revoke { .. } | AccountChange::Close => {
-                    link.ruling = Some(Ruling::Discarded);
-                }
-                AccountChange::RecoverWithCode { revoke, .. } => revoke.clear(),
-                _ => {}
+    /// Returns the most permissive state that another custodian can have had with these statements.
+    ///
+    /// It knew of no restriction or closing, and got each statement on its date.
+    pub(super) fn most_permissive(&self) -> Self {
+        self.changed(0, |next| {
+            (next.set, next.final_ms) = Default::default();
+            for link in &mut next.links {
+                link.accepted_ms = link.accepted_ms.min(link.tip.at_ms);
+                link.recovery_wait_ms = 0;
+                link.is_discarded |= link.change == AccountChange::Close;
             }
-        }
-        Self { final_ms: None, ..self.clone() }.with_links(links)
+        })
+    }
+
+    /// Whether a recovery with the code overrides the statement `hash`.
+    pub(super) fn is_void(&self, hash: &StatementHash) -> bool {
+        let tree = Tree::of(&self.links);
+        tree.links.iter().position(|link| link.tip.hash == *hash).is_some_and(|n| tree.is_void(n))
+    }
+
+    /// Returns the authorities of all times and branches.
+    pub(super) fn authorities_ever(&self) -> BTreeSet<AuthorityId> {
+        let later = self.links.iter().filter_map(|link| match &link.change {
+            AccountChange::SetAuthorities { authorities } => Some(authorities),
+            _ => None,
+        });
+        later.flatten().chain(&self.genesis.authorities).cloned().collect()
+    }
+
+    /// Returns the devices that `device` added on any branch.
+    pub(super) fn additions_of(&self, device: DeviceId) -> BTreeSet<DeviceId> {
+        let all = self.links.iter().filter_map(Link::added);
+        all.filter(|(_, record)| record.by == Some(device)).map(|(id, _)| id).collect()
     }
 
     /// Whether any branch added this device.
@@ -245,15 +297,11 @@ impl AccountHistory {
         if let Some(other) = discard.difference(&disputed).next() {
             return Err(SettlementError::NotDisputed(*other));
         }
-        let mut links = self.links.clone();
-        for link in links.iter_mut().filter(|link| disputed.contains(&link.tip.hash)) {
-            let discarded = discard.contains(&link.tip.hash);
-            link.ruling = Some(if discarded { Ruling::Discarded } else { Ruling::Kept });
-        }
-        let next = self.with_links(links);
-        // Discarding a revocation can uncover another dispute, which needs its own decision.
-        let remains = next.disputed().any(|s| disputed.contains(&s.hash));
-        require(!remains, SettlementError::Incomplete)?;
+        // Discarding revokes no device, so it needs no time.
+        let next = self.changed(0, |next| {
+            next.links.iter_mut().for_each(|l| l.is_discarded |= discard.contains(&l.tip.hash));
+        });
+        require(next.disputed().next().is_none(), SettlementError::Incomplete)?;
         Ok(next)
     }
 }
@@ -261,51 +309,29 @@ impl AccountHistory {
 /// The statements sorted by number. All `usize` values are indexes into `links`.
 struct Tree<'a> {
     links: Vec<&'a Link>,
-    /// `None` for the genesis, and for a revocation whose predecessor has not arrived.
+    /// `None` for the genesis.
     parents: Vec<Option<usize>>,
-    /// The positions of each statement and its descendants in a depth-first walk.
-    subtrees: Vec<Range<usize>>,
-}
-
-/// Numbers a forest depth first, and returns the numbers in each subtree. Parents must come first.
-fn subtrees(parents: &[Option<usize>]) -> Vec<Range<usize>> {
-    let mut sizes = vec![1; parents.len()];
-    for (n, parent) in parents.iter().enumerate().rev() {
-        if let Some(parent) = *parent {
-            sizes[parent] += sizes[n];
-        }
-    }
-    let (mut next_root, mut next_child) = (0, vec![0; parents.len()]);
-    let mut all = Vec::with_capacity(parents.len());
-    for (n, parent) in parents.iter().enumerate() {
-        let next = parent.map_or(&mut next_root, |parent| &mut next_child[parent]);
-        let start = std::mem::replace(next, *next + sizes[n]);
-        next_child[n] = start + 1;
-        all.push(start..start + sizes[n]);
-    }
-    all
+    /// For each statement, the last recovery with the code on its path, or else the genesis.
+    last_recovery: Vec<usize>,
+    /// For each statement, how many of its descendants are such recoveries.
+    later_recoveries: Vec<usize>,
 }
 
 impl<'a> Tree<'a> {
     fn of(links: &'a [Link]) -> Self {
         let mut links: Vec<&Link> = links.iter().collect();
-        // Under one number, a veto cancels a recovery that begins, and one that finishes.
-        let rank = |change: &AccountChange| match change {
-            AccountChange::RecoverFinish { .. } => 2,
-            AccountChange::RecoverWithCode { .. } => 1,
-            other => u8::from(other.restricts()),
-        };
-        links.sort_by_key(|link| (link.tip.number, rank(&link.change), link.tip.hash));
-        let index: BTreeMap<_, usize> =
-            links.iter().enumerate().map(|(n, l)| ((l.tip.number, l.tip.hash), n)).collect();
-        let parent = |l: &&Link| index.get(&(l.tip.number.checked_sub(1)?, l.previous?)).copied();
-        let parents: Vec<_> = links.iter().map(parent).collect();
-        Self { subtrees: subtrees(&parents), parents, links }
-    }
-
-    /// Whether `ancestor` is on the path of `end`. It takes constant time, however long that is.
-    fn precedes(&self, ancestor: usize, end: usize) -> bool {
-        self.subtrees[ancestor].contains(&self.subtrees[end].start)
+        // Under one number, a completed recovery comes last, so that it cancels what waits.
+        links.sort_by_key(|link| (link.tip.number, link.change.added().is_some(), link.tip.hash));
+        let index: BTreeMap<_, usize> = links.iter().map(|link| link.tip.hash).zip(0..).collect();
+        let parents = links.iter().map(|link| index.get(&link.previous?).copied()).collect();
+        let mut tree = Self { links, parents, last_recovery: vec![], later_recoveries: vec![] };
+        tree.later_recoveries = tree.count_below(&|n| tree.links[n].recovers_with_code());
+        for (n, link) in tree.links.iter().enumerate() {
+            let parent = tree.parents[n].filter(|_| !link.recovers_with_code());
+            let last = parent.map_or(n, |parent| tree.last_recovery[parent]);
+            tree.last_recovery.push(last);
+        }
+        tree
     }
 
     /// Returns `end` and its ancestors.
@@ -313,187 +339,137 @@ impl<'a> Tree<'a> {
         std::iter::successors(Some(end), |n| self.parents[*n])
     }
 
-    fn counting(&self) -> impl Iterator<Item = (usize, &'a Link)> {
-        self.links.iter().copied().enumerate().filter(|(_, link)| link.counts())
+    /// Counts for each statement the matching ones on its path.
+    fn count_on_path(&self, matches: &dyn Fn(usize) -> bool) -> Vec<usize> {
+        let mut counts = vec![0; self.links.len()];
+        for (n, parent) in self.parents.iter().enumerate() {
+            counts[n] = parent.map_or(0, |parent| counts[parent]) + usize::from(matches(n));
+        }
+        counts
     }
 
-    /// Returns each revoked device with the revocations that cover it.
-    fn revocations(&self) -> BTreeMap<DeviceId, Vec<usize>> {
-        let mut added_by = BTreeMap::<DeviceId, Vec<(usize, DeviceId)>>::new();
-        for (n, link) in self.counting() {
-            for signer in &link.signers {
-                added_by.entry(*signer).or_default().extend(link.added().map(|(id, _)| (n, id)));
+    /// Counts for each statement its matching descendants.
+    fn count_below(&self, matches: &dyn Fn(usize) -> bool) -> Vec<usize> {
+        let mut counts = vec![0; self.links.len()];
+        for (n, parent) in self.parents.iter().enumerate().rev() {
+            if let Some(parent) = *parent {
+                counts[parent] += counts[n] + usize::from(matches(n));
             }
         }
-        let additions_of = |signer: &DeviceId| added_by.get(signer).into_iter().flatten().copied();
-        let mut all = BTreeMap::<_, Vec<_>>::new();
-        for (n, revocation) in self.counting() {
-            let mut covered = revocation.change.revoked();
-            let mut additions: BTreeSet<_> = covered.iter().flat_map(additions_of).collect();
-            while let Some((m, device)) = additions.pop_first() {
-                let concurrent = match self.precedes(0, n) {
-                    true => !self.precedes(m, n),
-                    // Its predecessors have not arrived, so only the numbers can tell.
-                    false => self.links[m].tip.number >= revocation.tip.number,
-                };
-                if concurrent && covered.insert(device) {
-                    additions.extend(additions_of(&device).filter(|(later, _)| *later > m));
-                }
+        counts
+    }
+
+    /// Whether a recovery with the code follows the same recovery as `n`, but not `n` itself.
+    fn is_void(&self, n: usize) -> bool {
+        use AccountChange::{Renew, SetCode};
+        self.later_recoveries[n] < self.later_recoveries[self.last_recovery[n]]
+            && !matches!(self.links[n].change, Renew { .. } | SetCode { .. })
+    }
+
+    fn counts(&self, n: usize) -> bool {
+        !self.links[n].is_discarded && !self.is_void(n)
+    }
+
+    /// Returns the devices that have lost their access, or with `of_veto` their veto.
+    fn revoked(&self, set: &RestrictionSet, of_veto: bool) -> BTreeSet<DeviceId> {
+        let mut additions = BTreeMap::<DeviceId, Vec<DeviceId>>::new();
+        let mut unwanted = Vec::new();
+        for (n, link) in self.links.iter().enumerate() {
+            let Some((device, DeviceRecord { by, .. })) = link.added() else { continue };
+            let keeps = by.and_then(|by| set.keeps.get(&(by, of_veto)));
+            if self.is_void(n) || keeps.is_some_and(|keeps| !keeps.contains(&device)) {
+                unwanted.push(device);
             }
-            for device in covered {
-                all.entry(device).or_default().push(n);
+            if let Some(by) = by {
+                additions.entry(by).or_default().push(device);
             }
+        }
+        let mut all = BTreeSet::from_iter(self.links.iter().flat_map(|l| l.change.revoked()));
+        all.extend(set.keeps.keys().filter(|key| key.1 == of_veto).map(|key| key.0));
+        while let Some(device) = unwanted.pop() {
+            all.insert(device);
+            unwanted.extend(additions.remove(&device).unwrap_or_default());
         }
         all
     }
 
-    /// Returns the tip, and the members of `ordered` that do not share a branch with all others.
+    /// Returns the tip and the disputed statements.
     ///
-    /// The tip is on the branch with most of them, so that its successor starts no dispute. Among
-    /// equal branches, statements about the code decide, because devices read only the tip's branch.
-    fn compare_branches(&self, ordered: &BTreeSet<usize>) -> (usize, BTreeSet<usize>) {
-        let count = self.links.len();
-        let weight = |n| usize::from(ordered.contains(&n));
-        // For each statement that descends from the genesis: the weight of its path.
-        let mut above = vec![None; count];
-        let mut about_code = vec![0; count];
-        above[0] = Some(weight(0));
-        for (n, parent) in self.parents.iter().enumerate().skip(1) {
-            above[n] = parent.and_then(|parent| above[parent]).map(|sum| sum + weight(n));
-            about_code[n] = parent.map_or(0, |parent| about_code[parent])
-                + usize::from(self.links[n].change.is_about_code());
-        }
-        let mut below = vec![0; count];
-        for (n, parent) in self.parents.iter().enumerate().rev() {
-            if let Some(parent) = *parent {
-                below[parent] += below[n] + weight(n);
-            }
-        }
-        let tip = (0..count).max_by_key(|n| (above[*n], about_code[*n], *n)).unwrap_or(0);
-        let conflicts = |n: &usize| above[*n].unwrap_or(0) + below[*n] != ordered.len();
-        (tip, ordered.iter().copied().filter(conflicts).collect())
+    /// A successor of the tip must be neither void nor disputed. Among such branches, renewals have
+    /// least weight, because devices read only the tip's branch. A revocation changes the choice
+    /// only if the branches were in dispute.
+    fn compare_branches(&self, revoked: &BTreeSet<DeviceId>) -> (usize, BTreeSet<usize>) {
+        let all = || 0..self.links.len();
+        let is_ordered = |n: usize| self.counts(n) && !self.links[n].change.merges();
+        let can_conflict = |n: usize| {
+            is_ordered(n) && self.links[n].added().is_none_or(|(id, _)| !revoked.contains(&id))
+        };
+        let is_notice = |n: usize| {
+            self.counts(n) && !matches!(self.links[n].change, AccountChange::Renew { .. })
+        };
+        let (above, below) = (self.count_on_path(&can_conflict), self.count_below(&can_conflict));
+        let (ordered, notices) = (self.count_on_path(&is_ordered), self.count_on_path(&is_notice));
+        let is_open = |n: usize| self.later_recoveries[self.last_recovery[n]] == 0;
+        let tip = all().max_by_key(|&n| (is_open(n), above[n], ordered[n], notices[n], n));
+        let conflicts =
+            |n: &usize| can_conflict(*n) && above[*n] + below[*n] != above[0] + below[0];
+        (tip.unwrap_or(0), all().filter(conflicts).collect())
     }
 
-    /// Returns the revocations of the devices that no uncontested revocation covers.
-    ///
-    /// Discarding any other revocation would change nothing, so it needs no decision.
-    fn doubtful_revocations(&self, all: &BTreeMap<DeviceId, Vec<usize>>) -> BTreeSet<usize> {
-        let contested = |n: &usize| self.links[*n].ruling.is_none() && self.is_contested(*n, all);
-        all.values().filter(|by| by.iter().all(contested)).flatten().copied().collect()
-    }
-
-    /// Whether other branches had revoked the signers of statement `n` when it arrived.
-    fn is_contested(&self, n: usize, revocations: &BTreeMap<DeviceId, Vec<usize>>) -> bool {
-        let link = self.links[n];
-        let latest_ms = link.accepted_ms.saturating_add(STATEMENT_AGE_MS_MAX);
-        let rival =
-            |other: &usize| self.links[*other].tip.at_ms <= latest_ms && !self.precedes(n, *other);
-        let revoked = |signer| revocations.get(signer).is_some_and(|by| by.iter().any(rival));
-        !link.signers.is_empty() && link.signers.iter().all(revoked)
-    }
-
-    fn state(&self, account: AccountId, genesis: &InitialSettings) -> AccountState {
-        let revocations = self.revocations();
-        let adds_revoked = |l: &Link| l.added().is_some_and(|(d, _)| revocations.contains_key(&d));
-        let ordered = self.counting().filter(|(_, l)| !l.change.merges() && !adds_revoked(l));
-        let (tip, mut disputed) = self.compare_branches(&ordered.map(|(n, _)| n).collect());
+    /// Returns the state before a closing has revoked its devices.
+    fn state(
+        &self,
+        account: AccountId,
+        genesis: &InitialSettings,
+        set: &RestrictionSet,
+        revoked_ms: WallMs,
+    ) -> AccountState {
+        let (revoked, without_veto) = (self.revoked(set, false), self.revoked(set, true));
+        let (tip, disputed) = self.compare_branches(&revoked);
         let mut state = AccountState {
             account,
             tip: self.links[tip].tip,
             authorities: genesis.authorities.clone(),
             devices: BTreeMap::new(),
             revoked: BTreeMap::new(),
-            secret: genesis.secret,
-            code: genesis.code,
-            announced_code: None,
+            code: last_code(genesis.code, &self.links),
+            code_only: false,
+            announced: Vec::new(),
+            vetoed: set.vetoed.clone(),
             recovery: None,
             closed_ms: None,
             inactivity_months: INACTIVITY_MONTHS[2],
             restricted: false,
-            fork: Vec::new(),
+            fork: self.forked(tip, &disputed),
         };
-        let doubtful = self.doubtful_revocations(&revocations);
         let mut renewals = Vec::new();
-        for (n, link) in self.counting() {
-            let mut contested = false;
-            match &link.change {
-                AccountChange::AddDevice { .. }
-                | AccountChange::AnnounceCode { .. }
-                | AccountChange::SetCode { .. } => {}
-                AccountChange::Renew { device, expires_ms } => {
-                    renewals.push((link.tip.at_ms, n, device, *expires_ms));
-                }
-                AccountChange::Revoke { .. } => contested = doubtful.contains(&n),
-                AccountChange::RecoverBegin { public, providers } => {
-                    state.recovery = Some(Recovery {
-                        public: *public,
-                        begun_ms: link.accepted_ms,
-                        ready_ms: link.ready_ms(),
-                        providers: providers.clone(),
-                    });
-                }
-                AccountChange::Veto | AccountChange::RecoverWithCode { .. } => {
-                    state.recovery = None
-                }
-                AccountChange::RecoverFinish { public, .. } => {
-                    let vetoed = state.recovery.take().is_none_or(|r| r.public != *public);
-                    contested = vetoed && !adds_revoked(link);
-                }
-                AccountChange::Close => {
-                    contested = self.is_contested(n, &revocations);
-                    state.closed_ms.get_or_insert(link.tip.at_ms.max(link.accepted_ms));
-                }
-                // While disputed, a setting can only protect the account's data.
-                AccountChange::SetInactivity { months } => {
-                    let least = if disputed.contains(&n) { state.inactivity_months } else { 0 };
-                    state.inactivity_months = least.max(*months);
-                }
-                AccountChange::SetRestricted { restricted } => {
-                    state.restricted = *restricted || (state.restricted && disputed.contains(&n));
-                }
-                // A device signed these two, so the account needs no recovery.
-                AccountChange::SetSecret { public } => {
-                    state.secret = *public;
-                    state.recovery = None;
-                }
-                AccountChange::SetAuthorities { authorities } => {
-                    state.authorities = match disputed.contains(&n) {
-                        true => &state.authorities & authorities,
-                        false => authorities.clone(),
-                    };
-                    state.recovery = None;
-                }
+        for (n, link) in self.links.iter().enumerate().filter(|(n, _)| self.counts(*n)) {
+            if let AccountChange::Renew { device, expires_ms } = link.change {
+                renewals.push((link.tip.at_ms, n, device, expires_ms));
             }
-            if contested && link.ruling.is_none() {
-                disputed.insert(n);
-            }
-            state.devices.extend(link.added().filter(|_| !disputed.contains(&n)));
+            apply(&mut state, link, disputed.contains(&n));
         }
         renewals.sort_unstable();
         for (_, _, device, expires_ms) in renewals {
-            state.devices.entry(*device).and_modify(|record| record.expires_ms = expires_ms);
+            state.devices.entry(device).and_modify(|record| record.expires_ms = expires_ms);
         }
-        for (device, added) in self.links.iter().filter_map(|link| link.added()) {
-            let by = revocations.get(&device).into_iter().flatten().map(|n| self.links[*n]);
-            // A backdated revocation must not invalidate chat statements from before it arrived.
-            if let Some(revoked_ms) = by.map(|link| link.tip.at_ms.max(link.accepted_ms)).min() {
-                let record = state.devices.remove(&device).unwrap_or(added);
-                let revoked = RevokedDevice { record, revoked_ms, by_closing: false };
-                state.revoked.entry(device).or_insert(revoked);
-            }
+        let added = self.links.iter().filter_map(|link| link.added());
+        for (device, added) in added.filter(|(device, _)| revoked.contains(device)) {
+            let record = state.devices.remove(&device).unwrap_or(added);
+            let ends_veto = without_veto.contains(&device);
+            let entry = RevokedDevice { record, revoked_ms, by_closing: false, ends_veto };
+            state.revoked.entry(device).or_insert(entry);
         }
-        apply_codes(&mut state, &self.links);
-        if let Some(at_ms) = state.closed_ms {
-            state.close(at_ms);
-        }
-        state.fork = self.forked(tip, &disputed);
+        let AccountState { recovery, announced, devices, code_only, .. } = &mut state;
+        recovery.take_if(|r| *code_only || set.vetoed.contains(&r.statement));
+        announced.retain(|a| devices.contains_key(&a.device) && !set.vetoed.contains(&a.statement));
         state
     }
 
     fn forked(&self, tip: usize, disputed: &BTreeSet<usize>) -> Vec<ForkedStatement> {
         let chain: BTreeSet<usize> = self.path(tip).collect();
         let describe = |(n, link): (usize, &&Link)| {
-            let status = match (link.counts(), disputed.contains(&n)) {
+            let status = match (!link.is_discarded, disputed.contains(&n)) {
                 (false, _) => ForkStatus::Discarded,
                 (true, true) => ForkStatus::Disputed,
                 (true, false) if chain.contains(&n) => return None,
@@ -506,47 +482,79 @@ impl<'a> Tree<'a> {
     }
 }
 
-/// Sets the code and the announcement of a state that has the genesis's code and all its devices.
+/// Applies a statement that counts. While it is disputed, a setting can only protect the account.
+fn apply(state: &mut AccountState, link: &Link, is_disputed: bool) {
+    let (statement, begun_ms) = (link.tip.hash, link.accepted_ms);
+    state.devices.extend(link.added().filter(|_| !is_disputed));
+    match &link.change {
+        AccountChange::AddDevice { .. } | AccountChange::Renew { .. } => {}
+        AccountChange::RecoverBegin { public, providers } => {
+            let wait_ms = link.recovery_wait_ms.clamp(RECOVERY_WAIT_MS_MIN, RECOVERY_WAIT_MS_MAX);
+            let (public, providers) = (*public, providers.clone());
+            let ready_ms = begun_ms.saturating_add(wait_ms);
+            state.recovery = Some(Recovery { statement, public, begun_ms, ready_ms, providers });
+        }
+        AccountChange::RecoverFinish { .. } => (state.recovery, state.announced) = (None, vec![]),
+        AccountChange::RecoverWithCode { drop, .. } => {
+            (state.recovery, state.announced) = (None, vec![]);
+            // Rival recoveries must not drop each other's last authority.
+            if !state.authorities.is_subset(drop) {
+                state.authorities = &state.authorities - drop;
+            }
+        }
+        AccountChange::Announce { device, intent, code } => {
+            // With the code it expires soon, so that a later thief does not inherit it.
+            let (wait_ms, open_ms) =
+                if code.is_some() { (0, DAY_MS) } else { (ANNOUNCEMENT_WAIT_MS, RECOVERY_OPEN_MS) };
+            let (device, intent) = (*device, intent.clone());
+            let ready_ms = begun_ms.saturating_add(wait_ms);
+            let until_ms = ready_ms.saturating_add(open_ms);
+            state.announced.push(Announcement { statement, device, intent, ready_ms, until_ms });
+        }
+        AccountChange::SetCode { .. } => {
+            state.announced.retain(|a| !matches!(a.intent, Intent::Code { .. }));
+        }
+        AccountChange::Close => {
+            state.closed_ms.get_or_insert(link.tip.at_ms.max(link.accepted_ms));
+        }
+        AccountChange::SetInactivity { months } => {
+            let least = if is_disputed { state.inactivity_months } else { 0 };
+            state.inactivity_months = least.max(*months);
+        }
+        AccountChange::SetRestricted { restricted } => {
+            state.restricted = *restricted || (state.restricted && is_disputed);
+        }
+        // A device signed these two, so the account needs no recovery.
+        AccountChange::SetRecovery { code_only } => {
+            state.code_only = *code_only || (state.code_only && is_disputed);
+            state.recovery = None;
+        }
+        AccountChange::SetAuthorities { authorities } => {
+            state.authorities = match is_disputed {
+                true => &state.authorities & authorities,
+                false => authorities.clone(),
+            };
+            state.recovery = None;
+            state.announced.retain(|a| !matches!(a.intent, Intent::Authorities { .. }));
+        }
+    }
+}
+
+/// Follows the replacements of the genesis's `code`.
 ///
 /// `links` are in the order of the tree, which does not depend on their arrival.
-fn apply_codes(state: &mut AccountState, links: &[&Link]) {
+fn last_code(mut code: Option<PublicKey>, links: &[&Link]) -> Option<PublicKey> {
     let mut successors = BTreeMap::<_, VecDeque<_>>::new();
     // Only a recovery is certain to have the code's signature, so it comes before a rival.
-    let is_recovery = |link: &&&Link| matches!(link.change, AccountChange::RecoverWithCode { .. });
-    let (recoveries, others): (Vec<&&Link>, Vec<_>) = links.iter().partition(is_recovery);
+    let (recoveries, others): (Vec<&&Link>, Vec<_>) =
+        links.iter().partition(|link| link.recovers_with_code());
     for link in recoveries.into_iter().chain(others) {
         if let Some((code, next_code)) = link.change.replaced_code() {
             successors.entry(code).or_default().push_back(next_code);
         }
     }
-    while let Some(next_code) = successors.get_mut(&state.code).and_then(VecDeque::pop_front) {
-        state.code = Some(next_code);
+    while let Some(next_code) = successors.get_mut(&code).and_then(VecDeque::pop_front) {
+        code = Some(next_code);
     }
-    state.announced_code = links.iter().rev().find_map(|link| match link.change {
-        AccountChange::AnnounceCode { device, code, next_code }
-            if code == state.code && state.devices.contains_key(&device) =>
-        {
-            let (begun_ms, ready_ms) = (link.accepted_ms, link.ready_ms());
-            Some(AnnouncedCode { device, public: next_code, begun_ms, ready_ms })
-        }
-        _ => None,
-    });
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #[test]
-        fn a_statement_precedes_exactly_those_whose_path_it_is_on(choices in prop::collection::vec(0..20usize, 1..20)) {
-            let parents = Vec::from_iter(choices.iter().enumerate().map(|(n, choice)| (choice % (n + 1)).checked_sub(1)));
-            let tree = Tree { links: Vec::new(), subtrees: subtrees(&parents), parents };
-            for end in 0..choices.len() {
-                let found = (0..choices.len()).rev().filter(|n| tree.precedes(*n, end));
-                prop_assert!(found.eq(tree.path(end)));
-            }
-        }
-    }
+    code
 }

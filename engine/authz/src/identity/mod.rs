@@ -3,14 +3,14 @@
 //! ```text
 //!  authority ─┐                      ┌─ genesis ──▶ AccountId, AccountHistory
 //!  device ────┼─ sign ─▶ Envelope ───┤
-//!  secret ────┘                      └─ advance ──▶ the next AccountHistory
+//!  code ──────┘                      └─ advance ──▶ the next AccountHistory
 //! ```
 //!
 //! An authority alone cannot add a device: an existing device must sign too. Recovery without a
-//! device needs two authorities of different entities, a waiting period in which any device can
-//! veto, and the account secret if one is set. The recovery code and one authority add a device at
-//! once. Revocation is deliberately easy: one live device or one of the account's authorities
-//! suffices.
+//! device needs two authorities of different entities, and a waiting period in which any device can
+//! veto. The recovery code and one authority add a device at once. Revocation is deliberately easy:
+//! one live device or one of the account's authorities suffices, but one authority cannot take a
+//! device's veto. A change that cannot be undone needs the code, or is announced and waits.
 //!
 //! Each custodian applies these rules independently, to its own state.
 
@@ -18,6 +18,7 @@ mod admission;
 mod authority;
 mod code;
 mod history;
+mod restriction;
 mod room;
 mod state;
 mod statement;
@@ -30,11 +31,12 @@ pub use authority::{
 };
 pub use history::{AccountHistory, SettlementError};
 pub use state::{
-    AccountState, AnnouncedCode, DEVICE_LIFE_MS_MAX, DeviceRecord, ForkStatus, ForkedStatement,
-    INACTIVITY_MONTHS, Recovery, RevokedDevice, absence_ms,
+    AccountState, Announcement, DEVICE_LIFE_MS_MAX, DeviceRecord, ForkStatus, ForkedStatement,
+    INACTIVITY_MONTHS, Recovery, Restrictions, RevokedDevice, absence_ms,
 };
 pub use statement::{
-    AccountChange, AccountGenesis, AccountPayload, AccountStatement, account_id, device_id,
+    AccountChange, AccountGenesis, AccountPayload, AccountStatement, Intent, KEEPS_MAX, Restrict,
+    Restriction, account_id, device_id, keeps_for,
 };
 
 use super::chain::{BadDate, SequenceError, Source, check_date};
@@ -67,7 +69,12 @@ pub const PROVIDER_BYTES_MAX: usize = 255;
 /// Default waiting period of a recovery.
 pub const RECOVERY_WAIT_MS: u64 = 7 * DAY_MS;
 pub const RECOVERY_WAIT_MS_MIN: u64 = 3 * DAY_MS;
-/// How long a recovery can still be finished after its waiting period.
+pub const RECOVERY_WAIT_MS_MAX: u64 = 10 * DAY_MS;
+/// The wait of an announcement. It is longer than that of any recovery, which cancels it.
+pub const ANNOUNCEMENT_WAIT_MS: u64 = 14 * DAY_MS;
+/// Maximum number of open announcements per device.
+pub const ANNOUNCEMENTS_MAX: usize = 64;
+/// How long a recovery or an announcement can still be used after its waiting period.
 pub const RECOVERY_OPEN_MS: u64 = 30 * DAY_MS;
 
 /// The inputs of a decision about an account, other than its state.
@@ -81,7 +88,7 @@ pub struct IdentityContext<'a> {
     pub authorities: &'a BTreeMap<AuthorityId, AuthorityRecord>,
     /// Legal entities that run homes: their authorities never count for a recovery.
     pub home_entities: &'a BTreeSet<String>,
-    /// Values below [`RECOVERY_WAIT_MS_MIN`] are raised to it.
+    /// It is kept between [`RECOVERY_WAIT_MS_MIN`] and [`RECOVERY_WAIT_MS_MAX`].
     pub recovery_wait_ms: u64,
 }
 
@@ -129,7 +136,7 @@ pub enum IdentityRefusal {
     #[error("the account has {DEVICES_MAX} devices; revoke one")]
     TooMany,
     #[error(
-        "recovery needs two authorities of different entities and providers, neither of an entity that runs a home"
+        "this needs two authorities of different entities and providers, neither of an entity that runs a home"
     )]
     NotIndependent,
     #[error(
@@ -150,7 +157,7 @@ pub enum IdentityRefusal {
     NoRecovery,
     #[error("the waiting period is not over; try again in {} h", .retry_ms.div_ceil(3_600_000))]
     TooEarly { retry_ms: u64 },
-    #[error("the waiting period ended more than 30 days ago; start again")]
+    #[error("the recovery or announcement has expired; start again")]
     TooLate,
     #[strum(serialize = "fork")]
     #[error("the account has changed meanwhile; read its tip and sign the change again")]
@@ -167,10 +174,17 @@ pub enum IdentityRefusal {
     Closed,
     #[error("an account can close after 6, 12 or 18 months of absence, not {0}")]
     Inactivity(u8),
+    #[error("this cannot be undone; use the recovery code, or announce it and wait 14 days")]
+    Unannounced,
+    #[strum(serialize = "too_many")]
+    #[error("the device has {ANNOUNCEMENTS_MAX} open announcements; veto one")]
+    TooManyAnnouncements,
+    #[error("the owner has switched off recoveries without the code; use the recovery code")]
+    CodeOnly,
 }
 
 impl IdentityRefusal {
-    /// Whether the same statement was accepted before.
+    /// Whether the statement was accepted before, or is a restriction that is in effect already.
     pub fn is_repetition(&self) -> bool {
         matches!(self, Self::SequenceError(SequenceError::AlreadyApplied { .. }))
     }
@@ -232,14 +246,13 @@ pub fn genesis(
     let by = signing_authorities(&g.authorities, &signers, g.created_ms, ctx);
     require_signed(!by.is_empty(), "one of the account's authorities")?;
     require_signed(signers.contains(&g.device.0), "the device")?;
-    require_signed(g.secret.is_none_or(|s| signers.contains(&s.0)), "the account secret")?;
     require_signed(g.code.is_none_or(|code| signers.contains(&code.0)), "the recovery code")?;
     check_lifetime(g.expires_ms, g.created_ms)?;
     let account = account_id(envelope);
     Ok((account, AccountHistory::new(account, g, StatementHash(envelope.hash()), ctx.now_ms)))
 }
 
-/// Returns the account with one more statement, which may start or extend another branch.
+/// Returns the account with one more restriction, or statement on any branch.
 ///
 /// The signers need their rights in the present state, whichever predecessor they name. So a
 /// revoked device cannot start a branch before its revocation. `admission.rs` has the exceptions.
@@ -248,31 +261,41 @@ pub fn advance(
     envelope: &Envelope,
     ctx: &IdentityContext<'_>,
 ) -> Result<AccountHistory, IdentityRefusal> {
-    advance_with(history, envelope, ctx, || envelope.signers(SIGN_ACCOUNT, ctx.deployment))
-}
-
-/// Checks whether [`advance`] would accept a statement if its signatures were valid.
-pub fn check_unsigned(
-    history: &AccountHistory,
-    envelope: &Envelope,
-    ctx: &IdentityContext<'_>,
-) -> Result<(), IdentityRefusal> {
-    advance_with(history, envelope, ctx, || Ok(envelope.claimed_signers())).map(drop)
-}
-
-fn advance_with(
-    history: &AccountHistory,
-    envelope: &Envelope,
-    ctx: &IdentityContext<'_>,
-    signers: impl FnOnce() -> Result<Signers, crate::envelope::EnvelopeError>,
-) -> Result<AccountHistory, IdentityRefusal> {
-    let AccountPayload::Statement(s) = envelope.read("account statement")? else {
-        return Err(IdentityRefusal::Expected("a later statement of an account"));
-    };
-    let signers = signers()?;
-    require(s.account == history.account, IdentityRefusal::OtherAccount(s.account))?;
     let hash = StatementHash(envelope.hash());
-    Submission { history, statement: &s, hash, signers: &signers, ctx }.decide()
+    let signers_for = |account: AccountId| -> Result<Signers, IdentityRefusal> {
+        let signers = envelope.signers(SIGN_ACCOUNT, ctx.deployment)?;
+        require(account == history.account, IdentityRefusal::OtherAccount(account))?;
+        // This comes first, because every other answer describes the account.
+        let is_known = ctx.source.is_vouched() || has_known_signer(history, &signers, ctx);
+        require(is_known, IdentityRefusal::Stranger).map(|()| signers)
+    };
+    match envelope.read("account statement")? {
+        AccountPayload::Genesis(_) => {
+            Err(IdentityRefusal::Expected("a later statement of an account"))
+        }
+        AccountPayload::Statement(s) => {
+            let signers = signers_for(s.account)?;
+            Submission { history, statement: &s, hash, signers: &signers, ctx }.decide()
+        }
+        AccountPayload::Restriction(r) => {
+            restriction::decide(history, (&r, hash), &signers_for(r.account)?, ctx)
+        }
+    }
+}
+
+fn device_ids(signers: &Signers) -> impl Iterator<Item = DeviceId> {
+    signers.iter().map(|key| device_id(&PublicKey(*key)))
+}
+
+/// Whether one of the account's authorities signed, or a device that it ever had.
+fn has_known_signer(
+    history: &AccountHistory,
+    signers: &Signers,
+    ctx: &IdentityContext<'_>,
+) -> bool {
+    let authorities = history.authorities.iter().filter_map(|id| ctx.authorities.get(id));
+    authorities.flat_map(|a| &a.keys).any(|key| signers.contains(&key.public.0))
+        || device_ids(signers).any(|id| history.ever_had(&id))
 }
 
 /// Whether these custodians can close an account: they are a blocking set and a majority.
@@ -291,10 +314,11 @@ struct AccountStep<'a> {
 }
 
 impl AccountStep<'_> {
-    fn require_live_device(&self, except: Option<DeviceId>) -> Result<(), IdentityRefusal> {
-        let live = self.state.devices.iter().any(|(id, d)| {
-            Some(*id) != except && self.at_ms < d.expires_ms && self.signers.contains(&d.public.0)
-        });
+    fn is_live_signer(&self, device: &DeviceId) -> bool {
+        self.state.device(device, self.at_ms).live().is_some_and(|key| self.signers.contains(key))
+    }
+    fn require_live_device(&self) -> Result<(), IdentityRefusal> {
+        let live = device_ids(self.signers).any(|id| self.is_live_signer(&id));
         require_signed(live, "a live device of the account")
     }
     fn by_authorities(&self) -> Vec<&AuthorityRecord> {
@@ -308,15 +332,8 @@ impl AccountStep<'_> {
         require_signed(self.signers.contains(&key.0), whose)
     }
     fn require_owner(&self) -> Result<(), IdentityRefusal> {
-        self.require_live_device(None)?;
-        self.require_authority()?;
-        self.require_secret()
-    }
-    fn require_secret(&self) -> Result<(), IdentityRefusal> {
-        match &self.state.secret {
-            Some(secret) => self.require_key(secret, "the account secret"),
-            None => Ok(()),
-        }
+        self.require_live_device()?;
+        self.require_authority()
     }
 
     /// Refuses a current or revoked device.
@@ -330,11 +347,12 @@ impl AccountStep<'_> {
 
     fn check(&self, change: &AccountChange) -> Result<(), IdentityRefusal> {
         match change {
-            AccountChange::AddDevice { public, expires_ms } => {
-                let id = self.check_new_device(public)?;
-                require(self.state.devices.len() < DEVICES_MAX, IdentityRefusal::TooMany)?;
+            AccountChange::AddDevice { public, expires_ms, by } => {
+                self.check_new_device(public)?;
+                let has_room = self.state.devices.len() < DEVICES_MAX;
+                require(has_room || self.ctx.source.is_vouched(), IdentityRefusal::TooMany)?;
                 self.require_authority()?;
-                self.require_live_device(Some(id))?;
+                require_signed(self.is_live_signer(by), "a live device of the account")?;
                 self.require_key(public, "the new device")?;
                 check_lifetime(*expires_ms, self.at_ms)?;
             }
@@ -344,57 +362,50 @@ impl AccountStep<'_> {
                 self.require_key(&record.public, "the device")?;
                 check_lifetime(*expires_ms, self.at_ms)?;
             }
-            AccountChange::Revoke { .. } => {
-                if self.by_authorities().is_empty() {
-                    self.require_live_device(None)?;
-                }
-            }
             AccountChange::RecoverBegin { public, providers } => {
                 self.recover_begin(public, providers)?
             }
-            AccountChange::RecoverWithCode { public, expires_ms, code, next_code, revoke } => {
-                self.recover_with_code((public, *expires_ms), (code, next_code), revoke)?;
+            AccountChange::RecoverWithCode {
+                public,
+                expires_ms,
+                code,
+                next_code,
+                revoke,
+                drop,
+            } => {
+                self.recover_with_code((public, *expires_ms), (code, next_code), (revoke, drop))?;
             }
-            AccountChange::AnnounceCode { device, code, next_code } => {
-                self.announce_code(device, code.as_ref(), next_code)?;
+            AccountChange::Announce { device, intent, code } => {
+                self.announce(device, intent, code.as_ref())?;
             }
             AccountChange::SetCode { code, next_code } => {
                 self.set_code(code.as_ref(), next_code)?
             }
-            AccountChange::Veto => {
-                self.require_live_device(None)?;
-                require(self.state.recovery.is_some(), IdentityRefusal::NoRecovery)?;
-            }
             AccountChange::RecoverFinish { public, expires_ms } => {
                 self.recover_finish(public, *expires_ms)?;
             }
-            AccountChange::Close => self.require_owner()?,
+            AccountChange::Close => {
+                self.require_owner()?;
+                self.require_code_or_wait(&Intent::Close)?;
+            }
             AccountChange::SetInactivity { months } => {
                 require(INACTIVITY_MONTHS.contains(months), IdentityRefusal::Inactivity(*months))?;
                 self.require_owner()?;
             }
-            AccountChange::SetRestricted { .. } => {
-                self.require_live_device(None)?;
-                self.require_authority()?;
-            }
-            AccountChange::SetSecret { public } => {
+            AccountChange::SetRestricted { .. } => self.require_owner()?,
+            AccountChange::SetRecovery { .. } => {
                 self.require_owner()?;
-                if let Some(public) = public {
-                    self.require_key(public, "the new account secret")?;
-                }
+                require_signed(self.is_signed_by_code(), "the recovery code")?;
             }
             AccountChange::SetAuthorities { authorities: ids } => {
                 check_authorities(ids, self.ctx)?;
-                self.require_live_device(None)?;
-                self.require_authority()?;
+                self.require_owner()?;
                 let new: BTreeSet<_> = ids.difference(&self.state.authorities).cloned().collect();
                 let signed = signing_authorities(&new, self.signers, self.at_ms, self.ctx).len();
                 require_signed(signed == new.len(), "every authority that is new")?;
                 // The code is useless without an authority that signs for the owner.
-                if let Some(code) = &self.state.code
-                    && !ids.is_superset(&self.state.authorities)
-                {
-                    self.require_key(code, "the recovery code, to remove an authority")?;
+                if !ids.is_superset(&self.state.authorities) {
+                    self.require_code_or_wait(&Intent::Authorities { authorities: ids.clone() })?;
                 }
             }
         }
@@ -411,13 +422,23 @@ impl AccountStep<'_> {
         public: &PublicKey,
         providers: &BTreeMap<AuthorityId, String>,
     ) -> Result<(), IdentityRefusal> {
+        require(!self.state.code_only, IdentityRefusal::CodeOnly)?;
         self.check_new_device(public)?;
         let fits = |(id, issuer): (&AuthorityId, &String)| {
             self.state.authorities.contains(id) && (1..=PROVIDER_BYTES_MAX).contains(&issuer.len())
         };
         require(providers.iter().all(fits), IdentityRefusal::Providers)?;
+        self.require_independent(&self.by_authorities(), providers)?;
+        self.require_key(public, "the new device")
+    }
+
+    /// Requires that two of the signing authorities `by` are independent.
+    fn require_independent(
+        &self,
+        by: &[&AuthorityRecord],
+        providers: &BTreeMap<AuthorityId, String>,
+    ) -> Result<(), IdentityRefusal> {
         require(!self.ctx.home_entities.is_empty(), IdentityRefusal::HomeUnknown)?;
-        let by = self.by_authorities();
         require_signed(by.len() >= 2, "two of the account's authorities")?;
         // One signature must not count twice, even if two authorities share a key.
         let independent: Vec<(&AuthorityRecord, &[u8; 32])> = by
@@ -432,11 +453,8 @@ impl AccountStep<'_> {
             let [first, second] = [a, b].map(|signer| providers.get(&signer.0.id));
             a.0.entity != b.0.entity && a.1 != b.1 && (first.is_none() || first != second)
         };
-        if !independent.iter().any(|a| independent.iter().any(|b| apart(a, b))) {
-            return Err(IdentityRefusal::NotIndependent);
-        }
-        self.require_key(public, "the new device")?;
-        self.require_secret()
+        let has_pair = independent.iter().any(|a| independent.iter().any(|b| apart(a, b)));
+        require(has_pair, IdentityRefusal::NotIndependent)
     }
 
     fn recover_finish(
@@ -449,16 +467,15 @@ impl AccountStep<'_> {
         self.check_new_device(public)?;
         self.require_authority()?;
         self.require_key(public, "the new device")?;
-        self.check_wait(recovery.ready_ms)?;
+        self.check_wait(recovery.ready_ms, recovery.ready_ms.saturating_add(RECOVERY_OPEN_MS))?;
         check_lifetime(expires_ms, self.at_ms)
     }
 
-    fn check_wait(&self, ready_ms: WallMs) -> Result<(), IdentityRefusal> {
+    fn check_wait(&self, ready_ms: WallMs, until_ms: WallMs) -> Result<(), IdentityRefusal> {
         let now_ms = self.ctx.now_ms;
         let retry_ms = ready_ms.saturating_sub(now_ms);
         require(now_ms >= ready_ms, IdentityRefusal::TooEarly { retry_ms })?;
         // The peers checked this when they accepted it. A custodian that was away must catch up.
-        let is_open = now_ms <= ready_ms.saturating_add(RECOVERY_OPEN_MS);
-        require(is_open || self.ctx.source == Source::Vouched, IdentityRefusal::TooLate)
+        require(now_ms <= until_ms || self.ctx.source.is_vouched(), IdentityRefusal::TooLate)
     }
 }

@@ -1,32 +1,41 @@
 //! Divides the bytes of an account's history, so that no signer can use up those of another.
 //!
 //! A statement pays the most that it can ever add to the stored history. A new device also pays for
-//! its revocation, and the start of a recovery for its veto. Sizes are upper bounds for both the
-//! encoding and the decoder's limit.
+//! its revocations, and a recovery or announcement for its veto. Sizes are upper bounds for both
+//! the encoding and the decoder's limit.
 
-use super::history::Link;
-use super::{ACCOUNT_STATEMENTS_MAX, AccountChange, AccountHistory, FORKED_STATEMENTS_MAX};
-use crate::envelope::SIGNATURES_MAX;
+use super::{
+    ACCOUNT_STATEMENTS_MAX, AccountChange, AccountHistory, Intent, KEEPS_MAX, Restrictions,
+};
 use quorate_core::types::table::ROW_BYTES_MAX;
 
-/// Limit for repeated restrictions. Each custodian accepts some from clients, and gets its peers'.
-pub(super) const REPETITIONS_MAX: usize = 16 * FORKED_STATEMENTS_MAX;
 /// The end of [`Room::Changes`], which only regular renewals can use.
-pub(super) const RENEWALS_BYTES: usize = 4_096 * statement_bytes(1, 0);
+pub(super) const RENEWALS_BYTES: usize = 4_096 * statement_bytes(1);
 /// How far vouched statements can exceed all rooms together, because custodians race to fill them.
 pub(super) const EXCESS_BYTES_MAX: usize = 3 << 20;
 /// A key, an id or a name, with its length.
 const ID_BYTES: usize = 40;
-const RESTRICTION_BYTES: usize = statement_bytes(1, SIGNATURES_MAX);
-/// A device in the account's state, and its revocation.
-const DEVICE_BYTES: usize = 3 * ID_BYTES + RESTRICTION_BYTES;
+/// A restriction's hash and position.
+const RESTRICTION_BYTES: usize = ID_BYTES + 8;
+const VETO_BYTES: usize = RESTRICTION_BYTES + 2 * ID_BYTES;
+/// An announcement in the account's state, and its veto.
+const ANNOUNCED_BYTES: usize = 4 * ID_BYTES + VETO_BYTES;
+/// A list of kept devices, and three revocations: the first, one that takes unknown devices off the
+/// list, and one that takes this device off another's list.
+const REVOKED_BYTES: usize = (2 + KEEPS_MAX) * ID_BYTES + 3 * RESTRICTION_BYTES;
+/// A device in the state, the end of its access and of its veto, and its first `Intent::Close`.
+const DEVICE_BYTES: usize = 4 * ID_BYTES + 2 * REVOKED_BYTES + statement_bytes(3) + ANNOUNCED_BYTES;
 
+const _: () = assert!(ROW_BYTES_MAX / DEVICE_BYTES <= Restrictions::REVOKED_MAX);
+const _: () =
+    assert!(ROW_BYTES_MAX / (statement_bytes(1) + VETO_BYTES) <= Restrictions::VETOED_MAX);
 // The last term is for the settings, a pending recovery and the closing.
 const _: () = assert!(
     Room::Changes.capacity()
         + Room::Recoveries.capacity()
         + Room::Code.capacity()
-        + Room::Repetitions.capacity()
+        + Room::Announced.capacity()
+        + Room::AnnouncedWithCode.capacity()
         + EXCESS_BYTES_MAX
         + (64 << 10)
         <= ROW_BYTES_MAX
@@ -41,59 +50,67 @@ pub(super) enum Room {
     Recoveries,
     /// The recovery code together with an authority.
     Code,
-    /// Any device or authority, with restrictions that are in force already.
-    Repetitions,
+    /// A device together with an authority, at any rate, in order to close, leave or delete.
+    Announced,
+    /// The recovery code together with a device and an authority.
+    AnnouncedWithCode,
 }
 
 impl Room {
-    pub(super) const ALL: [Self; 4] =
-        [Self::Changes, Self::Recoveries, Self::Code, Self::Repetitions];
+    pub(super) const ALL: [Self; 5] =
+        [Self::Changes, Self::Recoveries, Self::Code, Self::Announced, Self::AnnouncedWithCode];
 
     pub(super) fn of(change: &AccountChange) -> Self {
-        use AccountChange::{RecoverBegin, RecoverFinish, RecoverWithCode, Revoke, Veto};
+        use AccountChange::{Announce, RecoverBegin, RecoverFinish, RecoverWithCode};
         match change {
             RecoverBegin { .. } | RecoverFinish { .. } => Self::Recoveries,
             RecoverWithCode { .. } => Self::Code,
-            Revoke { .. } | Veto => Self::Repetitions,
+            Announce { code: Some(_), .. } => Self::AnnouncedWithCode,
+            Announce { intent: Intent::Close | Intent::Chat { .. }, .. } => Self::Announced,
             _ => Self::Changes,
         }
     }
 
     pub(super) const fn capacity(self) -> usize {
         match self {
-            Self::Changes => ACCOUNT_STATEMENTS_MAX * statement_bytes(1, 0) + RENEWALS_BYTES,
+            Self::Changes => ACCOUNT_STATEMENTS_MAX * statement_bytes(1) + RENEWALS_BYTES,
             Self::Recoveries | Self::Code => 1 << 20,
-            Self::Repetitions => REPETITIONS_MAX * RESTRICTION_BYTES,
+            Self::Announced | Self::AnnouncedWithCode => 480 << 10,
         }
     }
 
     pub(super) fn used(self, history: &AccountHistory) -> usize {
-        match self {
-            Self::Repetitions => history.repeated_restrictions() * RESTRICTION_BYTES,
-            _ => history.links.iter().filter(|l| Self::of(&l.change) == self).map(price).sum(),
-        }
+        let changes = history.links.iter().map(|link| &link.change);
+        changes.filter(|change| Self::of(change) == self).map(price).sum()
     }
 }
 
 /// Returns the size of a statement whose change has `ids` ids. A fork stores the change twice.
-const fn statement_bytes(ids: usize, signers: usize) -> usize {
+const fn statement_bytes(ids: usize) -> usize {
     const FIXED_BYTES: usize = 226;
-    FIXED_BYTES + (2 * ids + signers) * ID_BYTES
+    FIXED_BYTES + 2 * ids * ID_BYTES
 }
 
-pub(super) fn price(link: &Link) -> usize {
+pub(super) fn price(change: &AccountChange) -> usize {
     use AccountChange::*;
-    let (ids, deposit) = match &link.change {
-        AddDevice { .. } | RecoverFinish { .. } => (1, DEVICE_BYTES),
-        RecoverWithCode { revoke, .. } => (3 + revoke.len(), DEVICE_BYTES),
+    let (ids, deposit) = match change {
+        AddDevice { .. } | RecoverFinish { .. } => (2, DEVICE_BYTES),
+        // It can make a closing void, after which the next one is free again.
+        RecoverWithCode { revoke, drop, .. } => {
+            (3 + revoke.len() + drop.len(), DEVICE_BYTES + statement_bytes(1))
+        }
         RecoverBegin { providers, .. } => {
             let ids = providers.values().map(|issuer| 3 + issuer.len() / ID_BYTES);
-            (1 + ids.sum::<usize>(), RESTRICTION_BYTES)
+            (1 + ids.sum::<usize>(), VETO_BYTES)
         }
+        Announce { intent: Intent::Authorities { authorities }, .. } => {
+            (3 + authorities.len(), ANNOUNCED_BYTES + authorities.len() * ID_BYTES)
+        }
+        Announce { .. } => (3, ANNOUNCED_BYTES),
         SetAuthorities { authorities } => (authorities.len(), 0),
-        AnnounceCode { .. } | SetCode { .. } => (3, 0),
-        Renew { .. } | Revoke { .. } | SetSecret { .. } => (1, 0),
-        Veto | Close | SetInactivity { .. } | SetRestricted { .. } => (1, 0),
+        SetCode { .. } => (3, 0),
+        Renew { .. } | Close => (1, 0),
+        SetInactivity { .. } | SetRestricted { .. } | SetRecovery { .. } => (1, 0),
     };
-    statement_bytes(ids, link.signers.len()) + deposit
+    statement_bytes(ids) + deposit
 }

@@ -1,9 +1,10 @@
 //! The state of an account: its devices, authorities and pending recovery.
 
-use super::statement::{AccountChange, CHANGE_ITEMS_MAX};
+use super::statement::{AccountChange, CHANGE_ITEMS_MAX, Intent, device_id};
 use crate::chain::{STATEMENT_AHEAD_MS_MAX, Tip};
 use crate::envelope::PAYLOAD_BYTES_MAX;
 use crate::standing::DeviceStanding;
+use quorate_core::crypto::labels;
 use quorate_core::types::bound::AtMost;
 use quorate_core::types::{AccountId, AuthorityId, DeviceId, PublicKey, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,8 @@ pub struct DeviceRecord {
     pub public: PublicKey,
     pub expires_ms: WallMs,
     pub added_ms: WallMs,
+    /// The device that added it. `None` after a sign-up or a recovery.
+    pub by: Option<DeviceId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,11 +45,43 @@ pub struct RevokedDevice {
     pub revoked_ms: WallMs,
     /// Whether only the closing of its account revoked it.
     pub by_closing: bool,
+    /// Whether it has also lost its veto.
+    pub ends_veto: bool,
+}
+
+/// The effect of an account's revocations and vetoes at one custodian.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restrictions {
+    /// Each revoked device, and whether it has lost its veto. A closing adds none.
+    #[serde(with = "AtMost::<{ Restrictions::REVOKED_MAX }>")]
+    pub revoked: BTreeMap<DeviceId, bool>,
+    #[serde(with = "AtMost::<{ Restrictions::VETOED_MAX }>")]
+    pub vetoed: BTreeSet<StatementHash>,
+}
+
+impl Restrictions {
+    /// No history has room for more devices.
+    pub const REVOKED_MAX: usize = 4_096;
+    /// No history has room for more recoveries and announcements.
+    pub const VETOED_MAX: usize = 32_768;
+
+    /// Returns the hash that a custodian signs with the account's tip.
+    pub fn hash(&self) -> [u8; 32] {
+        let revoked = self.revoked.iter().map(|(id, ends_veto)| (u8::from(*ends_veto), id.0));
+        let vetoed = self.vetoed.iter().map(|hash| (2, hash.0));
+        let mut hasher = blake3::Hasher::new_derive_key(labels::RESTRICTIONS);
+        for (kind, id) in BTreeSet::from_iter(revoked.chain(vetoed)) {
+            hasher.update(&[kind]).update(&id);
+        }
+        hasher.finalize().into()
+    }
 }
 
 /// A pending recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
+    /// The `RecoverBegin`, which a veto names.
+    pub statement: StatementHash,
     /// The device to add.
     pub public: PublicKey,
     /// The time of the log entry that began the recovery at this custodian.
@@ -58,15 +93,17 @@ pub struct Recovery {
     pub providers: BTreeMap<AuthorityId, String>,
 }
 
-/// A recovery code that can replace the present one after a wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AnnouncedCode {
-    /// The only device that can set it.
+/// An announced action. The times count from its arrival at this custodian.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Announcement {
+    /// The `Announce`, which a veto names.
+    pub statement: StatementHash,
+    /// The only device that may act.
     pub device: DeviceId,
-    pub public: PublicKey,
-    /// The time of the log entry that announced it at this custodian.
-    pub begun_ms: WallMs,
+    pub intent: Intent,
     pub ready_ms: WallMs,
+    /// The last moment in which the device may act.
+    pub until_ms: WallMs,
 }
 
 /// The periods of absence that an account can choose. The longest is the default.
@@ -93,11 +130,15 @@ pub struct AccountState {
     pub devices: BTreeMap<DeviceId, DeviceRecord>,
     #[serde(with = "AtMost::<{ AccountState::ITEMS_MAX }>")]
     pub revoked: BTreeMap<DeviceId, RevokedDevice>,
-    /// The public key of the account secret, where one is set.
-    pub secret: Option<PublicKey>,
     /// The public key of the recovery code, where one is set.
     pub code: Option<PublicKey>,
-    pub announced_code: Option<AnnouncedCode>,
+    /// Whether every recovery needs the code.
+    pub code_only: bool,
+    /// Announcements that nothing has cancelled, including expired ones.
+    #[serde(with = "AtMost::<{ Restrictions::VETOED_MAX }>")]
+    pub announced: Vec<Announcement>,
+    #[serde(with = "AtMost::<{ Restrictions::VETOED_MAX }>")]
+    pub vetoed: BTreeSet<StatementHash>,
     pub recovery: Option<Recovery>,
     /// When the account was closed. That revoked all its devices.
     pub closed_ms: Option<WallMs>,
@@ -123,10 +164,44 @@ impl AccountState {
 
     pub(super) fn close(&mut self, at_ms: WallMs) {
         let revoked_ms = *self.closed_ms.get_or_insert(at_ms);
-        (self.recovery, self.announced_code) = (None, None);
+        (self.recovery, self.announced) = (None, Vec::new());
         for (device, record) in std::mem::take(&mut self.devices) {
-            self.revoked.insert(device, RevokedDevice { record, revoked_ms, by_closing: true });
+            let revoked = RevokedDevice { record, revoked_ms, by_closing: true, ends_veto: true };
+            self.revoked.insert(device, revoked);
         }
+    }
+
+    pub fn restrictions(&self) -> Restrictions {
+        let revoked = self.revoked.iter().filter(|(_, r)| !r.by_closing);
+        let revoked = revoked.map(|(id, r)| (*id, r.ends_veto)).collect();
+        Restrictions { revoked, vetoed: self.vetoed.clone() }
+    }
+
+    /// Returns the key of a device that may veto, even if it has expired or was revoked.
+    pub fn veto_key(&self, device: &DeviceId) -> Option<PublicKey> {
+        match self.revoked.get(device) {
+            Some(r) => (!r.ends_veto && self.closed_ms.is_none()).then_some(r.record.public),
+            None => self.devices.get(device).map(|record| record.public),
+        }
+    }
+
+    /// Returns the announcements that wait or are ripe.
+    pub fn open_announcements(&self, now_ms: WallMs) -> impl Iterator<Item = &Announcement> {
+        self.announced.iter().filter(move |a| now_ms <= a.until_ms)
+    }
+
+    /// Whether `device` has announced `intent`, and may now act.
+    pub fn is_ripe(&self, device: &DeviceId, intent: &Intent, now_ms: WallMs) -> bool {
+        self.open_announcements(now_ms)
+            .any(|a| a.device == *device && a.intent == *intent && a.ready_ms <= now_ms)
+    }
+
+    /// Returns `Live` for every device that any branch added. Use it only for vouched statements.
+    pub fn device_ever(&self, device: &DeviceId) -> DeviceStanding {
+        let record = self.devices.get(device).or(self.revoked.get(device).map(|r| &r.record));
+        let mut forked = self.fork.iter().filter_map(|s| Some(s.change.added()?.0));
+        let key = record.map(|r| r.public).or_else(|| forked.find(|k| device_id(k) == *device));
+        key.map_or(DeviceStanding::Unknown, |key| DeviceStanding::Live { public: key.0 })
     }
 
     /// Returns the status of `device` at `now_ms`.

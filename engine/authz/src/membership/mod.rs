@@ -23,6 +23,8 @@
 //!
 //! Nobody grants more than they hold: an addition, an invite or a public chat opens no epoch that
 //! the admin behind it may not read, and an invite ends with its issuer's admin rights.
+//!
+//! Handing a chat over or leaving it last cannot be undone, so the device has to announce it first.
 
 mod rights;
 mod statement;
@@ -41,6 +43,7 @@ pub use timer::{ADMIN_KEY_MS_MAX, CHAT_TTL_S_MAX, SignedTimer, key_slack_ms};
 use self::MembershipRefusal as Refusal;
 use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
 use super::envelope::{Envelope, EnvelopeError};
+use super::identity::device_id;
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::planted::{Fault, planted};
@@ -63,6 +66,8 @@ pub const NO_EPOCH: EpochNo = EPOCHS_MAX;
 ///
 /// An epoch takes writes for a week. The extra hour is for clocks that differ.
 pub const WITHOUT_HISTORY_MS: u64 = (7 * 24 + 1) * 60 * 60 * 1000;
+/// For this long, nothing in a new chat needs an announcement.
+pub const NEW_CHAT_MS: u64 = 24 * 60 * 60 * 1000;
 pub const INVITE_LIFE_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,9 +141,19 @@ pub struct ChatSummary {
     pub invites: u32,
     /// `None` if the chat never had a timer.
     pub timer: Option<SignedTimer>,
+    pub created_ms: WallMs,
+    /// The account that signed the genesis.
+    pub founder: AccountId,
+    /// When the chat last got or lost an admin. `None` while it has those of its genesis.
+    pub admins_changed_ms: Option<WallMs>,
 }
 
 impl ChatSummary {
+    /// Whether the chat can have enough content that losing it needs an announcement.
+    pub fn is_established(&self, now_ms: WallMs) -> bool {
+        self.kind != ChatKind::Settings && now_ms >= self.created_ms.saturating_add(NEW_CHAT_MS)
+    }
+
     /// Returns how long new messages and objects are kept.
     pub fn ttl_s(&self) -> Option<u32> {
         self.timer.and_then(|timer| timer.ttl_s)
@@ -183,16 +198,27 @@ pub trait MembershipReads {
     fn invite(&self, key: &PublicKey) -> Result<Option<IssuedInvite>, KvError>;
     /// Returns all invites, of which there are at most [`INVITES_MAX`].
     fn invites(&self) -> Result<Vec<(PublicKey, IssuedInvite)>, KvError>;
-    /// Returns a device's status at `at_ms`. With `then`, a later revocation is ignored.
+    /// Returns a device's status at `at_ms`. With `ever`, each device that the account had is live.
     fn device(
         &self,
         account: &AccountId,
         device: &DeviceId,
         at_ms: WallMs,
-        then: bool,
+        ever: bool,
     ) -> Result<DeviceStanding, KvError>;
     /// Returns the hash of the stored statement `number`.
     fn standing(&self, number: u64) -> Result<Option<StatementHash>, KvError>;
+    /// Whether the device has a ripe announcement for this chat.
+    fn is_ripe(
+        &self,
+        account: &AccountId,
+        device: &DeviceId,
+        now_ms: WallMs,
+    ) -> Result<bool, KvError>;
+    /// See [`ClosureTables::is_orphaned_without`].
+    fn is_orphaned_without(&self, chat: &ChatSummary, _: &AccountId) -> Result<bool, KvError> {
+        Ok(chat.members == 1)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -269,6 +295,10 @@ pub enum MembershipRefusal {
     #[strum(serialize = "not_public")]
     #[error("only a public chat can have subscribers; create one with `--public`")]
     PrivateSubscribers,
+    #[error(
+        "handing a chat over or leaving it last cannot be undone; use the recovery code, or announce it and wait 14 days"
+    )]
+    Unannounced,
 }
 
 impl MembershipRefusal {
@@ -341,7 +371,7 @@ fn check_signer(
     signers: &BTreeSet<[u8; 32]>,
     ctx: &MembershipContext<'_>,
 ) -> Checked {
-    let why = match ctx.reads.device(&account, &device, at_ms, ctx.source == Source::Vouched)? {
+    let why = match ctx.reads.device(&account, &device, at_ms, ctx.source.is_vouched())? {
         DeviceStanding::Live { public } if signers.contains(&public) => return Ok(()),
         DeviceStanding::Live { .. } => return Err(Refusal::Unsigned("the device it names").into()),
         DeviceStanding::Expired => "it has expired; renew it",
@@ -378,6 +408,9 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
         admins: if role == Role::Admin { count } else { 0 },
         invites: 0,
         timer: None,
+        created_ms: g.created_ms,
+        founder: g.creator,
+        admins_changed_ms: None,
     };
     let members = accounts.into_iter().map(|id| (id, Some(Member::new(role, 0)))).collect();
     Ok(MembershipDelta { summary, members, invites: Vec::new() })
@@ -400,19 +433,22 @@ fn check_statement(
     {
         return Err(e.into());
     }
-    // Checked before a fork is reported: a conflict signed by an outsider proves nothing.
-    check_signer(s.account, s.device, s.at_ms, &signers, ctx)?;
     let actor = ctx.reads.member(&s.account)?;
+    // Checked before a fork is reported: a conflict signed by an outsider proves nothing.
+    if needs_account(&s.change, actor, ctx.source) {
+        check_signer(s.account, s.device, s.at_ms, &signers, ctx)?;
+    } else {
+        let has_signed = signers.iter().any(|key| device_id(&PublicKey(*key)) == s.device);
+        require(has_signed, Refusal::Unsigned("the device it names"))?;
+    }
     let joins = matches!(s.change, ChatChange::Join { .. });
-    // Any account can sign a conflicting join, so one peer's copy proves nothing either.
-    let unproven = position.is_err() && ctx.source == Source::Peer;
-    require(actor.is_some() || (joins && !unproven), Refusal::NotAMember(s.account))?;
+    require(actor.is_some() || joins, Refusal::NotAMember(s.account))?;
     position?;
     // Numbers order the chain. If dates had to ascend, a post-dated statement would block all others.
     check_date(s.at_ms, 0, ctx.now_ms, ctx.source, false)?;
     // A vouched join was accepted before the others learned of the revocation.
     if let ChatChange::Join { invite: Some(key), .. } = s.change
-        && ctx.source != Source::Vouched
+        && !ctx.source.is_vouched()
         && let Some(invite) = ctx.reads.invite(&key)?
     {
         let issuer = ctx.reads.device(&invite.issuer, &invite.device, s.at_ms, false)?;
@@ -423,7 +459,52 @@ fn check_statement(
     let delta = MembershipDelta { summary, members: Vec::new(), invites: Vec::new() };
     let mut step = ChatStep { statement: &s, actor, signers: &signers, reads: ctx.reads, delta };
     step.promote_acting_admin(ctx.source)?;
-    step.apply()
+    let before = step.delta.summary;
+    let mut delta = step.apply()?;
+    let after = &mut delta.summary;
+    if after.creator != chat.creator || after.admins != chat.admins || after.admins != before.admins
+    {
+        after.admins_changed_ms = Some(at_ms);
+    }
+    if !ctx.source.is_vouched()
+        && chat.is_established(ctx.now_ms)
+        && is_final(&s, (&before, after), ctx)?
+    {
+        require(ctx.reads.is_ripe(&s.account, &s.device, ctx.now_ms)?, Refusal::Unannounced)?;
+    }
+    Ok(delta)
+}
+
+/// Whether the signing device must be looked up in its account.
+///
+/// A member can make custodians disagree about its own account, and must not stop the chat's chain
+/// with that. Each release still checks the account.
+fn needs_account(change: &ChatChange, actor: Option<Member>, source: Source) -> bool {
+    match change {
+        ChatChange::Join { .. } => source == Source::Client,
+        ChatChange::Leave => source == Source::Client || actor.is_some_and(|a| a.administers()),
+        _ => true,
+    }
+}
+
+/// Whether the signer can lose the chat for good through this statement.
+fn is_final(
+    s: &ChatStatement,
+    (before, after): (&ChatSummary, &ChatSummary),
+    ctx: &MembershipContext<'_>,
+) -> Result<bool, KvError> {
+    Ok(match s.change {
+        // It may be declining a request. Only the home knows that, so the home decides.
+        ChatChange::Leave if before.kind.partner() == Some(s.account) => false,
+        ChatChange::Leave => {
+            before.creator != after.creator || ctx.reads.is_orphaned_without(before, &s.account)?
+        }
+        // Without a creator, nobody can overrule a new admin.
+        _ => {
+            after.admins > before.admins
+                && (!before.creator || ctx.reads.is_closed(&before.founder)?)
+        }
+    })
 }
 
 /// Checks that a right that begins at epoch `first` includes one that begins at `granted`.
@@ -567,7 +648,7 @@ impl ChatStep<'_> {
             && !actor.is_bot()
             && let Some(succession) = self.reads.succession()?
             && (succession.acting_admin == Some(*account)
-                || (source == Source::Vouched && self.reads.is_closed(account)?))
+                || (source.is_vouched() && self.reads.is_closed(account)?))
         {
             actor.role = Role::Admin;
             self.delta.summary.admins += 1;

@@ -5,10 +5,11 @@
 //! from the members and the closed accounts in whatever order they arrived.
 
 use super::{ChatSummary, Member};
+use crate::identity::ANNOUNCEMENT_WAIT_MS;
 use crate::standing::Role;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::table::{Nothing, Table};
-use quorate_core::types::{AccountId, ChatId};
+use quorate_core::types::{AccountId, ChatId, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// The rank of members who keep a chat from being deserted, but never act as its admin.
@@ -68,6 +69,34 @@ impl ClosureTables {
     /// Whether no open account can read the chat, and nobody can join it.
     pub fn is_orphaned(&self, kv: &dyn KvRead, chat: &ChatSummary) -> Result<bool, KvError> {
         Ok(chat.members == 0 || (chat.public_from.is_none() && self.is_deserted(kv, &chat.chat)?))
+    }
+
+    /// Whether the chat would be orphaned once the member `account` has left.
+    pub fn is_orphaned_without(
+        &self,
+        kv: &dyn KvRead,
+        chat: &ChatSummary,
+        account: &AccountId,
+    ) -> Result<bool, KvError> {
+        let ranked = self.ranks.under(&chat.chat).keys(kv, 2)?;
+        let is_alone = matches!(ranked[..], [(_, _, only)] if only == *account);
+        Ok(chat.members == 1 || (chat.public_from.is_none() && is_alone))
+    }
+
+    /// Whether a large deletion needs an announcement, because no second admin could cancel it.
+    ///
+    /// A thief can appoint that admin, so a chat stays guarded for a while after its admins change.
+    pub fn is_guarded(
+        &self,
+        kv: &dyn KvRead,
+        chat: &ChatSummary,
+        now_ms: WallMs,
+    ) -> Result<bool, KvError> {
+        let ranked = self.ranks.under(&chat.chat).keys(kv, 2)?;
+        let has_two_admins = matches!(ranked[..], [_, (_, 0, _)]);
+        let is_recent = |at_ms: WallMs| now_ms < at_ms.saturating_add(ANNOUNCEMENT_WAIT_MS);
+        let is_shared = has_two_admins && !chat.admins_changed_ms.is_some_and(is_recent);
+        Ok(chat.is_established(now_ms) && !is_shared)
     }
 
     /// Writes or deletes a member's row, and updates the chat's succession.

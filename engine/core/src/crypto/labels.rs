@@ -187,10 +187,6 @@ labels! {
     SEAL_ORDER_CHATS = "quorate/seal/order-chats/1";
     /// A custodian's signature of that sealed list.
     SIGN_ORDER_CHATS = "quorate/disclosure/chats/1";
-    /// Salt of an account secret, from the account's id.
-    ACCOUNT_SECRET_SALT = "quorate/account-secret/salt/1";
-    /// Seed of an account secret's signing key, from the stretched passphrase.
-    ACCOUNT_SECRET_KEY = "quorate/account-secret/key/1";
     /// Proof that a custodian holds a share.
     SHARE_POSSESSION = "quorate/share/possession/1";
     /// A custodian's signed answer about the shares that an auditor named.
@@ -241,6 +237,12 @@ labels! {
     PERIOD_LOG_KEY = "quorate/period/log-key/1";
     /// Seed of a period's witness key, derived from the period's seed.
     PERIOD_WITNESS_KEY = "quorate/period/witness-key/1";
+    /// A custodian's signed answer that it would accept a statement now.
+    SIGN_VOUCHER = "quorate/voucher/1";
+    /// Hash of an account's revoked devices and vetoed statements.
+    RESTRICTIONS = "quorate/restrictions/1";
+    /// Hash by which an announcement names a chat.
+    CHAT_TAG = "quorate/chat-tag/1";
 }
 
 #[cfg(test)]
@@ -271,7 +273,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "d90ede2f2baf3b36b8972e4c4f46b2e98571abffa25c2d46f7b587208eaec83e",
+            "de19cf51f211a4d206ce8b5c553541bc7373c2c5a1eb551bf44563e9f43779a6",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

@@ -14,7 +14,6 @@
 //! pass in random nonces, because the engine has no source of randomness. `docs/format.md` has
 //! layouts and test vectors. Key storage and locked memory belong to the node crates.
 
-pub mod account_secret;
 pub mod aead;
 pub mod archive;
 pub mod blob;
