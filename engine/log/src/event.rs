@@ -279,7 +279,7 @@ pub struct InheritedFreeze {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ChainLink {
-    /// The statement's position in its chain, from 0.
+    /// The statement's position in its chain, from 0. A revocation or veto has 0.
     pub number: u64,
     pub change: LoggedName,
 }

@@ -13,7 +13,7 @@ quorate_core::open_enum! {
         RecoverBegin = "recover_begin",
         RecoverFinish = "recover_finish",
         RecoverWithCode = "recover_with_code",
-        AnnounceCode = "announce_code",
+        Announce = "announce",
         SetCode = "set_code",
         Veto = "veto",
         SetInactivity = "set_inactivity",
@@ -29,6 +29,8 @@ quorate_core::open_enum! {
         AddMany = "add_many",
         SetPublic = "set_public",
         AllowSubscribers = "allow_subscribers",
+        /// A custodian discarded its newest statement. The next two entries have those of its peers.
+        ReplaceTip = "replace_tip",
 
         // Actions of officers.
         Thaw = "thaw",

@@ -9,6 +9,7 @@
 
 use crate::binary::Binary;
 use crate::limits::STATEMENTS_PER_REPLY_MAX;
+use crate::tip::Vouched;
 use quorate_authz::deletion::pending::chat_and_date;
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
@@ -354,7 +355,7 @@ pub struct Inventory {
     pub holds_any: bool,
     /// As many as fit into one message.
     #[serde(with = "AtMost::<STATEMENTS_PER_REPLY_MAX>")]
-    pub statements: Vec<Envelope>,
+    pub statements: Vec<Vouched>,
 }
 
 /// A deletion statement or a cancellation that a home gives to a custodian.

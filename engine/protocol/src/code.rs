@@ -13,8 +13,6 @@ quorate_core::open_enum! {
         Fork = "fork",
         /// Answers every statement of a forked chat, also one that the custodian has.
         Forked = "forked",
-        /// The statement is accepted, but its restriction lacks cosignatures.
-        Unconfirmed = "unconfirmed",
         /// Answers the check of a statement that was accepted before.
         AlreadyApplied = "already_applied",
         /// The client found that a custodian acknowledged another statement.
@@ -43,6 +41,8 @@ quorate_core::open_enum! {
         EpochBeforeMembership = "epoch_before_membership",
         Signature = "signature",
         Budget = "budget",
+        Unannounced = "unannounced",
+        CodeOnly = "code_only",
 
         // The statement, or the way in which it came, is wrong.
         BadDate = "bad_date",
@@ -64,7 +64,6 @@ quorate_core::open_enum! {
         ThroughHome = "through_home",
         AuthorityNotApproved = "authority_not_approved",
         CustodianNotApproved = "custodian_not_approved",
-        Unvouched = "unvouched",
         Unreadable = "unreadable",
         Invalid = "invalid",
         Refused = "refused",

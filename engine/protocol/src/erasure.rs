@@ -103,6 +103,8 @@ pub enum KeptReason {
     Pending { until_ms: Option<WallMs> },
     #[error("refused the deletion statement, because an admin of the chat cancelled it")]
     CancelledByAdmin,
+    #[error("keeps its share, because it has no ripe announcement of the deletion")]
+    Unannounced,
 }
 
 impl KeptReason {

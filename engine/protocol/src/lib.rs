@@ -26,6 +26,7 @@ pub mod statement;
 pub mod takeover;
 #[cfg(test)]
 mod tests;
+mod tip;
 
 /// Format version of requests and replies.
 pub const PROTOCOL_VERSION: u8 = 1;

@@ -24,6 +24,7 @@ use crate::reshare::{
 };
 use crate::signature::signed;
 use crate::takeover::{ClusterToken, SignedTakeover, Takeovers};
+pub use crate::tip::{SignedTip, Vouched, Voucher};
 pub use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::MandateRefusal;
 use quorate_authz::envelope::Envelope;
@@ -40,7 +41,7 @@ use quorate_core::types::bound::{AtMost, Both, ByteString, FreeText};
 use quorate_core::types::codec::{self, CodecError, DECODE_BYTES_MAX};
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyEpoch, KeyId, KeyTerms,
-    Mono, NodeId, OrderId, PolicyId, RequestId, SessionId, WallMs,
+    Mono, NodeId, OrderId, PolicyId, PublicKey, RequestId, SessionId, WallMs,
 };
 use quorate_log::publish::PathHashes;
 use serde::{Deserialize, Serialize};
@@ -100,12 +101,12 @@ crate::requests! {
         since: u64,
     } => Feed(Feed),
     ChatStatement(request: StatementRequest)
-    | AccountStatement(request: StatementRequest)
-    |
-    /// Asks whether an account statement would be accepted. If so, the reply has the present tip.
+    | AccountStatement(request: StatementRequest) => Statement(Result<SignedTip, StatementRefused>),
+    /// Asks whether a statement follows the tip and would be accepted now. Nothing is written.
     ///
-    /// The statement comes [without signatures](Envelope::without_signatures).
-    CheckAccountStatement(request: StatementRequest) => Statement(Result<SignedTip, StatementRefused>),
+    /// A revocation, a veto or a new genesis gets its consent without a voucher: no later
+    /// statement would outdate that voucher.
+    Vouch(request: VouchRequest) => Vouch(Result<Option<Voucher>, StatementRefused>),
     Lookup(request: LookupRequest) => Lookup(LookupReply),
     /// Asks for an account's statements. The reply is `None` if the account is unknown.
     AccountChain(request: ChainRequest) => AccountChain(Option<ChainReply>),
@@ -522,24 +523,15 @@ pub struct StatementRequest {
     pub home: HomeId,
     pub deployment: DeploymentId,
     pub statement: Envelope,
+    #[serde(with = "AtMost::<APPROVED_MAX>")]
+    pub vouchers: Vec<Voucher>,
 }
 
-/// The tip of a chain, signed by a custodian.
-///
-/// With tips from a blocking set, a client knows that every quorum includes the statement.
+/// Asks for a [`Voucher`]. Only a home that may submit the statement gets one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SignedTip {
-    pub custodian: CustodianId,
+pub struct VouchRequest {
     pub chain: ChainId,
-    /// Number of the last statement. The genesis is 0.
-    pub number: u64,
-    pub hash: [u8; 32],
-    /// The log entry at which this was the tip.
-    pub entry: u64,
-    pub time_ms: WallMs,
-    /// Ed25519 by the custodian's log key over [`SignedTip::signed_bytes`], 64 bytes.
-    #[serde(with = "ByteString::<SIGNATURE_LEN>")]
-    pub signature: Vec<u8>,
+    pub request: StatementRequest,
 }
 
 /// Asks for the statements of an account.
@@ -590,12 +582,7 @@ pub struct LookupRequest {
     pub device: DeviceId,
     #[serde(with = "AtMost::<CHATS_PER_LOOKUP_MAX>")]
     pub chats: Vec<ChatId>,
-    /// A chat statement by this device that follows. Changes of the account wait for it.
-    pub reserve: Option<quorate_core::types::StatementHash>,
 }
-
-/// How long a custodian waits for the statement in [`LookupRequest::reserve`].
-pub const RESERVATION_MS: u64 = 3_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LookupReply {
@@ -607,8 +594,11 @@ pub struct LookupReply {
     pub chats: Vec<MemberStanding>,
     /// When a live device expires.
     pub expires_ms: WallMs,
-    /// Whether the account's statement budget allows a new statement that is charged.
-    pub has_budget: bool,
+    /// The device's key, if it may veto. It may be expired or revoked.
+    pub veto_key: Option<PublicKey>,
+    /// For each requested chat, whether the device has a ripe announcement about it.
+    #[serde(with = "AtMost::<CHATS_PER_LOOKUP_MAX>")]
+    pub ripe: Vec<bool>,
 }
 
 /// The hashes of an entry in a home's register.
@@ -712,13 +702,6 @@ impl SealingKeyStatement {
     pub fn signed_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
         let Self { custodian, version, public, expires_ms, signature: _ } = self;
         signed(labels::SIGN_SEALING_KEY, &(deployment, custodian, version, public, expires_ms))
-    }
-}
-
-impl SignedTip {
-    pub fn signed_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
-        let Self { custodian, chain, number, hash, entry, time_ms, signature: _ } = self;
-        signed(labels::SIGN_TIP, &(deployment, custodian, chain, number, hash, entry, time_ms))
     }
 }
 

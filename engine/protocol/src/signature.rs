@@ -21,6 +21,16 @@ pub enum StatementError {
     Request(CustodianId),
 }
 
+pub(crate) fn check_custodian(
+    got: &CustodianId,
+    expected: &CustodianId,
+) -> Result<(), StatementError> {
+    if got == expected {
+        return Ok(());
+    }
+    Err(StatementError::Custodian { got: got.clone(), expected: expected.clone() })
+}
+
 pub(crate) fn check_signature(
     key: &[u8; 32],
     bytes: &[u8],

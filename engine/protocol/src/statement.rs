@@ -1,7 +1,7 @@
-//! Signs and verifies a custodian's sealing keys, receipts and chain tips.
+//! Signs and verifies a custodian's sealing keys and receipts.
 
-use crate::peer::{ChainId, Receipt, SealingKeyStatement, SignedTip};
-use crate::signature::{StatementError, check_signature};
+use crate::peer::{Receipt, SealingKeyStatement};
+use crate::signature::{StatementError, check_custodian, check_signature};
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, RequestId, WallMs, codec};
@@ -87,52 +87,6 @@ impl Receipt {
     }
 }
 
-impl SignedTip {
-    /// Signs the tip of a chain as of the log entry `entry`.
-    pub fn sign(
-        deployment: &DeploymentId,
-        custodian: CustodianId,
-        chain: ChainId,
-        (number, hash): (u64, [u8; 32]),
-        entry: &EntryRef,
-        log_key: &SigningKey,
-    ) -> Self {
-        let mut out = Self {
-            custodian,
-            chain,
-            number,
-            hash,
-            entry: entry.index,
-            time_ms: entry.time_ms,
-            signature: Vec::new(),
-        };
-        out.signature = log_key.sign(&out.signed_bytes(deployment)).to_vec();
-        out
-    }
-
-    /// Checks the custodian, the chain and the signature.
-    pub fn verify(
-        &self,
-        deployment: &DeploymentId,
-        custodian: &CustodianId,
-        chain: &ChainId,
-        log_key: &[u8; 32],
-    ) -> Result<(), StatementError> {
-        check_custodian(&self.custodian, custodian)?;
-        if self.chain != *chain {
-            return Err(StatementError::Chain(custodian.clone()));
-        }
-        check_signature(log_key, &self.signed_bytes(deployment), &self.signature, custodian)
-    }
-}
-
-fn check_custodian(got: &CustodianId, expected: &CustodianId) -> Result<(), StatementError> {
-    if got == expected {
-        return Ok(());
-    }
-    Err(StatementError::Custodian { got: got.clone(), expected: expected.clone() })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -170,31 +124,5 @@ mod tests {
         let mut moved = r.clone();
         moved.entry = 5;
         assert_eq!(moved.verify(&d, &ch, &RequestId([7; 16]), &vk), bad_signature);
-    }
-    #[test]
-    fn tips_are_bound_to_all_they_say() {
-        let key = SigningKey::from_seed(&Secret::take(&mut [3; 32]));
-        let (d, ch) = (DeploymentId([1; 16]), CustodianId::new("ch").unwrap());
-        let chain = ChainId::Chat(quorate_core::types::ChatId([5; 32]));
-        let entry = EntryRef { index: 4, leaf: [9; 32], time_ms: 5 };
-        let tip = SignedTip::sign(&d, ch.clone(), chain, (2, [6; 32]), &entry, &key);
-        let vk = key.public();
-        assert_eq!(tip.verify(&d, &ch, &chain, &vk), Ok(()));
-        // An account id with the same bytes names a different chain.
-        let account = ChainId::Account(quorate_core::types::AccountId([5; 32]));
-        assert_eq!(tip.verify(&d, &ch, &account, &vk), Err(StatementError::Chain(ch.clone())));
-        let bad = Err(StatementError::Signature(ch.clone()));
-        let changed: [fn(&mut SignedTip); 5] = [
-            |h| h.number = 3,
-            |h| h.hash = [7; 32],
-            |h| h.entry = 5,
-            |h| h.time_ms = 6,
-            |h| h.signature[0] ^= 1,
-        ];
-        for change in changed {
-            let mut other = tip.clone();
-            change(&mut other);
-            assert_eq!(other.verify(&d, &ch, &chain, &vk), bad);
-        }
     }
 }

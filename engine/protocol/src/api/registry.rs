@@ -3,7 +3,9 @@
 use crate::api::schema;
 use crate::peer::SignedTip;
 use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX, Signature};
-use quorate_authz::identity::{AccountState, DeviceRecord, ForkStatus, ForkedStatement};
+use quorate_authz::identity::{
+    AccountState, Announcement, DeviceRecord, ForkStatus, ForkedStatement, Restrictions,
+};
 use quorate_core::crypto::sign::{PUBLIC_LEN, SIGNATURE_LEN};
 use quorate_core::types::bound::AtMost;
 use quorate_core::types::{AccountId, DeviceId};
@@ -66,15 +68,17 @@ impl From<&Envelope> for Statement {
     }
 }
 
-/// The tip of a chain, signed by one custodian.
+/// The tip of a chain, or the acknowledgement of one statement, signed by one custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StatementAck {
     pub custodian: String,
-    /// Number of the chain's last statement.
+    /// Number of the statement. It is 0 for a genesis, a revocation and a veto.
     pub number: u64,
     /// Its hash, hex.
     pub hash: String,
-    /// The entry of the custodian's log at which this was the tip.
+    /// In an account's tip, the hash of its revocations and vetoes, hex. Otherwise zeros.
+    pub restrictions: String,
+    /// An entry of the custodian's log at which the statement was in force.
     pub entry: u64,
     /// Unix milliseconds of that entry.
     pub time_ms: u64,
@@ -88,6 +92,7 @@ impl From<&SignedTip> for StatementAck {
             custodian: tip.custodian.to_string(),
             number: tip.number,
             hash: hex::encode(tip.hash),
+            restrictions: hex::encode(tip.restrictions),
             entry: tip.entry,
             time_ms: tip.time_ms,
             signature: hex::encode(&tip.signature),
@@ -121,12 +126,16 @@ pub struct Account {
     pub authorities: Vec<String>,
     /// All devices, including expired and revoked ones.
     pub devices: Vec<AccountDevice>,
-    /// Whether an account secret is set.
-    pub secret: bool,
+    /// `revoked` maps each revoked device to whether its veto has ended. `vetoed` lists hashes.
+    #[schema(value_type = Object)]
+    pub restrictions: Restrictions,
+    /// Whether every recovery needs the code.
+    pub code_only: bool,
     /// The key of the recovery code, hex, if there is one.
     pub code: Option<String>,
-    /// A code that can replace it after a wait.
-    pub announced_code: Option<AccountAnnouncedCode>,
+    /// The open announcements. `docs/format.md` describes them.
+    #[schema(value_type = Vec<Object>)]
+    pub announced: Vec<Announcement>,
     /// A pending recovery.
     pub recovery: Option<AccountRecovery>,
     /// When it was closed, Unix milliseconds.
@@ -145,6 +154,7 @@ impl From<&AccountState> for Account {
         let device = |id: &DeviceId, d: &DeviceRecord, revoked_ms| AccountDevice {
             id: id.to_string(),
             public: d.public.to_string(),
+            by: d.by.map(|by| by.to_string()),
             added_ms: d.added_ms,
             expires_ms: d.expires_ms,
             revoked_ms,
@@ -159,19 +169,16 @@ impl From<&AccountState> for Account {
             fork: state.fork.iter().map(AccountFork::from).collect(),
             authorities: state.authorities.iter().map(ToString::to_string).collect(),
             devices: live.chain(revoked).collect(),
-            secret: state.secret.is_some(),
+            restrictions: state.restrictions(),
+            code_only: state.code_only,
             closed_ms: state.closed_ms,
             inactivity_months: state.inactivity_months,
             restricted: state.restricted,
             homes: Vec::new(),
             code: state.code.map(|code| code.to_string()),
-            announced_code: state.announced_code.map(|a| AccountAnnouncedCode {
-                device: a.device.to_string(),
-                public: a.public.to_string(),
-                begun_ms: a.begun_ms,
-                ready_ms: a.ready_ms,
-            }),
+            announced: state.announced.clone(),
             recovery: state.recovery.as_ref().map(|r| AccountRecovery {
+                statement: r.statement.to_string(),
                 public: r.public.to_string(),
                 begun_ms: r.begun_ms,
                 ready_ms: r.ready_ms,
@@ -187,7 +194,7 @@ pub struct AccountFork {
     pub number: u64,
     /// Its hash, hex.
     pub hash: String,
-    /// The name of its change, such as `revoke`.
+    /// The name of its change, such as `renew`.
     #[schema(value_type = String)]
     pub change: LoggedName,
     /// The device that it is about, hex.
@@ -242,6 +249,8 @@ pub struct AccountDevice {
     pub id: String,
     /// Its Ed25519 key, hex.
     pub public: String,
+    /// The device that added it, hex. The genesis and recoveries name none.
+    pub by: Option<String>,
     /// When it was added, Unix milliseconds.
     pub added_ms: u64,
     /// When it expires, Unix milliseconds.
@@ -253,6 +262,8 @@ pub struct AccountDevice {
 /// An account recovery in its waiting period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AccountRecovery {
+    /// The hash of the statement that began it, hex. A veto names it.
+    pub statement: String,
     /// The key of the device that is to be added, hex.
     pub public: String,
     /// When it began here, Unix milliseconds.
@@ -261,19 +272,6 @@ pub struct AccountRecovery {
     pub ready_ms: u64,
     /// For each authority that relied on a login: the issuer of that login.
     pub providers: std::collections::BTreeMap<String, String>,
-}
-
-/// A recovery code in its waiting period.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct AccountAnnouncedCode {
-    /// The device that announced it, hex. Revoking that device ends the announcement.
-    pub device: String,
-    /// The key of the code, hex.
-    pub public: String,
-    /// When it was announced here, Unix milliseconds.
-    pub begun_ms: u64,
-    /// When its wait ends here, Unix milliseconds.
-    pub ready_ms: u64,
 }
 
 /// The content of a `descriptor.json`. The receiver verifies its signature.
