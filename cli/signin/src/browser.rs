@@ -9,6 +9,7 @@ use axum::extract::{DefaultBodyLimit, Form, Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
+use quorate_authz::identity::device_id;
 use quorate_client::now_ms;
 use quorate_signin::api::{Login, Suggested};
 use quorate_signin::logins::{Flow, Identity, Recipient};
@@ -102,17 +103,23 @@ fn conclude(service: &Service, flow: Flow, result: Result<Identity, LoginError>)
     metrics::counter!("quorate_sign_in_logins_total", "provider" => provider, "result" => result)
         .increment(1);
     match (recipient, ticket) {
-        (Recipient::Redirect { return_to, state, .. }, ticket) => {
-            let first =
-                ticket.map_or_else(|e| format!("error={}", e.code), |t| format!("ticket={t}"));
-            let state = state.map_or_else(String::new, |state| format!("&state={state}"));
-            Redirect::to(&format!("{return_to}{first}{state}")).into_response()
+        (Recipient::Redirect { device, return_to, state }, ticket) => {
+            let fields = serde_urlencoded::to_string([
+                ("ticket", ticket.as_deref().ok()),
+                ("error", ticket.as_ref().err().map(|error| error.code)),
+                ("state", state.as_deref()),
+                // Without these, a client would give the ticket to another service (RFC 9207).
+                ("iss", Some(service.settings.url.as_str())),
+                ("device", Some(device_id(&device).to_string().as_str())),
+            ]);
+            Redirect::to(&(return_to + &fields.unwrap_or_default())).into_response()
         }
-        (Recipient::Code(code), Ok(ticket)) => pages::confirm(&code, &ticket),
-        (Recipient::Code(_), Err(error)) => {
+        (Recipient::Code, Ok(ticket)) => pages::confirm(&service.info(), &ticket, None),
+        (Recipient::Code, Err(error)) => {
             let why = match error.code {
                 "denied" => "The login was cancelled.",
                 "expired" => "The login took more than ten minutes.",
+                "not_allowed" => "This login may not use this service. Ask its operator.",
                 "rate_limited" => "You have logged in too often. Wait a few minutes.",
                 "unavailable" => "The provider does not answer.",
                 _ => "The provider's answer was not accepted.",
@@ -123,26 +130,21 @@ fn conclude(service: &Service, flow: Flow, result: Result<Identity, LoginError>)
 }
 
 async fn code(State(service): Shared, Query(fields): Query<Fields>) -> Response {
-    let form = |problem| {
-        let mut providers = service.info().providers;
-        if let Ok(chosen) = service.choose(fields.provider.as_deref()) {
-            providers.retain(|provider| provider.name == chosen);
-        }
-        pages::enter_code(&providers, problem)
+    let Some(provider) = fields.provider.and_then(|name| service.choose(Some(&name)).ok()) else {
+        return pages::choose_provider(&service.info().providers);
     };
-    let Some(typed) = &fields.code else { return form(None) };
-    let Some(code) = service.desk.lock().read_code(typed) else {
-        return form(Some("This code is not valid. Check it, and enter it again."));
-    };
-    let Ok(provider) = service.choose(fields.provider.as_deref()) else { return form(None) };
-    match service.begin(&provider, Recipient::Code(code), None).await {
+    match service.begin(&provider, Recipient::Code, None).await {
         Ok(url) => Redirect::to(&url).into_response(),
         Err(_) => pages::failed(StatusCode::SERVICE_UNAVAILABLE, "The provider does not answer."),
     }
 }
 
 async fn confirm(State(service): Shared, Form(fields): Form<Fields>) -> Response {
-    match service.desk.lock().confirm(&fields.ticket, now_ms()) {
+    let Some(code) = service.desk.lock().read_code(&fields.code.unwrap_or_default()) else {
+        let problem = "This code is not valid. Check it, and enter it again.";
+        return pages::confirm(&service.info(), &fields.ticket, Some(problem));
+    };
+    match service.desk.lock().confirm(&fields.ticket, &code, now_ms()) {
         Ok(()) => pages::confirmed(),
         Err(_) => {
             pages::failed(StatusCode::BAD_REQUEST, "This login has expired, or was used already.")

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
 use quorate_client::now_ms;
-use quorate_core::types::{AccountId, DeviceId, Kv, Outcome, PublicKey, RequestId, WallMs};
+use quorate_core::types::{AccountId, DeviceId, Kv, Outcome, PublicKey, RequestId};
 use quorate_http::middleware::Requester;
 use quorate_http::problem::PROBLEM_JSON;
 use quorate_net::limits::Origin;
@@ -20,7 +20,7 @@ use quorate_signin::api::{
     Signed, Started, WAIT_MS_MAX,
 };
 use quorate_signin::directory::{self, AccountRecord, Claim};
-use quorate_signin::logins::{FLOW_LIFE_MS, PROOF_LIFE_MS, Recipient};
+use quorate_signin::logins::{FLOW_LIFE_MS, Proof, Recipient};
 use quorate_signin::pairing::Step;
 use quorate_signin::signing::Proposal;
 use quorate_signin::standing::Settlement;
@@ -75,10 +75,10 @@ pub(crate) async fn post(State(service): State<Arc<Service>>, request: HttpReque
         let (deployment, url) = (*service.authority().deployment(), &service.settings.url);
         let (request, device) = Request::verify(&envelope, &deployment, url, now_ms())?;
         name = (&request.call).into();
-        let login = request.proof.and_then(|p| service.desk.lock().login(&p, device, now_ms()));
+        let proof = request.proof.and_then(|p| service.desk.lock().login(&p, device, now_ms()));
         let requester = Requester::of(&parts.extensions);
         let account = request.account;
-        Exchange { service, requester, arrived, device, login, account }.run(request.call).await
+        Exchange { service, requester, arrived, device, proof, account }.run(request.call).await
     };
     let result = result.await;
     let code = result.as_ref().map_or_else(|refusal| refusal.code.to_string(), |_| "ok".into());
@@ -92,8 +92,7 @@ struct Exchange {
     requester: Requester,
     arrived: Instant,
     device: PublicKey,
-    /// The fresh login, and when its proof expires.
-    login: Option<(Login, WallMs)>,
+    proof: Option<Proof>,
     account: Option<AccountId>,
 }
 
@@ -119,7 +118,7 @@ impl Exchange {
             Call::Link { other } => {
                 let other = service.desk.lock().login(&other, self.device, now_ms());
                 let missing = || SignInCode::LoginRequired.because("the other proof is invalid");
-                let (other, _) = other.ok_or_else(missing)?;
+                let other = other.ok_or_else(missing)?.login;
                 // A closed account frees its login.
                 if let Some(holder) = self.holder(&other)? {
                     service.standing(holder, None).await?;
@@ -141,7 +140,7 @@ impl Exchange {
             Call::Names { accounts } => json(self.names(&accounts).await?),
             Call::PairRequest { commitment, label } => {
                 let Caller { account, now_ms, .. } = self.authorized(Need::Login, false).await?.0;
-                let times = (now_ms, self.login.as_ref().map_or(0, |(_, expires_ms)| *expires_ms));
+                let times = (now_ms, self.proof.as_ref().map_or(0, |proof| proof.expires_ms));
                 let (offer, label) = ((self.device, commitment), label.as_deref());
                 let pairing = service.relay.lock().request(account, offer, label, times)?;
                 service.pairings_changed(&account).notify_waiters();
@@ -174,9 +173,9 @@ impl Exchange {
 
     /// Returns the account that the call names, or else that of its login.
     fn own_account(&self) -> Result<AccountId, Refusal> {
-        match (self.account, &self.login) {
+        match (self.account, &self.proof) {
             (Some(account), _) => Ok(account),
-            (None, Some((login, _))) => self
+            (None, Some(Proof { login, .. })) => self
                 .holder(login)?
                 .ok_or_else(|| SignInCode::UnknownAccount.because("this login has no account")),
             (None, None) => Err(SignInCode::LoginRequired.because("name an account, or log in")),
@@ -185,7 +184,8 @@ impl Exchange {
 
     /// Gathers the facts about `account`. They can be a minute old if the call `only_reads`.
     async fn caller(&self, account: AccountId, only_reads: bool) -> Result<Caller, Refusal> {
-        let (device, login) = (self.device, self.login.as_ref().map(|(login, _)| login.clone()));
+        let (device, login) = (self.device, self.proof.as_ref().map(|proof| proof.login.clone()));
+        let by_code = self.proof.as_ref().is_some_and(|proof| proof.by_code);
         let recent = self.service.recent_standing(&account, &device);
         let standing = match recent.filter(|_| only_reads) {
             Some(state) => Some(state),
@@ -195,7 +195,7 @@ impl Exchange {
                 self.service.standing(account, Some(device)).await?
             }
         };
-        Ok(Caller { device, login, account, standing, now_ms: now_ms() })
+        Ok(Caller { device, login, by_code, account, standing, now_ms: now_ms() })
     }
 
     async fn authorized(
@@ -254,14 +254,9 @@ impl Exchange {
     }
 
     async fn redeem(&self, ticket: &str) -> Result<Redeemed, Refusal> {
-        let identity = self.service.desk.lock().redeem(ticket, self.device, now_ms())?;
-        let (mut login, expires_ms) = (identity.login, now_ms() + PROOF_LIFE_MS);
-        let proof = self.service.desk.lock().proof(
-            self.device,
-            login.clone(),
-            expires_ms,
-            &mut rand::rng(),
-        );
+        let (proof, suggested) = self.service.desk.lock().redeem(ticket, self.device, now_ms())?;
+        let (mut login, expires_ms) = (proof.login.clone(), proof.expires_ms);
+        let proof = self.service.desk.lock().seal_proof(proof, &mut rand::rng());
         let mut name = None;
         if let Some(account) = self.holder(&login)? {
             // The ticket is used up, so answer also if the custodians do not.
@@ -274,7 +269,7 @@ impl Exchange {
             }
         }
         let account = name.as_ref().map(|name| name.account);
-        Ok(Redeemed { proof, expires_ms, login, account, name, suggested: identity.suggested })
+        Ok(Redeemed { proof, expires_ms, login, account, name, suggested })
     }
 
     async fn account_info(&self) -> Result<AccountInfo, Refusal> {
@@ -294,7 +289,8 @@ impl Exchange {
         let mut owner = None;
         if for_bot {
             owner = Some(self.authorized(Need::DeviceAndLogin, false).await?.0);
-        } else if let Some((login, _)) = self.login.as_ref().filter(|_| proposal.is_genesis())
+        } else if let Some(Proof { login, .. }) =
+            self.proof.as_ref().filter(|_| proposal.is_genesis())
             && let Some(holder) = self.holder(login)?.filter(|holder| *holder != account)
         {
             service.standing(holder, Some(self.device)).await?;
@@ -303,10 +299,11 @@ impl Exchange {
         let is_new = proposal.is_genesis() && self.record(&account)? == AccountRecord::default();
         let (shared, signer, proposed) = (service.clone(), authority.clone(), proposal.clone());
         let address = address_of(&self.requester);
+        let days = service.settings.renew_without_login_days;
         let approved = service.write(move |kv| {
             match &owner {
                 Some(owner) => proposed.approve_for_bot(kv, owner, &caller, &signer.authorities)?,
-                None => proposed.approve(kv, &caller, &signer.authorities)?,
+                None => proposed.approve(kv, &caller, &signer.authorities, days)?,
             }
             // Keys cost nothing, so calls with a login are also counted for the login.
             shared.count(Rate::Changes, &caller.device.0)?;

@@ -2,7 +2,7 @@
 
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
-use quorate_signin::api::ProviderInfo;
+use quorate_signin::api::{ProviderInfo, ServiceInfo};
 
 /// It has no `form-action`, because browsers apply that to the redirect to the provider, too.
 const POLICY: &str =
@@ -67,30 +67,31 @@ pub(crate) fn trial(state: &str, name: &str, problem: Option<&str>) -> Response 
     form("Trial login", problem, &body)
 }
 
-pub(crate) fn enter_code(providers: &[ProviderInfo], problem: Option<&str>) -> Response {
+pub(crate) fn choose_provider(providers: &[ProviderInfo]) -> Response {
     let button = |p: &ProviderInfo| {
         let (name, title) = (escape(&p.name), escape(&p.title));
         format!(r#"<button name="provider" value="{name}">Continue with {title}</button>"#)
     };
     let buttons = String::from_iter(providers.iter().map(button));
     let body = format!(
-        r#"<p>Enter the code that your own device shows. Never enter a code that somebody has sent you.</p>
-<form action="/code"><label>Code <input name="code" required maxlength="20" autofocus autocomplete="off" autocapitalize="characters" spellcheck="false"></label>
-{buttons}</form>"#
+        r#"<p>Log in first. Then enter the code that your device shows.</p>
+<form action="/code">{buttons}</form>"#
     );
-    form("Log in on another device", problem, &body)
+    form("Log in on another device", None, &body)
 }
 
-pub(crate) fn confirm(code: &str, ticket: &str) -> Response {
-    let (code, ticket) = (escape(code), escape(ticket));
+pub(crate) fn confirm(service: &ServiceInfo, ticket: &str, problem: Option<&str>) -> Response {
+    let (authority, url) = (escape(&service.authority.to_string()), escape(&service.url));
+    let ticket = escape(ticket);
     let body = format!(
-        r#"<p>You are about to give your login to the device that shows <strong>{code}</strong>.</p>
-<p class="warning">Go on only if that device is in front of you, and you started this yourself.
-If you got the code in a message or a call, somebody is trying to use your login: close this page.</p>
+        r#"<p>The device whose code you enter gets your login at <strong>{authority}</strong>.</p>
+<p class="warning">Go on only if that device is in front of you, you started this yourself, and it shows <strong>{url}</strong>.
+If it shows another address, or you got the code in a message or a call, somebody is trying to use your login: close this page.</p>
 <form method="post" action="/confirm"><input type="hidden" name="ticket" value="{ticket}">
+<label>Code <input name="code" required maxlength="20" autofocus autocomplete="off" autocapitalize="characters" spellcheck="false"></label>
 <button>Yes, this is my device</button></form>"#
     );
-    form("Is this your device?", None, &body)
+    form("Is this your device?", problem, &body)
 }
 
 pub(crate) fn confirmed() -> Response {

@@ -13,7 +13,7 @@ use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_deployment::pki::{files, tls};
 use quorate_signin::api::{Login, Suggested};
-use quorate_signin::logins::{FLOW_LIFE_MS, Flow, Identity};
+use quorate_signin::logins::{FLOW_LIFE_MS, Flow, Identity, unmet_claim};
 use quorate_signin::{login_id, names};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -237,7 +237,13 @@ impl Provider {
             discovered = self.discover(Some(started)).await?;
             claims = verify(&discovered);
         }
-        self.identity(&claims.map_err(|e| LoginError::of("token", &e))?, flow)
+        let identity = self.identity(&claims.map_err(|e| LoginError::of("token", &e))?, flow)?;
+        match self.settings.require.as_ref().and_then(|all| unmet_claim(&token.to_string(), all)) {
+            Some(name) => {
+                Err(LoginError::new("not_allowed", format!("{name} has no allowed value")))
+            }
+            None => Ok(identity),
+        }
     }
 
     /// Checks the claims that the library leaves to its caller.

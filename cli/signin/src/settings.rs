@@ -4,7 +4,7 @@ use quorate_client::exit::Failure;
 use quorate_core::types::AuthorityId;
 use quorate_deployment::layout::Layout;
 use serde::Deserialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use url::{Host, Url};
@@ -33,6 +33,9 @@ pub struct Settings {
     /// Whether a device without a browser can log in with a code. Default: `true`.
     #[serde(default = "yes")]
     pub code_login: bool,
+    /// For how many days after its last login a device may renew without another. With 0, each
+    /// renewal needs one. Default: no limit.
+    pub renew_without_login_days: Option<u16>,
     /// Adds a login that believes any name. Only in an embedded deployment, and on loopback.
     #[serde(default)]
     pub trial: bool,
@@ -85,6 +88,9 @@ pub struct ProviderSettings {
     /// Whether a token must prove that with `auth_time`. Default: `true`.
     #[serde(default = "yes")]
     pub require_auth_time: bool,
+    /// Claims that each login must have, each with a list of its allowed values. If one provider
+    /// has this table, all need it. An empty one admits anybody.
+    pub require: Option<BTreeMap<String, Vec<String>>>,
 }
 
 /// Rates and capacities. A rate's number is allowed at once, and then once more in each period.
@@ -221,6 +227,9 @@ impl Settings {
             require(is_valid, &format!("the issuer of {name} must be an https URL"));
             require(*max_age_s <= 3_600, &format!("max_age_s of {name} must be 0 to 3600"));
         }
+        // Otherwise a person could link a login that outlasts their leaving.
+        let kinds = BTreeSet::from_iter(self.provider.iter().map(|p| p.require.is_some()));
+        require(kinds.len() < 2, "give each provider a [provider.require]; it may be empty");
         let limits = &self.limits;
         let per_hour = [limits.accounts_per_hour, limits.logins_per_hour, limits.changes_per_hour];
         let per_minute = [limits.address_per_minute, limits.lookups_per_minute];
@@ -289,6 +298,14 @@ mod tests {
             let problems = parse(&GOOD.replace(from, to)).problems(true);
             assert!(problems.len() == 1 && problems[0].contains(advice), "{to}: {problems:?}");
         }
+    }
+
+    #[test]
+    fn required_claims_of_one_provider_need_a_decision_about_each() {
+        let two = "[[provider]]\nname = 'two'\nissuer = 'https://two.example'\nclient_id = 'q'";
+        let text = format!("{GOOD}\n[provider.require]\ngroups = ['staff']\n{two}\n");
+        let count = |end| parse(&format!("{text}{end}")).problems(false).len();
+        assert_eq!(["", "[provider.require]"].map(count), [1, 0]);
     }
 
     #[test]

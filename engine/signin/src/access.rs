@@ -1,10 +1,10 @@
 //! Who may do what with an account's record.
 
 use crate::api::{Login, LoginId};
-use crate::directory::{self, AccountRecord, LogEntry};
+use crate::directory::{self, AccountRecord, DAY_MS, LogEntry};
 use crate::refusal::{Refusal, SignInCode};
 use crate::standing::{Standing, find_device, is_live};
-use quorate_authz::identity::device_id;
+use quorate_authz::identity::{DEVICE_LIFE_MS_MAX, device_id};
 use quorate_core::types::{AccountId, Kv, KvRead, PublicKey, WallMs};
 use quorate_protocol::api::registry::Account;
 
@@ -15,6 +15,8 @@ pub struct Caller {
     pub device: PublicKey,
     /// The fresh login of this device, whichever account it belongs to.
     pub login: Option<Login>,
+    /// Whether that login came by a code.
+    pub by_code: bool,
     pub account: AccountId,
     pub standing: Standing,
     pub now_ms: WallMs,
@@ -73,6 +75,43 @@ impl Caller {
         }
         require_not_suspended(kv, &record)?;
         Ok(record)
+    }
+
+    /// Whether the device may renew without a fresh login, up to `days_max` after its last one.
+    pub(crate) fn may_renew(
+        &self,
+        kv: &dyn KvRead,
+        record: &AccountRecord,
+        days_max: Option<u16>,
+    ) -> Result<bool, Refusal> {
+        let is_recent = |at_ms: Option<&WallMs>, extra_ms: u64| {
+            // A clock that was ahead must not extend the time.
+            let age_ms = at_ms.map_or(u64::MAX, |at_ms| self.now_ms.abs_diff(*at_ms));
+            days_max.is_none_or(|days| age_ms < u64::from(days) * DAY_MS + extra_ms)
+        };
+        let Some(owner) = record.owner else {
+            let last_ms = record.logged_in.get(&device_id(&self.device));
+            return Ok(record.bot || (self.is_live() && is_recent(last_ms, 0)));
+        };
+        // The owner need not log in again before the last renewal runs out.
+        let logged_in = directory::record(kv, &owner)?.logged_in;
+        let is_present = is_recent(logged_in.values().max(), DEVICE_LIFE_MS_MAX);
+        let absent = "the bot's owner has not logged in for too long";
+        SignInCode::LoginRequired.unless(is_present, absent).map(|()| true)
+    }
+
+    /// Records the time of a fresh login of the account, and forgets devices that are not live.
+    pub(crate) fn note_login(&self, kv: &mut dyn Kv) -> Result<(), Refusal> {
+        let Some(login) = &self.login else { return Ok(()) };
+        let devices = self.standing.iter().flat_map(|state| &state.devices);
+        let live = devices.filter(|d| d.revoked_ms.is_none() && self.now_ms < d.expires_ms);
+        let live = Vec::from_iter(live.map(|device| device.id.clone()));
+        Ok(directory::update(kv, &self.account, |record| {
+            if record.logins.iter().any(|own| own.id == login.id) {
+                record.logged_in.retain(|device, _| live.contains(&device.to_string()));
+                record.logged_in.insert(device_id(&self.device), self.now_ms);
+            }
+        })?)
     }
 
     pub(crate) fn entry(&self, event: &str) -> LogEntry {

@@ -19,10 +19,11 @@ use quorate_core::types::{
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 pub const LOGINS_MAX: usize = 8;
 const PURGE_ROWS: usize = 1_000;
-const DAY_MS: u64 = 24 * 3_600_000;
+pub(crate) const DAY_MS: u64 = 24 * 3_600_000;
 /// How long a freed username is kept for its last owner.
 pub const NAME_HOLD_MS: u64 = 90 * DAY_MS;
 /// Most usernames that an account frees in that time, so that it cannot block many.
@@ -45,6 +46,8 @@ pub struct AccountRecord {
     pub logins: Vec<Login>,
     /// Until this is settled, the logins give no rights, and another account can take them.
     pub claim: Option<Claim>,
+    /// When the service last signed for each live device with a fresh login.
+    pub logged_in: BTreeMap<DeviceId, WallMs>,
     /// Whether it renews without a login.
     pub bot: bool,
     pub owner: Option<AccountId>,
@@ -168,9 +171,11 @@ pub(crate) fn link(
         }
         None => {}
     }
-    let has_room = record(kv, account)?.logins.len() < LOGINS_MAX;
-    SignInCode::TooMany.unless(has_room, "an account has at most 8 logins")?;
-    update(kv, account, |r| r.logins.push(Login { linked_ms: Some(now_ms), ..login.clone() }))?;
+    let logins = record(kv, account)?.logins;
+    SignInCode::TooMany.unless(logins.len() < LOGINS_MAX, "an account has at most 8 logins")?;
+    // An announcement names a login by this time, because its id would identify the person.
+    let linked_ms = logins.iter().filter_map(|l| Some(l.linked_ms? + 1)).chain([now_ms]).max();
+    update(kv, account, |r| r.logins.push(Login { linked_ms, ..login.clone() }))?;
     Ok(put(kv, b'l', &login.id.0, account)?)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  start ─▶ Flow ─▶ provider ─▶ Ticket ─▶ redeem ─▶ Proof
-//!  start ─▶ code ─▶ Flow ─▶ provider ─▶ Ticket ─▶ confirm ─▶ redeem of Poll ─▶ Proof
+//!  start ─▶ Poll;  Flow ─▶ provider ─▶ Ticket ─▶ confirm with the code ─▶ redeem of Poll ─▶ Proof
 //! ```
 //!
 //! Each step is sealed and travels with the caller, so the service remembers nothing until a
@@ -20,6 +20,7 @@ use quorate_core::types::{Nonce, PublicKey, Secret, WallMs, codec};
 use rand_core::CryptoRng;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time to log in at the provider.
@@ -38,8 +39,8 @@ const CODE_RANDOM_CHARS: usize = 10;
 pub enum Recipient {
     /// The device, by a redirect of the browser.
     Redirect { device: PublicKey, return_to: String, state: Option<String> },
-    /// The device that shows this code, once the person has confirmed it.
-    Code(String),
+    /// The device whose code the person types after the login, so that no link can supply it.
+    Code,
 }
 
 /// A login that has begun. Sealed, it is the `state` of RFC 6749.
@@ -58,12 +59,22 @@ pub struct Identity {
     pub suggested: Suggested,
 }
 
+/// A fresh login of one device.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proof {
+    pub device: PublicKey,
+    pub login: Login,
+    /// Whether it came by a code. Nothing then shows that the device is the person's.
+    pub by_code: bool,
+    pub expires_ms: WallMs,
+}
+
 #[derive(Serialize, Deserialize)]
 enum Sealed {
     Flow(Flow),
     Ticket { flow: Flow, identity: Identity, expires_ms: WallMs },
     Poll { device: PublicKey, code: String, expires_ms: WallMs },
-    Proof { device: PublicKey, login: Login, expires_ms: WallMs },
+    Proof(Proof),
 }
 
 pub struct LoginDesk {
@@ -180,19 +191,19 @@ impl LoginDesk {
         SignInCode::Ticket.unless(is_new, "the ticket was used already")
     }
 
-    /// Gives a login to the device that shows the code in its ticket.
-    pub fn confirm(&mut self, ticket: &str, now_ms: WallMs) -> Result<(), Refusal> {
+    /// Gives a login to the device that shows `code`, a result of [`Self::read_code`].
+    pub fn confirm(&mut self, ticket: &str, code: &str, now_ms: WallMs) -> Result<(), Refusal> {
         let Some(Sealed::Ticket { flow, identity, expires_ms }) = self.open(ticket) else {
             return Err(invalid_ticket());
         };
-        let (Recipient::Code(code), true) = (&flow.recipient, now_ms < expires_ms) else {
+        if flow.recipient != Recipient::Code || expires_ms <= now_ms {
             return Err(invalid_ticket());
-        };
+        }
         self.use_once(&flow, now_ms)?;
         self.confirmed.retain(|_, (until_ms, _)| now_ms < *until_ms);
         SignInCode::Ticket
             .unless(!self.confirmed.contains_key(code), "the code was used already")?;
-        self.confirmed.insert(code.clone(), (now_ms + FLOW_LIFE_MS, Some(identity)));
+        self.confirmed.insert(code.to_owned(), (now_ms + FLOW_LIFE_MS, Some(identity)));
         Ok(())
     }
 
@@ -202,13 +213,14 @@ impl LoginDesk {
         ticket: &str,
         caller: PublicKey,
         now_ms: WallMs,
-    ) -> Result<Identity, Refusal> {
-        match self.open(ticket) {
+    ) -> Result<(Proof, Suggested), Refusal> {
+        let (Identity { login, suggested }, by_code) = match self.open(ticket) {
             Some(Sealed::Ticket { flow, identity, expires_ms })
                 if now_ms < expires_ms
                     && matches!(flow.recipient, Recipient::Redirect { device, .. } if device == caller) =>
             {
-                self.use_once(&flow, now_ms).map(|()| identity)
+                self.use_once(&flow, now_ms)?;
+                (identity, false)
             }
             Some(Sealed::Poll { device, code, expires_ms })
                 if now_ms < expires_ms && device == caller =>
@@ -216,28 +228,42 @@ impl LoginDesk {
                 let pending = SignInCode::Pending.because("the code is not confirmed yet");
                 let (_, identity) =
                     self.confirmed.get_mut(&code).ok_or(pending.retry(POLL_PAUSE_MS))?;
-                identity.take().ok_or_else(invalid_ticket)
+                (identity.take().ok_or_else(invalid_ticket)?, true)
             }
-            _ => Err(invalid_ticket()),
-        }
+            _ => return Err(invalid_ticket()),
+        };
+        let expires_ms = now_ms + PROOF_LIFE_MS;
+        Ok((Proof { device: caller, login, by_code, expires_ms }, suggested))
     }
 
-    /// Makes a proof that is valid until `expires_ms`, in calls of `device`.
-    pub fn proof(
-        &self,
-        device: PublicKey,
-        login: Login,
-        expires_ms: WallMs,
-        rng: &mut impl CryptoRng,
-    ) -> String {
-        self.seal(&Sealed::Proof { device, login, expires_ms }, rng)
+    pub fn seal_proof(&self, proof: Proof, rng: &mut impl CryptoRng) -> String {
+        self.seal(&Sealed::Proof(proof), rng)
     }
 
-    /// Returns the login of a valid proof of `caller`, and when the proof expires.
-    pub fn login(&self, proof: &str, caller: PublicKey, now_ms: WallMs) -> Option<(Login, WallMs)> {
-        let Sealed::Proof { device, login, expires_ms } = self.open(proof)? else { return None };
-        (device == caller && now_ms < expires_ms).then_some((login, expires_ms))
+    /// Opens a proof of `caller` that has not expired.
+    pub fn login(&self, proof: &str, caller: PublicKey, now_ms: WallMs) -> Option<Proof> {
+        let Sealed::Proof(proof) = self.open(proof)? else { return None };
+        (proof.device == caller && now_ms < proof.expires_ms).then_some(proof)
     }
+}
+
+/// Returns a required claim of which a verified ID token has no allowed value.
+pub fn unmet_claim<'a>(
+    token: &str,
+    required: &'a BTreeMap<String, Vec<String>>,
+) -> Option<&'a str> {
+    let payload = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
+    let claims: Value = serde_json::from_slice(&payload.unwrap_or_default()).unwrap_or_default();
+    required.iter().find_map(|(name, allowed)| {
+        let claim = &claims[name];
+        let values = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
+        let is_met = values.iter().any(|value| match value {
+            Value::String(text) => allowed.contains(text),
+            Value::Bool(_) | Value::Number(_) => allowed.contains(&value.to_string()),
+            _ => false,
+        });
+        (!is_met).then_some(name.as_str())
+    })
 }
 
 fn invalid_ticket() -> Refusal {

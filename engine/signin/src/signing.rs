@@ -81,6 +81,7 @@ impl Proposal {
     }
 
     fn log(&self, kv: &mut dyn Kv, caller: &Caller) -> Result<(), Refusal> {
+        caller.note_login(kv)?;
         let entry = caller.entry(self.kind());
         let entry = LogEntry { account: self.account, statement: Some(self.hash), ..entry };
         Ok(directory::log(kv, entry)?)
@@ -92,6 +93,7 @@ impl Proposal {
         kv: &mut dyn Kv,
         caller: &Caller,
         authorities: &Authorities,
+        renew_without_login_days: Option<u16>,
     ) -> Result<(), Refusal> {
         require(caller.account == self.account, "it is about another account")?;
         let unsigned = "the calling device has not signed the statement";
@@ -116,6 +118,12 @@ impl Proposal {
                     }
                     change => {
                         self.check_change(change, &record, caller, &authorities.own)?;
+                        let is_renewal = matches!(change, AccountChange::Renew { .. });
+                        if !(is_renewal
+                            && caller.may_renew(kv, &record, renew_without_login_days)?)
+                        {
+                            caller.require_login(&record)?;
+                        }
                         self.note_leaving(kv, change, &authorities.own)?;
                     }
                 }
@@ -201,9 +209,6 @@ impl Proposal {
                     && find_device(state, &caller.device).is_some();
                 SignInCode::Device
                     .unless(is_own, "only an unrevoked device renews, and only itself")?;
-                if record.bot || caller.is_live() {
-                    return Ok(());
-                }
             }
             AccountChange::AddDevice { public, .. } => {
                 require_caller(caller, public)?;
@@ -220,6 +225,9 @@ impl Proposal {
             }
             AccountChange::RecoverBegin { public, providers } => {
                 require_caller(caller, public)?;
+                // Another authority can show this service's code as its own.
+                let by_code = "a login with a code begins no recovery";
+                SignInCode::BrowserRequired.unless(!caller.by_code, by_code)?;
                 let is_named = providers.get(own) == Some(&caller.fresh_login()?.issuer);
                 require(is_named, "it must name the issuer of this login for this authority")?;
             }
@@ -232,7 +240,7 @@ impl Proposal {
             | AccountChange::SetRestricted { .. }
             | AccountChange::Close => caller.require_live()?,
         }
-        caller.require_login(record)
+        Ok(())
     }
 
     fn note_leaving(

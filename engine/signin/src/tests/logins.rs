@@ -1,11 +1,20 @@
 use super::*;
 use crate::api::{Call, Request, Suggested};
-use crate::logins::{FLOW_LIFE_MS, Identity, LoginDesk, Recipient, TICKET_LIFE_MS};
+use crate::logins::{
+    FLOW_LIFE_MS, Identity, LoginDesk, PROOF_LIFE_MS, Proof, Recipient, TICKET_LIFE_MS, unmet_claim,
+};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
 fn anna() -> Identity {
     Identity { login: login("anna"), suggested: Suggested::default() }
+}
+
+fn redeemed(by_code: bool) -> (Proof, Suggested) {
+    let (Identity { login, suggested }, expires_ms) = (anna(), NOW + PROOF_LIFE_MS);
+    (Proof { device: public(NEW), login, by_code, expires_ms }, suggested)
 }
 
 fn redirect(device: u8) -> Recipient {
@@ -33,7 +42,8 @@ fn a_ticket_works_once_and_only_for_its_device() {
     assert_eq!(std::collections::BTreeSet::from_iter(secrets).len(), 6);
 
     let ticket = desk.ticket(flow.clone(), anna(), NOW, rng);
-    let proof = desk.proof(public(NEW), login("anna"), NOW + 1, rng);
+    let fresh = Proof { expires_ms: NOW + 1, ..redeemed(true).0 };
+    let proof = desk.seal_proof(fresh.clone(), rng);
     for at in 0..ticket.len() {
         let mut forged = ticket.clone();
         forged.replace_range(at..=at, if &ticket[at..=at] == "A" { "B" } else { "A" });
@@ -42,16 +52,16 @@ fn a_ticket_works_once_and_only_for_its_device() {
     assert!(restarted.redeem(&ticket, public(NEW), NOW).is_err());
     assert!(desk.redeem(&ticket, public(LIVE), NOW).is_err());
     assert!(desk.redeem(&ticket, public(NEW), NOW + TICKET_LIFE_MS).is_err());
-    assert!(desk.confirm(&ticket, NOW).is_err());
+    assert!(desk.confirm(&ticket, "code", NOW).is_err());
     assert!([&state, &proof].iter().all(|other| desk.redeem(other, public(NEW), NOW).is_err()));
-    assert_eq!(desk.redeem(&ticket, public(NEW), NOW), Ok(anna()));
+    assert_eq!(desk.redeem(&ticket, public(NEW), NOW), Ok(redeemed(false)));
     assert!(desk.redeem(&ticket, public(NEW), NOW).is_err());
     // A provider that accepts its code twice gives no second login.
     let late_ms = NOW + FLOW_LIFE_MS + TICKET_LIFE_MS - 1;
     let second = desk.ticket(flow, anna(), late_ms, rng);
     assert!([0, 2].iter().all(|ms| desk.redeem(&second, public(NEW), late_ms + ms).is_err()));
 
-    assert_eq!(desk.login(&proof, public(NEW), NOW), Some((login("anna"), NOW + 1)));
+    assert_eq!(desk.login(&proof, public(NEW), NOW), Some(fresh));
     for (text, device, now_ms) in [(&proof, LIVE, NOW), (&proof, NEW, NOW + 1), (&ticket, NEW, NOW)]
     {
         assert_eq!(desk.login(text, public(device), now_ms), None);
@@ -62,7 +72,7 @@ fn a_ticket_works_once_and_only_for_its_device() {
 fn a_code_gives_a_login_only_after_the_person_has_confirmed_it() {
     let rng = &mut ChaCha8Rng::seed_from_u64(2);
     let mut desk = LoginDesk::new(rng);
-    let ((code, poll), (_, other_poll)) =
+    let ((code, poll), (other_code, other_poll)) =
         (desk.code(public(NEW), NOW, rng), desk.code(public(NEW), NOW, rng));
     assert_eq!(desk.read_code(&code.to_lowercase().replace('-', " ")), Some(code.clone()));
     let mistyped = format!("{}{}", if code.starts_with('A') { 'B' } else { 'A' }, &code[1..]);
@@ -72,20 +82,22 @@ fn a_code_gives_a_login_only_after_the_person_has_confirmed_it() {
             .all(|c| desk.read_code(c).is_none())
     );
 
-    let (flow, _) = desk.begin("example", Recipient::Code(code.clone()), NOW, rng);
+    let (flow, _) = desk.begin("example", Recipient::Code, NOW, rng);
     let ticket = desk.ticket(flow, anna(), NOW, rng);
     assert_eq!(code_of(desk.redeem(&ticket, public(NEW), NOW)), Some(SignInCode::Ticket));
     assert_eq!(code_of(desk.redeem(&poll, public(NEW), NOW)), Some(SignInCode::Pending));
-    desk.confirm(&ticket, NOW).unwrap();
-    let (second, _) = desk.begin("example", Recipient::Code(code), NOW, rng);
-    assert!(desk.confirm(&desk.ticket(second, anna(), NOW, rng), NOW).is_err());
+    assert!(desk.confirm(&ticket, &code, NOW + TICKET_LIFE_MS).is_err());
+    desk.confirm(&ticket, &code, NOW).unwrap();
+    assert!(desk.confirm(&ticket, &other_code, NOW).is_err());
+    let (second, _) = desk.begin("example", Recipient::Code, NOW, rng);
+    assert!(desk.confirm(&desk.ticket(second, anna(), NOW, rng), &code, NOW).is_err());
     assert_eq!(code_of(desk.redeem(&other_poll, public(NEW), NOW)), Some(SignInCode::Pending));
     assert_eq!(code_of(desk.redeem(&poll, public(LIVE), NOW)), Some(SignInCode::Ticket));
     assert_eq!(
         code_of(desk.redeem(&poll, public(NEW), NOW + FLOW_LIFE_MS)),
         Some(SignInCode::Ticket)
     );
-    assert_eq!(desk.redeem(&poll, public(NEW), NOW), Ok(anna()));
+    assert_eq!(desk.redeem(&poll, public(NEW), NOW), Ok(redeemed(true)));
     assert_eq!(code_of(desk.redeem(&poll, public(NEW), NOW)), Some(SignInCode::Ticket));
 }
 
@@ -119,4 +131,22 @@ fn a_call_holds_for_one_service_deployment_and_time() {
         assert_eq!(code_of(result), Some(SignInCode::Signature));
     }
     assert_ne!(login_id("https://a/", "bc"), login_id("https://a/b", "c"));
+}
+
+#[test]
+fn each_required_claim_needs_one_allowed_value() {
+    let required = json!({"groups": ["staff", "7"], "verified": ["true"]});
+    let required = serde_json::from_value(required).unwrap();
+    for (claims, unmet) in [
+        (json!({"groups": ["guests", "staff"], "verified": true}), None),
+        (json!({"groups": 7, "verified": "true", "unused": {"a": []}}), None),
+        (json!({"groups": "staff", "verified": false}), Some("verified")),
+        (json!({"groups": "staff"}), Some("verified")),
+        (json!({"groups": [], "verified": true}), Some("groups")),
+        (json!({"groups": ["Staff", "ex-staff", ["staff"]], "verified": true}), Some("groups")),
+        (json!([]), Some("groups")),
+    ] {
+        let token = format!("e30.{}.AA", URL_SAFE_NO_PAD.encode(claims.to_string()));
+        assert_eq!(unmet_claim(&token, &required), unmet, "{claims}");
+    }
 }

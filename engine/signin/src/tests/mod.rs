@@ -95,7 +95,7 @@ fn state() -> Account {
 
 fn caller(device: u8, subject: Option<&str>) -> Caller {
     let (device, login) = (public(device), subject.map(login));
-    Caller { device, login, account: ACCOUNT, standing: Some(state()), now_ms: NOW }
+    Caller { device, login, by_code: false, account: ACCOUNT, standing: Some(state()), now_ms: NOW }
 }
 
 fn signed(payload: &AccountPayload, signers: &[u8]) -> Envelope {
@@ -152,7 +152,7 @@ impl Records {
     }
 
     fn approve(&mut self, proposal: &Proposal, caller: &Caller) -> Result<(), SignInCode> {
-        self.write(|kv| proposal.approve(kv, caller, &authorities()))
+        self.write(|kv| proposal.approve(kv, caller, &authorities(), None))
     }
 
     fn get(&self, account: &AccountId) -> directory::AccountRecord {

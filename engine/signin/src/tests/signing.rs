@@ -1,4 +1,5 @@
 use super::*;
+use crate::directory::DAY_MS;
 use crate::signing::BOTS_MAX;
 use AccountChange::*;
 use SignInCode::{Device, LoginRequired, LoginTaken, Statement, TooMany, WrongLogin};
@@ -119,6 +120,49 @@ fn a_live_device_gets_no_renewal_for_later() {
         let proposal = propose(AccountStatement { at_ms, ..renew.clone() }, &[LIVE]);
         assert_eq!(Records::of_anna().approve(&proposal, &caller(LIVE, None)).is_ok(), expected);
     }
+}
+
+#[test]
+fn a_login_with_a_code_begins_no_recovery() {
+    let by_code = Caller { by_code: true, ..caller(NEW, Some("anna")) };
+    let results = changes(NEW).into_iter().take(4).map(|(change, others)| {
+        let proposal = propose(statement(change), &[&others[..], &[NEW]].concat());
+        Records::of_anna().approve(&proposal, &by_code).err()
+    });
+    assert_eq!(Vec::from_iter(results), [None, None, Some(SignInCode::BrowserRequired), None]);
+}
+
+#[test]
+fn devices_and_bots_renew_only_for_the_set_time_after_a_login() {
+    let (mut records, bot) = (Records::of_anna(), AccountId([0xb7; 32]));
+    directory::update(&mut records.0, &bot, |r| (r.bot, r.owner) = (true, Some(ACCOUNT))).unwrap();
+    let mut standing = state();
+    standing.devices.iter_mut().for_each(|device| device.expires_ms = 2 * NOW);
+    for (account, device, subject, day, limit, expected) in [
+        (ACCOUNT, LIVE, None, 0, 7, Err(LoginRequired)),
+        (bot, LIVE, None, 0, 7, Err(LoginRequired)),
+        (ACCOUNT, LIVE, Some("anna"), 0, 7, Ok(())),
+        (ACCOUNT, LIVE, None, 0, 0, Err(LoginRequired)),
+        // Neither another device's login nor another person's counts.
+        (ACCOUNT, EXPIRED, None, 0, 7, Err(LoginRequired)),
+        (ACCOUNT, LIVE, Some("bo"), 6, 7, Ok(())),
+        (ACCOUNT, LIVE, None, 7, 7, Err(LoginRequired)),
+        (ACCOUNT, LIVE, Some("bo"), 7, 7, Err(WrongLogin)),
+        (bot, LIVE, None, 36, 7, Ok(())),
+        (bot, LIVE, None, 37, 7, Err(LoginRequired)),
+        (ACCOUNT, EXPIRED, Some("anna"), 37, 0, Ok(())),
+        (bot, LIVE, None, 37, 0, Ok(())),
+    ] {
+        let (now_ms, standing) = (NOW + day * DAY_MS, Some(standing.clone()));
+        let renew = statement(Renew { device: device_id(&public(device)), expires_ms: now_ms + 1 });
+        let renew = propose(AccountStatement { account, at_ms: now_ms, ..renew }, &[device]);
+        let by = Caller { account, standing, now_ms, ..caller(device, subject) };
+        let result = records.write(|kv| renew.approve(kv, &by, &authorities(), Some(limit)));
+        assert_eq!(result, expected, "{account} {device} {subject:?} {day}");
+    }
+    assert_eq!(records.get(&ACCOUNT).logged_in.len(), 2);
+    records.write(|kv| caller(LIVE, Some("anna")).note_login(kv)).unwrap();
+    assert_eq!(records.get(&ACCOUNT).logged_in.len(), 1);
 }
 
 fn sign_up(genesis: AccountGenesis, device: u8, subject: Option<&str>) -> (Proposal, Caller) {

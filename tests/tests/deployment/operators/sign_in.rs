@@ -70,7 +70,10 @@ impl Device {
         let (_, query) = started["url"].as_str().unwrap().split_once('?').unwrap();
         let (head, _) = self.post("/trial", &format!("{query}&name={name}"));
         let ticket = head.split_once("location: http://localhost:5173/#ticket=").unwrap().1;
-        let redeem = json!({"redeem": {"ticket": ticket.lines().next()}});
+        let (ticket, rest) = ticket.lines().next().unwrap().split_once('&').unwrap();
+        let iss = self.url.replace(':', "%3A").replace('/', "%2F");
+        assert_eq!(rest, format!("iss={iss}&device={}", device_id(&PublicKey(self.key.public()))));
+        let redeem = json!({"redeem": {"ticket": ticket}});
         let redeemed = self.call(redeem.clone());
         assert_eq!(self.call(redeem)["code"], "ticket");
         self.proof = redeemed["proof"].clone();
