@@ -224,6 +224,59 @@ pub fn check_date(
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use quorate_core::types::Structure;
+
+    /// Returns one custodian for each letter.
+    fn names(letters: &str) -> Names {
+        letters.chars().map(|c| format!("c{c}").parse().unwrap()).collect()
+    }
+
+    fn policy(threshold: u8, letters: &str) -> Policy {
+        let children = names(letters).into_iter().map(Structure::Leaf).collect();
+        let identities = names(letters).into_iter().zip((1..9).map(|n| [n; 32])).collect();
+        Policy::new(Structure::Gate { threshold, children }, identities).unwrap()
+    }
+
+    #[test]
+    fn a_removal_is_confirmed_once_no_single_signer_can_undo_it() {
+        use Assurance::{Confirmed, InForce, Unknown};
+        let all = [policy(2, "abc"), policy(3, "abcde")];
+        for (policies, lost, signed, expected) in [
+            (0..1, "", "ax", Unknown),
+            (0..1, "", "ab", InForce),
+            (0..1, "", "abc", Confirmed),
+            (0..1, "c", "ac", InForce),
+            (0..1, "c", "ab", Confirmed),
+            (0..1, "bc", "b", Unknown),
+            (1..2, "", "abc", InForce),
+            (1..2, "", "abde", Confirmed),
+            (0..2, "", "abde", InForce),
+            (0..0, "", "abc", Unknown),
+        ] {
+            let found = assurance(&all[policies], &names(lost), &names(signed));
+            assert_eq!(found, expected, "{signed} without {lost}");
+        }
+    }
+
+    #[test]
+    fn one_peer_brings_no_chat_statement_and_vouchers_revive_no_restriction() {
+        use Source::{Attested, Client, Held, Vouched};
+        use StatementKind::{Account, Chat, Unnumbered};
+        for (threshold, peers, vouchers, expected) in [
+            (2, "", "", [Some(Client); 3]),
+            (2, "", "a", [Some(Attested), Some(Attested), Some(Client)]),
+            (2, "", "ab", [Some(Vouched), Some(Vouched), Some(Client)]),
+            (2, "a", "a", [None, None, Some(Attested)]),
+            (2, "a", "ab", [None, Some(Vouched), Some(Attested)]),
+            (2, "ab", "", [Some(Held); 3]),
+            // Here each custodian alone can block every key.
+            (3, "ax", "", [None, None, Some(Attested)]),
+        ] {
+            let d = Deciders { present: vec![policy(threshold, "abc")], sources: Vec::new() };
+            let judge = |kind| admit(&d, kind, &names(peers), &names(vouchers));
+            assert_eq!([Chat, Account, Unnumbered].map(judge), expected, "{peers}, {vouchers}");
+        }
+    }
 
     fn h(n: u8) -> StatementHash {
         StatementHash([n; 32])

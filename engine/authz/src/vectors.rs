@@ -3,7 +3,7 @@
 use super::envelope::Envelope;
 use super::identity::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityKeys,
-    account_id, device_id,
+    Intent, Restrict, Restriction, Restrictions, account_id, device_id,
 };
 use super::membership::{
     ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, Invite, chat_id,
@@ -12,7 +12,7 @@ use super::standing::Role;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY, SIGN_MEMBERSHIP};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
-    AccountId, AuthorityId, DeploymentId, Nonce, PublicKey, Secret, StatementHash,
+    AccountId, AuthorityId, ChatId, DeploymentId, Nonce, PublicKey, Secret, StatementHash,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -44,7 +44,6 @@ fn expected() -> Value {
         authorities: authorities.clone().into(),
         device: public(1),
         expires_ms: T + 1000,
-        secret: Some(public(9)),
         code: None,
         created_ms: T,
         nonce: Nonce([0x22; 16]),
@@ -55,16 +54,14 @@ fn expected() -> Value {
     out.last_mut().unwrap()["account"] = json!(account);
     let expires_ms = T + 2000;
     let changes = [
-        AccountChange::AddDevice { public: public(2), expires_ms },
+        AccountChange::AddDevice { public: public(2), expires_ms, by: device_id(&public(1)) },
         AccountChange::Renew { device: device_id(&public(2)), expires_ms },
-        AccountChange::Revoke { device: device_id(&public(2)) },
         AccountChange::RecoverBegin {
             public: public(3),
             providers: [(authorities[0].clone(), "https://id.example".into())].into(),
         },
-        AccountChange::Veto,
         AccountChange::RecoverFinish { public: public(3), expires_ms },
-        AccountChange::SetSecret { public: None },
+        AccountChange::SetRecovery { code_only: true },
         AccountChange::SetAuthorities { authorities: authorities.clone().into() },
         AccountChange::RecoverWithCode {
             public: public(3),
@@ -72,11 +69,12 @@ fn expected() -> Value {
             code: public(7),
             next_code: public(8),
             revoke: [device_id(&public(1))].into(),
+            drop: [authorities[1].clone()].into(),
         },
-        AccountChange::AnnounceCode {
+        AccountChange::Announce {
             device: device_id(&public(1)),
+            intent: Intent::chat(&account, &ChatId([0x55; 32])),
             code: None,
-            next_code: public(7),
         },
         AccountChange::SetCode { code: Some(public(7)), next_code: public(8) },
     ];
@@ -91,6 +89,21 @@ fn expected() -> Value {
         };
         show(&mut out, name, SIGN_ACCOUNT, &AccountPayload::Statement(s));
     }
+    let ([first, second], statement) =
+        ([1, 2].map(|n| device_id(&public(n))), StatementHash([0x66; 32]));
+    for change in [
+        Restrict::Revoke { device: first, keeps: [second].into(), ends_veto: true },
+        Restrict::Veto { statement },
+    ] {
+        let (name, r) = (change.name(), Restriction { account, at_ms: T + 1, change });
+        show(&mut out, name, SIGN_ACCOUNT, &AccountPayload::Restriction(r));
+    }
+    let set = Restrictions {
+        revoked: [(first, true), (second, false)].into(),
+        vetoed: [statement].into(),
+    };
+    let sets =
+        [Restrictions::default(), set].map(|s| json!({"set": s, "hash": hex::encode(s.hash())}));
     let genesis = ChatGenesis {
         deployment: D,
         home: "ae".parse().unwrap(),
@@ -141,7 +154,7 @@ fn expected() -> Value {
     show(&mut out, "authority keys", SIGN_AUTHORITY, &keys);
     let seed = hex::encode([1; 32]);
     let device = json!({"seed": seed, "public": public(1), "id": device_id(&public(1))});
-    json!({"deployment": D, "device": device, "statements": out})
+    json!({"deployment": D, "device": device, "statements": out, "restrictions": sets})
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl Link {
 pub(super) struct RestrictionSet {
     /// For each named device, the additions that keep their access (`false`) or veto (`true`).
     pub(super) keeps: BTreeMap<(DeviceId, bool), BTreeSet<DeviceId>>,
-    vetoed: BTreeSet<StatementHash>,
+    pub(super) vetoed: BTreeSet<StatementHash>,
 }
 
 impl RestrictionSet {

@@ -2,7 +2,7 @@
 
 mod code;
 mod forks;
-mod orders;
+mod restrictions;
 mod room;
 
 use super::*;
@@ -65,15 +65,14 @@ struct World {
     genesis: Envelope,
 }
 
-fn found(secret: Option<u8>, device: u8, by: &[u8]) -> Envelope {
+fn found(code: Option<u8>, device: u8, by: &[u8]) -> Envelope {
     let g = AccountGenesis {
         deployment: D,
         home: "ae".parse().unwrap(),
         authorities: ["bank", "post", "bank-two", "gov"].map(name).into(),
         device: public(device),
         expires_ms: T0 + DEVICE_LIFE_MS_MAX,
-        secret: secret.map(public),
-        code: None,
+        code: code.map(public),
         created_ms: T0,
         nonce: Nonce([5; 16]),
     };
@@ -85,10 +84,33 @@ fn sign(payload: &AccountPayload, by: &[u8]) -> Envelope {
     Envelope::sign(SIGN_ACCOUNT, &D, payload, &keys.iter().collect::<Vec<_>>())
 }
 
+/// A change of either kind.
+trait Change {
+    fn payload(self, w: &World) -> AccountPayload;
+}
+impl Change for AccountChange {
+    fn payload(self, w: &World) -> AccountPayload {
+        AccountPayload::Statement(w.statement(self))
+    }
+}
+impl Change for Restrict {
+    fn payload(self, w: &World) -> AccountPayload {
+        let account = w.state.account;
+        AccountPayload::Restriction(Restriction { account, at_ms: w.now, change: self })
+    }
+}
+
+fn revocation(device: DeviceId, keeps: &[u8], ends_veto: bool) -> Restrict {
+    Restrict::Revoke { device, keeps: keeps.iter().map(|n| id(*n)).collect(), ends_veto }
+}
+fn revoke(n: u8) -> Restrict {
+    revocation(id(n), &[], true)
+}
+
 impl World {
-    fn with(secret: Option<u8>) -> Self {
-        let by: Vec<u8> = [1, 100].into_iter().chain(secret).collect();
-        let genesis = found(secret, 1, &by);
+    fn with(code: Option<u8>) -> Self {
+        let by: Vec<u8> = [1, 100].into_iter().chain(code).collect();
+        let genesis = found(code, 1, &by);
         let authorities = registered();
         let homes = BTreeSet::from(["Home LLC".to_owned()]);
         let ctx = IdentityContext {
@@ -125,14 +147,14 @@ impl World {
             change,
         }
     }
-    fn envelope(&self, change: AccountChange, by: &[u8]) -> Envelope {
-        sign(&AccountPayload::Statement(self.statement(change)), by)
+    fn envelope(&self, change: impl Change, by: &[u8]) -> Envelope {
+        sign(&change.payload(self), by)
     }
     fn offer(&self, envelope: &Envelope) -> Result<AccountHistory, IdentityRefusal> {
         advance(&self.state, envelope, &self.ctx())
     }
     /// Applies the change and returns "ok", or returns the refusal code.
-    fn act(&mut self, change: AccountChange, by: &[u8]) -> &'static str {
+    fn act(&mut self, change: impl Change, by: &[u8]) -> &'static str {
         match self.offer(&self.envelope(change, by)) {
             Ok(next) => {
                 self.state = next;
@@ -147,7 +169,25 @@ impl World {
     fn add(&mut self, n: u8, by: &[u8]) -> &'static str {
         let expires_ms = self.now + DAY_MS;
         let public = public(n);
-        self.act(AccountChange::AddDevice { public, expires_ms }, by)
+        let first_device = by.iter().map(|n| id(*n)).find(|id| self.state.ever_had(id));
+        self.act(
+            AccountChange::AddDevice { public, expires_ms, by: first_device.unwrap_or(id(1)) },
+            by,
+        )
+    }
+    fn adds(&self, by: u8, n: u8) -> Envelope {
+        let expires_ms = self.now + DEVICE_LIFE_MS_MAX;
+        let change = AccountChange::AddDevice { public: public(n), expires_ms, by: id(by) };
+        self.envelope(change, &[by, n, 100])
+    }
+    fn accept(&mut self, statements: &[Envelope]) {
+        for statement in statements {
+            self.state = self.offer(statement).unwrap();
+        }
+    }
+    /// Returns a veto of the newest statement.
+    fn veto(&self) -> Restrict {
+        Restrict::Veto { statement: self.state.tip.hash }
     }
     fn begin(&mut self, n: u8, by: &[u8]) -> &'static str {
         self.act(AccountChange::RecoverBegin { public: public(n), providers: [].into() }, by)
@@ -163,7 +203,7 @@ impl World {
 }
 
 #[test]
-fn a_genesis_needs_its_device_an_authority_and_the_secret_it_names() {
+fn a_genesis_needs_its_device_an_authority_and_the_code_it_names() {
     let w = World::new();
     let code = |e: &Envelope| super::genesis(e, &w.ctx()).map_err(|e| e.code()).err();
     assert_eq!(code(&found(None, 1, &[1, 101])), None);
@@ -191,7 +231,7 @@ fn a_genesis_needs_its_device_an_authority_and_the_secret_it_names() {
     assert_eq!(unknown, Some("unknown_authority"));
     let other = genesis(|g| g.deployment = DeploymentId([2; 16]));
     assert_eq!(other, Some("other_deployment"));
-    assert_eq!(code(&w.envelope(AccountChange::Veto, &[1])), Some("wrong_kind"));
+    assert_eq!(code(&w.envelope(w.veto(), &[1])), Some("wrong_kind"));
     assert_eq!(w.offer(&w.genesis).unwrap_err().code(), "wrong_kind");
 }
 
@@ -213,12 +253,8 @@ fn one_authority_compelled_enrols_nothing() {
 fn a_revoked_device_never_comes_back() {
     let mut w = World::new();
     assert_eq!(w.add(2, &[100, 1, 2]), "ok");
-    let enrolment = w.envelope(
-        AccountChange::AddDevice { public: public(3), expires_ms: w.now + DAY_MS },
-        &[100, 2, 3],
-    );
+    let enrolment = w.adds(2, 3);
     w.state = w.offer(&enrolment).unwrap();
-    let revoke = |n| AccountChange::Revoke { device: id(n) };
     assert_eq!(w.act(revoke(3), &[1]), "ok");
     assert_eq!(w.state.device(&id(3), w.now), DeviceStanding::Revoked);
     let replayed = w.offer(&enrolment).unwrap_err();
@@ -227,10 +263,10 @@ fn a_revoked_device_never_comes_back() {
     let renew = AccountChange::Renew { device: id(3), expires_ms: w.now + DAY_MS };
     assert_eq!(w.act(renew, &[100, 3]), "revoked");
     assert_eq!(w.begin(3, &[100, 101, 3]), "revoked");
-    assert_eq!(w.act(revoke(3), &[1]), "revoked");
+    assert_eq!(w.act(revoke(3), &[1]), "already_applied");
     // A revoked device cannot revoke. An authority can, and a device can revoke itself.
     assert_eq!(w.act(revoke(1), &[3]), "unsigned");
-    assert_eq!(w.act(revoke(1), &[103]), "ok");
+    assert_eq!(w.act(revocation(id(1), &[2], false), &[103]), "ok");
     assert_eq!(w.act(revoke(2), &[2]), "ok");
     assert_eq!(w.act(revoke(9), &[100]), "no_device");
     // The device counts as live for what it signed before its revocation, even dated ahead.
@@ -242,7 +278,7 @@ fn a_revoked_device_never_comes_back() {
 #[test]
 fn fork_gap_and_repetition_are_refusals_of_their_own() {
     let mut w = World::new();
-    let add = AccountChange::AddDevice { public: public(3), expires_ms: w.now + DAY_MS };
+    let add = AccountChange::AddDevice { public: public(3), expires_ms: w.now + DAY_MS, by: id(1) };
     let one = w.envelope(add.clone(), &[100, 1, 3]);
     let mut gap = w.statement(add);
     gap.number = 3;
@@ -256,11 +292,11 @@ fn fork_gap_and_repetition_are_refusals_of_their_own() {
     let stranger = sign(&one.read("t").unwrap(), &[77]);
     assert_eq!(w.offer(&stranger).unwrap_err().code(), "stranger");
     // A statement that extends a different chain.
-    let mut s = w.statement(AccountChange::Veto);
+    let mut s = w.statement(AccountChange::Close);
     s.previous = before.tip.hash;
     let other = sign(&AccountPayload::Statement(s), &[1]);
     assert_eq!(w.offer(&other).unwrap_err().code(), "fork");
-    let mut s = w.statement(AccountChange::Veto);
+    let mut s = w.statement(AccountChange::Close);
     s.account = AccountId([9; 32]);
     let other = sign(&AccountPayload::Statement(s), &[1]);
     assert_eq!(w.offer(&other).unwrap_err().code(), "other_account");
@@ -289,16 +325,16 @@ fn recovery_takes_two_independent_authorities_and_the_wait() {
     assert_eq!(w.finish(2, &[101, 2]), "no_recovery");
 
     w.state = waiting.clone();
-    assert_eq!(w.act(AccountChange::Veto, &[100]), "unsigned");
-    assert_eq!(w.act(AccountChange::Veto, &[1]), "ok");
+    assert_eq!(w.act(w.veto(), &[100]), "unsigned");
+    assert_eq!(w.act(w.veto(), &[1]), "ok");
     assert_eq!(w.finish(2, &[101, 2]), "no_recovery");
-    assert_eq!(w.act(AccountChange::Veto, &[1]), "no_recovery");
+    assert_eq!(w.act(w.veto(), &[1]), "already_applied");
 
     w.state = waiting.clone();
     w.now += RECOVERY_OPEN_MS + 1;
     assert_eq!(w.finish(2, &[101, 2]), "too_late");
-    // A custodian that missed it takes it late from a blocking set, but not from one peer.
-    for (source, outcome) in [(Source::Peer, "too_late"), (Source::Vouched, "ok")] {
+    // A custodian that missed it takes it late only if a quorum has vouched for it.
+    for (source, outcome) in [(Source::Attested, "too_late"), (Source::Vouched, "ok")] {
         w.source = source;
         assert_eq!(w.finish(2, &[101, 2]), outcome);
     }
@@ -325,7 +361,7 @@ fn one_signature_never_counts_for_two_authorities() {
 #[test]
 fn no_setting_makes_the_wait_shorter_than_its_floor() {
     let mut w = World::new();
-    let under = |w: &World, wait, change, by: &[u8]| {
+    let under = |w: &World, wait, change: AccountChange, by: &[u8]| {
         let ctx = IdentityContext { recovery_wait_ms: wait, ..w.ctx() };
         advance(&w.state, &w.envelope(change, by), &ctx)
     };
@@ -354,25 +390,8 @@ fn no_setting_makes_the_wait_shorter_than_its_floor() {
 }
 
 #[test]
-fn a_secret_once_set_must_sign() {
-    let mut w = World::with(Some(9));
-    assert_eq!(w.begin(2, &[100, 101, 2]), "unsigned");
-    assert_eq!(w.begin(2, &[100, 101, 2, 9]), "ok");
-    let set = |n: Option<u8>| AccountChange::SetSecret { public: n.map(public) };
-    assert_eq!(w.act(set(None), &[1, 100]), "unsigned");
-    assert_eq!(w.act(set(Some(8)), &[1, 100, 9]), "unsigned");
-    assert_eq!(w.act(set(Some(8)), &[1, 9, 8]), "unsigned");
-    assert_eq!(w.act(set(Some(8)), &[100, 9, 8]), "unsigned");
-    assert_eq!(w.act(set(Some(8)), &[1, 100, 9, 8]), "ok");
-    assert_eq!(w.state.recovery, None, "a device was there after all");
-    assert_eq!(w.begin(2, &[100, 101, 2, 9]), "unsigned");
-    assert_eq!(w.act(set(None), &[1, 100, 8]), "ok");
-    assert_eq!(w.begin(2, &[100, 101, 2]), "ok");
-}
-
-#[test]
 fn authorities_change_with_a_device_an_old_one_and_every_new_one() {
-    let mut w = World::new();
+    let mut w = World::with(Some(9));
     let set = |names: &[&str]| AccountChange::SetAuthorities {
         authorities: names.iter().map(|n| name(n)).collect(),
     };
@@ -380,7 +399,7 @@ fn authorities_change_with_a_device_an_old_one_and_every_new_one() {
     assert_eq!(w.act(set(&["post"]), &[1]), "unsigned");
     assert_eq!(w.act(set(&[]), &[1, 100]), "authorities");
     assert_eq!(w.act(set(&["post", "nobody"]), &[1, 100]), "unknown_authority");
-    assert_eq!(w.act(set(&["post"]), &[1, 100]), "ok");
+    assert_eq!(w.act(set(&["post"]), &[1, 100, 9]), "ok");
     assert_eq!(w.add(2, &[1, 2, 100]), "unsigned", "the bank is out");
     assert_eq!(w.act(set(&["post", "bank"]), &[1, 101]), "unsigned");
     assert_eq!(w.act(set(&["post", "bank"]), &[1, 101, 100]), "ok");
@@ -394,8 +413,7 @@ fn records_end_and_are_renewed_by_an_authority_and_the_device() {
     assert_eq!(w.state.device(&id(2), w.now), DeviceStanding::Expired);
     assert_eq!(w.state.device(&id(9), w.now), DeviceStanding::Unknown);
     assert_eq!(w.add(3, &[100, 2, 3]), "unsigned", "its record ran out");
-    let revoke = AccountChange::Revoke { device: id(1) };
-    assert_eq!(w.act(revoke, &[2]), "unsigned", "and it revokes nobody");
+    assert_eq!(w.act(revoke(1), &[2]), "unsigned", "and it revokes nobody");
     let renew = |n, expires_ms| AccountChange::Renew { device: id(n), expires_ms };
     let until = w.now + DEVICE_LIFE_MS_MAX;
     assert_eq!(w.act(renew(2, until), &[1, 2]), "unsigned");
@@ -417,19 +435,14 @@ fn statements_dated_back_or_ahead_do_not_count() {
         s.at_ms = at_ms;
         w.offer(&sign(&AccountPayload::Statement(s), by)).map_err(|e| e.code())
     };
-    let add = AccountChange::AddDevice { public: public(3), expires_ms: w.now + DAY_MS };
+    let add = AccountChange::AddDevice { public: public(3), expires_ms: w.now + DAY_MS, by: id(2) };
     let held = T0 + DAY_MS - 1;
     let by = [100, 2, 3];
     assert_eq!(back(&w, add.clone(), held, &by).err(), Some("bad_date"));
     assert_eq!(back(&w, add.clone(), T0 - 1, &by).err(), Some("bad_date"));
     let ahead = w.now + 10 * 365 * DAY_MS;
     assert_eq!(back(&w, add.clone(), ahead, &[100, 1, 3]).err(), Some("bad_date"));
-    // A revocation is never too old.
-    let revoke = AccountChange::Revoke { device: id(1) };
-    assert!(back(&w, revoke, T0, &[1]).is_ok());
-    // A lagging custodian accepts an old statement only if a blocking set acknowledged it in time.
-    w.source = Source::Peer;
-    assert_eq!(back(&w, add.clone(), held, &by).err(), Some("bad_date"));
+    // A lagging custodian accepts an old statement that others got in time.
     w.source = Source::Vouched;
     assert!(back(&w, add, held, &by).is_ok());
 }
@@ -446,7 +459,7 @@ fn a_thief_who_uses_up_every_limit_stops_no_recovery_renewal_or_revocation() {
         if n > 32 {
             assert_eq!(w.add(n, &[101, 1, n]), "too_many");
             let device = *w.state.devices.keys().find(|d| **d != id(1)).unwrap();
-            assert_eq!(w.act(AccountChange::Revoke { device }, &[1]), "ok");
+            assert_eq!(w.act(revocation(device, &[], true), &[1]), "ok");
         }
         assert_eq!(w.add(n, &[101, 1, n]), "ok");
     }
@@ -455,7 +468,7 @@ fn a_thief_who_uses_up_every_limit_stops_no_recovery_renewal_or_revocation() {
     w.now += RECOVERY_WAIT_MS;
     assert_eq!(w.finish(200, &[100, 200]), "ok");
     for device in w.state.devices.clone().into_keys().filter(|d| *d != id(200)) {
-        assert_eq!(w.act(AccountChange::Revoke { device }, &[200]), "ok");
+        assert_eq!(w.act(revocation(device, &[], true), &[200]), "ok");
     }
     w.now += 15 * DAY_MS;
     assert_eq!((renew(&mut w, 200), w.add(201, &[101, 200, 201])), ("ok", "too_often"));
@@ -465,18 +478,18 @@ fn a_thief_who_uses_up_every_limit_stops_no_recovery_renewal_or_revocation() {
 }
 
 #[test]
-fn closing_needs_device_authority_and_secret_and_cannot_be_undone() {
+fn closing_needs_a_device_and_an_authority_and_cannot_be_undone() {
     let mut w = World::with(Some(9));
-    assert_eq!(w.begin(2, &[100, 101, 2, 9]), "ok");
+    assert_eq!(w.begin(2, &[100, 101, 2]), "ok");
     for change in [AccountChange::SetInactivity { months: 6 }, AccountChange::Close] {
-        for by in [&[1][..], &[1, 9], &[1, 100], &[100, 101, 9]] {
+        for by in [&[1][..], &[1, 9], &[100, 101, 9]] {
             assert_eq!(w.act(change.clone(), by), "unsigned");
         }
         assert_eq!(w.act(change, &[1, 100, 9]), "ok");
     }
     assert_eq!(w.state.device(&id(1), w.now), DeviceStanding::Revoked);
     w.now += RECOVERY_WAIT_MS;
-    assert_eq!((w.finish(2, &[100, 2]), w.begin(3, &[100, 101, 3, 9])), ("closed", "closed"));
+    assert_eq!((w.finish(2, &[100, 2]), w.begin(3, &[100, 101, 3])), ("closed", "closed"));
 }
 
 #[test]
@@ -491,7 +504,7 @@ fn absence_counts_from_the_last_statement_of_the_owner() {
     w.now += 216 * DAY_MS;
     let renew = AccountChange::Renew { device: id(1), expires_ms: w.now + DAY_MS };
     assert_eq!(w.act(renew.clone(), &[1, 100]), "closed");
-    assert_eq!(w.act(AccountChange::Revoke { device: id(1) }, &[100]), "ok");
+    assert_eq!(w.act(revocation(id(1), &[], false), &[100]), "ok");
     assert_eq!(w.state.closes_ms(), w.now);
 
     (w.state, w.now) = (before.clone(), w.now - 1);
@@ -552,13 +565,10 @@ fn change() -> impl Strategy<Value = AccountChange> {
     let n = || 1u8..7;
     let end = || (1u64..=30).prop_map(|d| T0 + d * DAY_MS);
     prop_oneof![
-        4 => (n(), end()).prop_map(|(n, expires_ms)| AccountChange::AddDevice { public: public(n), expires_ms }),
+        4 => (n(), end(), 1u8..3).prop_map(|(n, expires_ms, by)| AccountChange::AddDevice { public: public(n), expires_ms, by: id(by) }),
         2 => (n(), end()).prop_map(|(n, expires_ms)| AccountChange::Renew { device: id(n), expires_ms }),
-        2 => n().prop_map(|n| AccountChange::Revoke { device: id(n) }),
         2 => n().prop_map(|n| AccountChange::RecoverBegin { public: public(n), providers: [].into() }),
-        1 => Just(AccountChange::Veto),
         2 => (n(), end()).prop_map(|(n, expires_ms)| AccountChange::RecoverFinish { public: public(n), expires_ms }),
-        1 => prop::option::of(8u8..10).prop_map(|n| AccountChange::SetSecret { public: n.map(public) }),
     ]
 }
 
@@ -567,12 +577,16 @@ proptest! {
     /// Adding a device needs a live device of the account, or a recovery begun by two entities
     /// and not vetoed during the waiting period. Revoked devices never return.
     #[test]
-    fn devices_come_only_as_they_may(steps in prop::collection::vec((change(), prop::collection::btree_set(prop_oneof![1u8..10, 100u8..104], 1..6), 0u64..5), 1..40)) {
+    fn devices_come_only_as_they_may(steps in prop::collection::vec((change(), prop::collection::btree_set(prop_oneof![1u8..10, 100u8..104], 1..6), 0u64..5, 0u8..28), 1..40)) {
         let mut w = World::new();
         let mut gone = BTreeSet::new();
-        for (change, by, days) in steps {
+        for (change, by, days, target) in steps {
             w.now += days * DAY_MS;
             let by: Vec<u8> = by.into_iter().collect();
+            let restriction = if target < 4 { w.veto() } else { revocation(id(target - 3), &[], days < 3) };
+            if w.act(restriction.clone(), &by) == "ok" {
+                gone.extend(restriction.device());
+            }
             let before = w.state.clone();
             if w.act(change.clone(), &by) != "ok" {
                 prop_assert_eq!(&before, &w.state);

@@ -1,8 +1,9 @@
 //! Tests authorisation of chat changes: one case per rule, then random statements against a model.
 
 use super::*;
-use crate::identity::device_id;
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::kv::MemKv;
+use quorate_core::types::table::Table;
 use quorate_core::types::{Nonce, Secret, codec};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha20Rng;
@@ -32,12 +33,20 @@ struct Rows {
     members: BTreeMap<AccountId, Member>,
     invites: BTreeMap<PublicKey, IssuedInvite>,
     hashes: BTreeMap<u64, StatementHash>,
-    revoked: BTreeMap<AccountId, u64>,
+    revoked: BTreeSet<AccountId>,
+    closed: BTreeSet<AccountId>,
+    announced: BTreeSet<AccountId>,
     expired: BTreeMap<AccountId, u64>,
     accounts: u32,
 }
 
 impl MembershipReads for Rows {
+    fn is_closed(&self, account: &AccountId) -> Result<bool, KvError> {
+        Ok(self.closed.contains(account))
+    }
+    fn is_ripe(&self, account: &AccountId, _: &DeviceId, _: WallMs) -> Result<bool, KvError> {
+        Ok(self.announced.contains(account))
+    }
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError> {
         Ok(self.members.get(account).copied())
     }
@@ -52,14 +61,12 @@ impl MembershipReads for Rows {
         of: &AccountId,
         device: &DeviceId,
         at_ms: WallMs,
-        then: bool,
+        ever: bool,
     ) -> Result<DeviceStanding, KvError> {
-        if let Some(at) = self.revoked.get(of)
-            && !(then && at_ms < *at)
-        {
+        if !ever && self.revoked.contains(of) {
             return Ok(DeviceStanding::Revoked);
         }
-        if self.expired.get(of).is_some_and(|at| at_ms >= *at) {
+        if !ever && self.expired.get(of).is_some_and(|at| at_ms >= *at) {
             return Ok(DeviceStanding::Expired);
         }
         let n = u32::from_be_bytes(of.0[..4].try_into().unwrap());
@@ -356,13 +363,94 @@ fn only_a_device_that_may_act_signs() {
     assert!(w.offer(&back).is_ok(), "within the hour");
     w.now += 2 * 60 * 60 * 1000;
     assert_eq!(w.offer(&back).unwrap_err().code(), "bad_date");
-    w.rows.revoked.insert(account(1), T0 + DAY + 1);
+    w.source = Source::Attested;
+    assert!(w.offer(&back).is_ok());
+    w.rows.revoked.insert(account(1));
     assert_eq!(w.offer(&back).unwrap_err().code(), "device", "revoked");
-    // A lagging custodian accepts statements that a blocking set accepted before the revocation.
+    // A quorum can have vouched for it before the revocation arrived there.
     w.source = Source::Vouched;
     assert!(w.offer(&back).is_ok());
-    w.rows.revoked.insert(account(1), T0 + 1);
-    assert_eq!(w.offer(&back).unwrap_err().code(), "device");
+    assert_eq!(w.offer(&e).unwrap_err().code(), "device", "invented");
+}
+
+#[test]
+fn a_member_cannot_stop_the_chain_through_its_own_account() {
+    for source in [Source::Attested, Source::Vouched] {
+        let mut w = ChatWorld::new(true);
+        assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
+        // This custodian knows only the creator's account.
+        w.rows.accounts = 2;
+        assert_eq!(w.act(3, join(None, 0)), "device");
+        w.source = source;
+        assert_eq!(w.act_signed(3, join(None, 0), &[4]), "unsigned");
+        assert_eq!(w.act(3, join(None, 0)), "ok");
+        assert_eq!([3, 2].map(|n| w.act(n, ChatChange::Leave)), ["ok", "device"]);
+    }
+}
+
+#[test]
+fn handing_a_chat_over_and_leaving_it_last_need_an_announcement() {
+    let mut w = ChatWorld::new(false);
+    w.now += NEW_CHAT_MS;
+    assert_eq!([2, 3].map(|n| w.act(1, add(n, Role::Admin))), ["ok"; 2]);
+    w.rows.closed.insert(account(1));
+    assert_eq!(w.act(2, add(4, Role::Admin)), "unannounced");
+    w.rows.closed.clear();
+    for (who, change, waits) in [
+        (1, ChatChange::Leave, true),
+        (2, add(4, Role::Member), false),
+        (2, role(4, Role::Admin), true),
+        (2, remove(4), false),
+        (3, ChatChange::Leave, false),
+        (2, ChatChange::Leave, true),
+    ] {
+        w.rows.announced.clear();
+        if waits {
+            assert_eq!(w.act(who, change.clone()), "unannounced");
+            let signed = sign(&ChatPayload::Statement(w.statement(who, change.clone())), &[who]);
+            let vouched = MembershipContext { source: Source::Vouched, ..w.ctx() };
+            assert!(advance(&w.summary, &signed, &vouched).unwrap().is_ok());
+            w.rows.announced.insert(account(who));
+        }
+        assert_eq!(w.act(who, change), "ok");
+    }
+}
+
+#[test]
+fn a_chat_is_guarded_unless_two_open_admins_have_been_there_for_14_days() {
+    const TABLES: ClosureTables = ClosureTables {
+        members: Table::new(1, "member"),
+        ranks: Table::new(2, "member-rank"),
+        closed: Table::new(3, "closed"),
+        successions: Table::new(4, "succession"),
+    };
+    let stored = |w: &ChatWorld| {
+        let mut kv = MemKv::default();
+        w.rows.closed.iter().for_each(|id| TABLES.close(&mut kv, id).unwrap());
+        for (id, member) in &w.rows.members {
+            TABLES.set_member(&mut kv, (&w.summary.chat, id), Some(member)).unwrap();
+        }
+        kv
+    };
+    let guarded = |w: &ChatWorld| {
+        [0, 13, 14]
+            .map(|days| TABLES.is_guarded(&stored(w), &w.summary, w.now + days * DAY).unwrap())
+    };
+    let mut w = ChatWorld::new(false);
+    assert_eq!((w.act(1, add(2, Role::Member)), guarded(&w)), ("ok", [false, true, true]));
+    // A thief appoints an accomplice, or replaces the second admin by one.
+    for change in [role(2, Role::Admin), add(3, Role::Admin), remove(2)] {
+        w.now += 20 * DAY;
+        assert_eq!((w.act(1, change), guarded(&w)), ("ok", [true, true, false]));
+    }
+    assert_eq!(guarded(&ChatWorld::of_kind(ChatKind::Settings, false)), [false; 3]);
+
+    let mut w = ChatWorld::of_kind(ChatKind::Dialogue { with: account(2) }, false);
+    let is_last =
+        |w: &ChatWorld| TABLES.is_orphaned_without(&stored(w), &w.summary, &account(1)).unwrap();
+    assert_eq!((guarded(&w), is_last(&w)), ([false; 3], false));
+    w.rows.closed.insert(account(2));
+    assert_eq!((guarded(&w), is_last(&w)), ([false, true, true], true));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::order::COOL_OFF_MS_MIN;
 use super::{Floor, OfficerKey, OfficerRefusal, Statement};
 use crate::envelope::Envelope;
-use crate::identity::RECOVERY_WAIT_MS_MIN;
+use crate::identity::{RECOVERY_WAIT_MS_MAX, RECOVERY_WAIT_MS_MIN};
 use quorate_core::types::{CustodianId, WallMs};
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +67,7 @@ pub struct Waits {
     /// An approved order, before its first release: [`COOL_OFF_MS_MIN`] to [`WAIT_MS_MAX`].
     #[serde(default)]
     pub cool_off_ms: Option<u64>,
-    /// An account recovery: [`RECOVERY_WAIT_MS_MIN`] to [`WAIT_MS_MAX`]. Running ones are unaffected.
+    /// A recovery that begins later: [`RECOVERY_WAIT_MS_MIN`] to [`RECOVERY_WAIT_MS_MAX`].
     #[serde(default)]
     pub recovery_ms: Option<u64>,
 }
@@ -75,14 +75,17 @@ pub struct Waits {
 impl Waits {
     pub(super) fn check(&self) -> Result<(), OfficerRefusal> {
         let each = [
-            ("the cool-off of orders", self.cool_off_ms, COOL_OFF_MS_MIN),
-            ("the wait of recoveries", self.recovery_ms, RECOVERY_WAIT_MS_MIN),
+            ("the cool-off of orders", self.cool_off_ms, COOL_OFF_MS_MIN, WAIT_MS_MAX),
+            (
+                "the wait of recoveries",
+                self.recovery_ms,
+                RECOVERY_WAIT_MS_MIN,
+                RECOVERY_WAIT_MS_MAX,
+            ),
         ];
-        for (what, wait, min) in each {
-            if wait.is_some_and(|ms| !(min..=WAIT_MS_MAX).contains(&ms)) {
-                return Err(OfficerRefusal::Action(format!(
-                    "{what} must be {min} to {WAIT_MS_MAX} ms"
-                )));
+        for (what, wait, min, max) in each {
+            if wait.is_some_and(|ms| !(min..=max).contains(&ms)) {
+                return Err(OfficerRefusal::Action(format!("{what} must be {min} to {max} ms")));
             }
         }
         if *self == Self::default() {

@@ -67,7 +67,7 @@ fn the_first_roster_is_signed_by_all_in_it() {
 
 #[test]
 fn waits_are_set_within_hard_bounds_and_one_by_one() {
-    use crate::identity::RECOVERY_WAIT_MS_MIN;
+    use crate::identity::{RECOVERY_WAIT_MS_MAX, RECOVERY_WAIT_MS_MIN};
     let r = roster(3, 2);
     assert_eq!(r.waits(), Waits::default());
     let set = |r: &Roster, cool_off_ms, recovery_ms| {
@@ -81,7 +81,7 @@ fn waits_are_set_within_hard_bounds_and_one_by_one() {
         (Some(0), Some(RECOVERY_WAIT_MS_MIN)),
         (None, Some(RECOVERY_WAIT_MS_MIN - 1)),
         (Some(WAIT_MS_MAX + 1), None),
-        (None, Some(u64::MAX)),
+        (None, Some(RECOVERY_WAIT_MS_MAX + 1)),
     ] {
         assert_eq!(set(&r, cool_off, recovery), None, "{cool_off:?} {recovery:?}");
     }
@@ -90,7 +90,7 @@ fn waits_are_set_within_hard_bounds_and_one_by_one() {
     assert_eq!(set(&r, least.cool_off_ms, least.recovery_ms), Some(least));
     let waits = Waits { cool_off_ms: Some(WAIT_MS_MAX), recovery_ms: None };
     let r = r.after(&Action::SetWaits { waits }).unwrap().unwrap();
-    let recovery_ms = Some(WAIT_MS_MAX);
+    let recovery_ms = Some(RECOVERY_WAIT_MS_MAX);
     let both = Waits { recovery_ms, ..waits };
     assert_eq!(set(&r, None, recovery_ms), Some(both), "the other stays");
 

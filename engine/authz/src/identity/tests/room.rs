@@ -1,11 +1,10 @@
 //! Fills the rooms of an account's history, and checks what still works.
 
-use super::code::{CODE, NEXT, set};
+use super::code::{CODE, NEXT, announce, set};
 use super::*;
-use crate::envelope::SIGNATURES_MAX;
 use crate::identity::history::Link;
-use crate::identity::room::{EXCESS_BYTES_MAX, RENEWALS_BYTES, REPETITIONS_MAX, Room, price};
-use AccountChange::{AddDevice, Close, RecoverBegin, Renew, Revoke, SetRestricted, Veto};
+use crate::identity::room::{EXCESS_BYTES_MAX, RENEWALS_BYTES, Room, price};
+use AccountChange::{AddDevice, Announce, Close, RecoverBegin, Renew, SetRestricted};
 use quorate_core::types::codec;
 use quorate_core::types::table::ROW_BYTES_MAX;
 
@@ -14,36 +13,43 @@ fn unique(n: usize) -> [u8; 32] {
 }
 
 impl World {
-    /// Appends a statement with the most signers, and returns its price. It checks no rule.
-    fn push(&mut self, change: AccountChange) -> usize {
-        let links = &mut self.state.links;
+    /// Appends a statement, and the restrictions that it pays for. It checks no rule.
+    fn push(&mut self, change: AccountChange) {
+        let AccountHistory { links, set, .. } = &mut self.state;
         let (last, hash) = (links.last().unwrap().clone(), StatementHash(unique(links.len())));
         let tip = Tip { number: last.tip.number + 1, hash, ..last.tip };
-        let signers = (0..SIGNATURES_MAX).map(|n| DeviceId([n as u8; 32])).collect();
-        links.push(Link { tip, previous: Some(last.tip.hash), change, signers, ..last });
-        price(links.last().unwrap())
+        if let Some((key, _)) = change.added() {
+            let keeps = BTreeSet::from_iter((0..KEEPS_MAX).map(|n| DeviceId([n as u8; 32])));
+            set.keeps.extend([false, true].map(|veto| ((device_id(&key), veto), keeps.clone())));
+        } else if matches!(change, RecoverBegin { .. } | Announce { .. }) {
+            set.vetoed.insert(hash);
+        }
+        links.push(Link { tip, previous: Some(last.tip.hash), change, ..last });
     }
 
-    /// Uses `bytes` of a room, and everything that was paid for in advance.
+    /// Uses `bytes` of a room.
     fn fill(&mut self, room: Room, bytes: usize) {
-        let mut used = room.used(&self.state);
+        let (mut used, device) = (room.used(&self.state), id(1));
         while used < bytes {
             let (public, expires_ms) = (PublicKey(unique(self.state.links.len())), self.now);
-            let (code, next_code, revoke) = (public, public, [].into());
-            let device = device_id(&public);
-            let (change, removal) = match room {
-                Room::Changes => (AddDevice { public, expires_ms }, Some(Revoke { device })),
-                Room::Recoveries => (RecoverBegin { public, providers: [].into() }, Some(Veto)),
-                Room::Code => (
-                    AccountChange::RecoverWithCode { public, expires_ms, code, next_code, revoke },
-                    Some(Revoke { device }),
-                ),
-                Room::Repetitions => (Veto, None),
+            let (code, next_code, revoke, drop) = (public, public, [].into(), [].into());
+            let intent = Intent::Chat { tag: StatementHash(public.0) };
+            let change = match room {
+                Room::Changes => AddDevice { public, expires_ms, by: device },
+                Room::Recoveries => RecoverBegin { public, providers: [].into() },
+                Room::Code => AccountChange::RecoverWithCode {
+                    public,
+                    expires_ms,
+                    code,
+                    next_code,
+                    revoke,
+                    drop,
+                },
+                Room::Announced => Announce { device, intent, code: None },
+                Room::AnnouncedWithCode => Announce { device, intent, code: Some(code) },
             };
-            used += self.push(change);
-            if let Some(removal) = removal {
-                self.push(removal);
-            }
+            used += price(&change);
+            self.push(change);
         }
         let last = self.state.links.pop().unwrap();
         self.state = self.state.with(last);
@@ -53,8 +59,9 @@ impl World {
 #[test]
 fn each_recovery_works_when_all_other_signers_have_filled_their_rooms() {
     let mut w = World::with_code();
-    w.fill(Room::Repetitions, Room::Repetitions.capacity());
+    w.fill(Room::Announced, Room::Announced.capacity());
     w.fill(Room::Changes, Room::Changes.capacity() + EXCESS_BYTES_MAX);
+    assert_eq!(w.act(announce(Intent::Close, Some(CODE)), &[100, 1, CODE]), "ok");
     let by_thief = w.state.clone();
 
     w.fill(Room::Code, Room::Code.capacity());
@@ -71,17 +78,20 @@ fn each_recovery_works_when_all_other_signers_have_filled_their_rooms() {
 fn the_fullest_history_takes_a_veto_a_revocation_and_the_closing_and_fits_its_row() {
     let mut w = World::new();
     assert_eq!(w.add(2, &[100, 1, 2]), "ok");
+    assert_eq!(w.begin(3, &[100, 101, 3]), "ok");
+    let veto = w.veto();
     for room in Room::ALL {
         w.fill(room, room.capacity());
     }
-    w.push(RecoverBegin { public: public(3), providers: [].into() });
     w.fill(Room::Changes, Room::Changes.capacity() + EXCESS_BYTES_MAX);
     let full = w.state.clone();
-    for source in [Source::Client, Source::Vouched] {
+    for source in [Source::Client, Source::Held] {
         (w.state, w.source) = (full.clone(), source);
-        for change in [Veto, Revoke { device: id(2) }, Close] {
-            assert_eq!(w.act(change, &[1, 100]), "ok");
-        }
+        assert_eq!([veto.clone(), revoke(2)].map(|change| w.act(change, &[1])), ["ok"; 2]);
+        let twice = [(); 2].map(|()| w.act(announce(Intent::Close, None), &[1, 100]));
+        assert_eq!(twice, ["ok", "full"]);
+        w.now += ANNOUNCEMENT_WAIT_MS;
+        assert_eq!(w.act(Close, &[1, 100]), "ok");
     }
     let row = codec::encode(1, &w.state);
     assert!(row.len() <= ROW_BYTES_MAX, "{}", row.len());
@@ -103,38 +113,28 @@ fn regular_renewals_and_vouched_statements_have_more_room_than_other_changes() {
 }
 
 #[test]
-fn a_revocation_from_another_branch_is_repeated_only_while_there_is_room() {
-    for (repetitions, expected) in [(REPETITIONS_MAX - 1, "ok"), (REPETITIONS_MAX, "revoked")] {
-        let (mut w, revoke) = (World::new(), Revoke { device: id(1) });
-        let early = w.envelope(revoke.clone(), &[100]);
-        w.fill(Room::Repetitions, Room::Repetitions.capacity() / REPETITIONS_MAX * repetitions);
-        w.state = w.offer(&early).unwrap();
-        assert_eq!(w.act(revoke, &[100]), expected);
-    }
-}
-
-#[test]
 fn a_price_covers_the_statement_and_its_removal_on_another_branch() {
     let names = || (0..AUTHORITIES_MAX).map(|n| name(&format!("a{n:031}")));
     let providers = names().map(|id| (id, "x".repeat(PROVIDER_BYTES_MAX))).collect();
     let (key, device, expires_ms) = (public(2), id(2), u64::MAX);
     let revoked = Vec::from_iter(3..3 + REVOCATIONS_MAX as u8);
-    for changes in [
-        vec![AddDevice { public: key, expires_ms }, Revoke { device }],
-        vec![RecoverBegin { public: key, providers }, Veto],
-        vec![World::new().recovery(2, [CODE, NEXT], &revoked), Revoke { device }],
-        vec![AccountChange::SetAuthorities { authorities: names().collect() }],
-        vec![AccountChange::AnnounceCode { device, code: Some(key), next_code: key }],
-        vec![set(Some(CODE), NEXT)],
-        vec![Renew { device, expires_ms }],
+    for change in [
+        AddDevice { public: key, expires_ms, by: id(1) },
+        RecoverBegin { public: key, providers },
+        World::new().recovery(2, [CODE, NEXT], &revoked),
+        AccountChange::SetAuthorities { authorities: names().collect() },
+        announce(Intent::Authorities { authorities: names().collect() }, Some(CODE)),
+        announce(Intent::Unlink { authority: names().next().unwrap(), linked_ms: T0 }, Some(CODE)),
+        set(Some(CODE), NEXT),
+        Renew { device, expires_ms },
     ] {
         let mut w = World::new();
-        let prices = Vec::from_iter(changes.iter().map(|change| w.push(change.clone())));
-        w.state.links[1].previous = Some(StatementHash([0; 32]));
+        w.push(change.clone());
         w.fill(Room::Changes, 0);
-        let forked = Vec::from_iter(w.state.fork.iter().filter(|s| s.number > 0));
-        assert_eq!(forked.len(), changes.len());
-        let bytes = codec::encode(1, &(&w.state.links[1..], forked, &w.state.revoked)).len();
-        assert!(bytes <= prices[0], "{bytes} bytes for {changes:?}");
+        let (s, paid) = (&w.state, price(&change));
+        let forked =
+            ForkedStatement { number: 1, hash: s.tip.hash, change, status: ForkStatus::Merged };
+        let bytes = codec::encode(1, &(&s.links[1], &forked, &s.set, &s.revoked, &s.vetoed)).len();
+        assert!(bytes <= paid, "{bytes} bytes for {forked:?}");
     }
 }
