@@ -26,7 +26,7 @@ use quorate_protocol::binary::Binary;
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::erasure::EraseOutcome;
 use quorate_protocol::peer::{
-    KeyRef, Receipt, RegisterSeen, SealSession, StatementRefused, StoreOutcome,
+    KeyRef, Receipt, RegisterSeen, SealSession, StatementRefused, StoreOutcome, Vouched, Voucher,
 };
 use quorate_protocol::reshare::{Batch, Confirmation, Generation, MovedKey, Signed};
 use serde::{Deserialize, Serialize};
@@ -60,10 +60,10 @@ pub enum Command {
     SetPolicy(SetPolicy),
     /// Creates a chat from a genesis that the custodians have verified and accepted. Idempotent.
     CreateChat(ChatStatement),
-    /// Appends a statement to a chat's chain. Idempotent.
+    /// Appends a statement that a quorum has vouched for to a chat's chain. Idempotent.
     ChatStatement(ChatStatement),
-    /// Removes a chat's newest statement after every custodian refused it.
-    UndoStatement(UndoStatement),
+    /// Appends [adoptable](crate::statements::adoptable) statements that this home has lost.
+    AdoptStatements(ChatId, DeploymentId, Vec<Vouched>),
     /// Registers key encapsulations that shares may be sealed under.
     SealSessions(Vec<SealSession>),
     /// Records a key split. Must commit before any of its shares is sent.
@@ -108,9 +108,11 @@ pub enum Command {
         account: AccountId,
     },
     Moderation(ModerationStep),
-    /// Notes that custodians have answered these chat statements. Idempotent.
-    StatementsRelayed(Vec<(ChatId, StatementHash)>),
+    /// Notes that these chat statements were sent, and which custodians did not sign. Idempotent.
+    StatementsRelayed(Vec<(ChatId, StatementHash, BTreeSet<CustodianId>)>),
     SetQuota(crate::rows::QuotaSetting),
+    /// Removes chat statements from a custodian's queue. Idempotent.
+    StatementsDelivered(CustodianId, Vec<(ChatId, StatementHash)>),
 }
 
 /// What the code around a command must know about the data in it.
@@ -144,7 +146,8 @@ impl Command {
                 Footprint { adds_data: true, sealed_under: None }
             }
             Self::SetPolicy(_)
-            | Self::UndoStatement(_)
+            | Self::AdoptStatements(..)
+            | Self::StatementsDelivered(..)
             | Self::StatementsRelayed(_)
             | Self::SealSessions(_)
             | Self::EpochIntent(_)
@@ -285,11 +288,11 @@ pub struct SwitchBatch {
     pub cursor: Vec<u8>,
 }
 
-/// An account statement that the custodians have checked.
+/// An account statement that a quorum has vouched for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NumberedStatement {
-    pub statement: Envelope,
-    /// The shard's newest statement, if the leader delivered it and found this number still free.
+    pub statement: Vouched,
+    /// The shard's newest statement, if it [is replaceable](crate::statements::is_replaceable).
     pub replaces: Option<StatementHash>,
 }
 
@@ -320,6 +323,8 @@ pub struct ChatStatement {
     pub account: AccountId,
     /// The key of the account's live device. `apply` treats every other device as unknown.
     pub device: PublicKey,
+    /// The leader has verified them. For a genesis, they are its acknowledgements.
+    pub vouchers: Vec<Voucher>,
 }
 
 impl ChatStatement {
@@ -340,6 +345,8 @@ pub struct RecordDeletion {
     pub device: PublicKey,
     /// Skips the collection window.
     pub now: bool,
+    /// Whether a quorum says that the device has a ripe announcement for the chat.
+    pub is_announced: bool,
 }
 
 /// A step of [`crate::deletion`]. Repeating one is harmless.
@@ -423,13 +430,6 @@ impl RetiredKeyId {
 quorate_core::key_part!(struct RetiredKeyId { chat, epoch, covers, key_id });
 impl StartsWith<(ChatId, KeyEpoch)> for RetiredKeyId {}
 impl StartsWith<(ChatId, KeyEpoch, u64)> for RetiredKeyId {}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UndoStatement {
-    pub chat: ChatId,
-    pub number: u64,
-    pub hash: StatementHash,
-}
 
 /// One key split, before any of its shares is sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -746,7 +746,7 @@ pub enum RestoreStep {
     /// Notes in the first shard that all chats up to this one are compared.
     Compared(ChatId),
     /// Applies later statements about members that the custodians have.
-    Statements(ChatId, DeploymentId, Vec<Envelope>),
+    Statements(ChatId, DeploymentId, Vec<Vouched>),
     /// Removes the content of an epoch whose key is destroyed.
     DropEpoch(ChatId, EpochNo),
     /// Ends a chat all of whose keys are destroyed.

@@ -30,6 +30,7 @@ pub mod register;
 pub mod rows;
 pub mod salvage;
 pub mod search;
+pub mod statements;
 
 #[cfg(test)]
 mod tests;

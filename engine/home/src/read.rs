@@ -23,7 +23,7 @@ use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PROFILE_EPOCH,
     PolicyId, PublicKey, ServiceId, SessionId, WallMs,
 };
-use quorate_protocol::peer::{KeyRef, Receipt, SealSession, SealedItem};
+use quorate_protocol::peer::{KeyRef, Receipt, SealSession, SealedItem, Vouched};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -201,11 +201,11 @@ pub fn chats_of(
 
 /// The first statement of a chat's chain.
 pub fn genesis(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<Envelope>> {
-    table::STATEMENT.get(kv, (chat, 0u64))
+    Ok(table::STATEMENT.get(kv, (chat, 0u64))?.map(|row| row.envelope))
 }
 
 /// Statements of a chat's chain from number `from` on, in order, up to [`STATEMENTS_BYTES_MAX`].
-pub fn statements(kv: &dyn KvRead, chat: &ChatId, from: u64) -> KvResult<Vec<Envelope>> {
+pub fn statements(kv: &dyn KvRead, chat: &ChatId, from: u64) -> KvResult<Vec<Vouched>> {
     let (mut out, mut bytes) = (Vec::new(), 0);
     for (_, value) in table::STATEMENT.under(chat).from((chat, from)).raw(kv, STATEMENTS_MAX)? {
         bytes += value.len();
@@ -634,7 +634,7 @@ pub fn chunks_after(
 }
 
 /// Returns the newest statement of an account that got its number here, with that number.
-pub fn account_statement(kv: &dyn KvRead, id: &AccountId) -> KvResult<Option<(u64, Envelope)>> {
+pub fn account_statement(kv: &dyn KvRead, id: &AccountId) -> KvResult<Option<(u64, Vouched)>> {
     table::ACCOUNT_STATEMENT.get(kv, id)
 }
 

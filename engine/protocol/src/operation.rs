@@ -9,7 +9,7 @@ use crate::code::ErrorCode;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::officers::ProposalId;
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, CustodianId, Dates, KeyId, OrderId, Revision, ServiceId,
+    AccountId, BlobId, ChatId, CustodianId, Dates, DeviceId, KeyId, OrderId, Revision, ServiceId,
     StatementHash,
 };
 use serde::de::{DeserializeOwned, Error as _};
@@ -181,6 +181,9 @@ impl PathValue for ChatId {
     const PATTERN: Option<&'static str> = Some(HEX_32_BYTES);
 }
 impl PathValue for AccountId {
+    const PATTERN: Option<&'static str> = Some(HEX_32_BYTES);
+}
+impl PathValue for DeviceId {
     const PATTERN: Option<&'static str> = Some(HEX_32_BYTES);
 }
 impl PathValue for BlobId {

@@ -19,12 +19,12 @@ use quorate_protocol::code::StatementCode;
 const CHATS_PER_COMMAND: usize = 16;
 
 pub(super) fn assign_number(cx: &mut Context<'_>, c: &NumberedStatement) -> KvResult<Reply> {
-    let Ok(AccountPayload::Statement(s)) = c.statement.read("account statement") else {
+    let Ok(AccountPayload::Statement(s)) = c.statement.envelope.read("account statement") else {
         return Ok(Reply::invalid("not a later statement of an account"));
     };
-    let (number, hash) = (s.number, StatementHash(c.statement.hash()));
+    let (number, hash) = (s.number, StatementHash(c.statement.envelope.hash()));
     if let Some((taken, newest)) = read::account_statement(cx.kv, &s.account)? {
-        let newest = StatementHash(newest.hash());
+        let newest = StatementHash(newest.envelope.hash());
         if newest == hash {
             return Ok(Reply::Chained { number, hash, repeated: true });
         }

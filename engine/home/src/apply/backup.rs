@@ -144,11 +144,8 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             }
         }
         RestoreStep::Statements(chat, deployment, statements) => {
-            for statement in statements {
-                if !members::adopt(cx, &chat, deployment, statement)? {
-                    report(cx, &chat, &|loss| loss.members_outdated = true)?;
-                    break;
-                }
+            if !members::adopt_all(cx, &chat, deployment, statements)? {
+                report(cx, &chat, &|loss| loss.members_outdated = true)?;
             }
             accounts::end_if_orphaned(cx, &chat)?;
         }

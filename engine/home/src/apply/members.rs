@@ -1,19 +1,18 @@
 //! Applies statements about a chat's members, by the rules of `quorate_authz::membership`.
 //!
-//! A statement writes a bounded number of rows: itself, the chat, the members and invites that it
-//! changes, and their previous values.
+//! A statement writes a bounded number of rows: itself, the chat, and the members and invites that it
+//! changes. Nothing undoes it, because custodians refuse no statement that a quorum has vouched for.
 
 use crate::apply::context::Context;
 use crate::apply::deletions::pending::{deserts_too_soon, imposes_chat, note_losses, note_removal};
 use crate::apply::marks;
 use crate::apply::moderation::statement_refusal;
-use crate::command::{ChatStatement, NewMark, Reply, UndoStatement};
+use crate::command::{ChatStatement, NewMark, Reply};
 use crate::limits::PRECEDENCE_MS;
 use crate::marks::{MarkEffect, effect};
 use crate::read;
 use crate::rows::{ChatRow, KvResult, PrecedenceRow, table};
 use quorate_authz::chain::{SequenceError, Source};
-use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
     self, ChatChange, ChatPayload, IssuedInvite, Member, MembershipContext, MembershipDelta,
@@ -23,9 +22,11 @@ use quorate_authz::standing::{DeviceStanding, Role};
 use quorate_core::crypto::labels;
 use quorate_core::types::kv::Kv;
 use quorate_core::types::{
-    AccountId, ChatId, DeploymentId, DeviceId, PublicKey, StatementHash, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, DeviceId, PublicKey, StatementHash, WallMs,
 };
 use quorate_protocol::code::StatementCode;
+use quorate_protocol::peer::Vouched;
+use std::collections::BTreeSet;
 
 /// Reads members and invites from the store, and the signing device from the command.
 struct MemberReader<'a> {
@@ -68,8 +69,8 @@ impl MembershipReads for MemberReader<'_> {
         Ok(if confirmed { DeviceStanding::Live { public } } else { DeviceStanding::Unknown })
     }
     fn standing(&self, number: u64) -> KvResult<Option<StatementHash>> {
-        let row: Option<Envelope> = table::STATEMENT.get(self.kv, (self.chat, number))?;
-        Ok(row.map(|e| StatementHash(e.hash())))
+        let row = table::STATEMENT.get(self.kv, (self.chat, number))?;
+        Ok(row.map(|row| StatementHash(row.envelope.hash())))
     }
 }
 
@@ -118,7 +119,7 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
         Err(e) => return Ok(refused(&e.into())),
     };
     let (chat, number) = (statement.chat, statement.number);
-    let Some(mut row) = cx.chat(&chat)? else {
+    let Some(row) = cx.chat(&chat)? else {
         return Ok(Reply::NotFound);
     };
     let reads = MemberReader { kv: cx.kv, chat, by: c };
@@ -165,69 +166,89 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
             format!("an admin is restricting access to the chat; try again in {seconds} seconds");
         return Ok(Reply::refused(StatementCode::RemovalPending, why, None));
     }
-    note_removal(cx, &statement)?;
-    let mut undo = MembershipDelta { summary: row.summary, ..delta.clone() };
-    for (account, member) in &mut undo.members {
-        *member = table::MEMBER.get(cx.kv, (chat, *account))?;
-    }
-    for (key, invite) in &mut undo.invites {
-        *invite = read::invite(cx.kv, &chat, key)?;
-    }
-    table::UNDO.put(cx.kv, chat, &undo)?;
-    table::UNRELAYED.put(cx.kv, chat, &hash)?;
-    store_statement(cx, &chat, c, &delta)?;
-    row.summary = delta.summary;
-    cx.put_chat(&chat, &row)?;
+    append(cx, row, (c, &statement), &delta)?;
     Ok(Reply::Chained { number, hash, repeated: false })
+}
+
+fn append(
+    cx: &mut Context<'_>,
+    row: ChatRow,
+    (c, s): (&ChatStatement, &membership::ChatStatement),
+    delta: &MembershipDelta,
+) -> KvResult<()> {
+    let hash = delta.summary.tip.hash;
+    note_removal(cx, s)?;
+    table::UNRELAYED.put(cx.kv, s.chat, &hash)?;
+    table::SIGNED.insert(cx.kv, (s.account, s.device, s.chat, s.number, hash))?;
+    store_statement(cx, &s.chat, c, delta)?;
+    cx.put_chat(&s.chat, &ChatRow { summary: delta.summary, ..row })
 }
 
 pub(super) fn note_relayed(
     cx: &mut Context<'_>,
-    statements: &[(ChatId, StatementHash)],
+    statements: &[(ChatId, StatementHash, BTreeSet<CustodianId>)],
 ) -> KvResult<Reply> {
-    for (chat, hash) in statements {
+    for (chat, hash, unsigned) in statements {
         if table::UNRELAYED.get(cx.kv, chat)? == Some(*hash) {
             table::UNRELAYED.delete(cx.kv, chat)?;
+        }
+        for custodian in unsigned {
+            table::UNDELIVERED.put(cx.kv, (custodian, chat), hash)?;
         }
     }
     Ok(Reply::Done)
 }
 
-/// Appends a statement that a blocking set of custodians has. Returns whether it is in the chain.
-pub(super) fn adopt(
+pub(super) fn note_delivered(
+    cx: &mut Context<'_>,
+    custodian: &CustodianId,
+    statements: &[(ChatId, StatementHash)],
+) -> KvResult<Reply> {
+    for (chat, hash) in statements {
+        if table::UNDELIVERED.get(cx.kv, (custodian, chat))? == Some(*hash) {
+            table::UNDELIVERED.delete(cx.kv, (custodian, chat))?;
+        }
+    }
+    Ok(Reply::Done)
+}
+
+/// Appends those of the custodians' statements that fit. Returns whether all are in the chain.
+///
+/// A statement can come twice, because a custodian may show a copy that lacks a signature.
+pub(super) fn adopt_all(
     cx: &mut Context<'_>,
     chat: &ChatId,
     deployment: DeploymentId,
-    statement: Envelope,
+    statements: Vec<Vouched>,
+) -> KvResult<bool> {
+    let mut left = BTreeSet::from_iter(statements.iter().map(|s| s.envelope.hash()));
+    for statement in statements {
+        let hash = statement.envelope.hash();
+        if adopt(cx, chat, deployment, statement)? {
+            left.remove(&hash);
+        }
+    }
+    Ok(left.is_empty())
+}
+
+fn adopt(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    deployment: DeploymentId,
+    Vouched { envelope: statement, vouchers }: Vouched,
 ) -> KvResult<bool> {
     let Ok(ChatPayload::Statement(s)) = statement.read("chat statement") else { return Ok(false) };
-    let Some(tip) = cx.chat(chat)?.map(|row| row.summary.tip) else { return Ok(false) };
-    // The backup's newest statement was refused and undone later.
-    if tip.number == s.number && tip.hash.0 != statement.hash() {
-        undo(cx, &UndoStatement { chat: *chat, number: tip.number, hash: tip.hash })?;
-    }
     let signers = statement.signers(labels::SIGN_MEMBERSHIP, &deployment).unwrap_or_default();
     let device = signers.into_iter().map(PublicKey).find(|key| device_id(key) == s.device);
     let (Some(device), Some(row)) = (device, cx.chat(chat)?) else { return Ok(false) };
-    let c = ChatStatement { deployment, statement, account: s.account, device };
+    let c = ChatStatement { deployment, statement, account: s.account, device, vouchers };
     let reads = MemberReader { kv: cx.kv, chat: *chat, by: &c };
-    let delta = match membership::advance(
-        &row.summary,
-        &c.statement,
-        &reads.context(cx.now, Source::Vouched),
-    )? {
-        Ok(delta) => delta,
-        Err(e) => {
-            return Ok(matches!(
-                e,
-                MembershipRefusal::SequenceError(SequenceError::AlreadyApplied { .. })
-            ));
-        }
-    };
-    table::UNDO.delete(cx.kv, chat)?;
-    note_removal(cx, &s)?;
-    store_statement(cx, chat, &c, &delta)?;
-    cx.put_chat(chat, &ChatRow { summary: delta.summary, ..row }).map(|()| true)
+    let context = reads.context(cx.now, Source::Vouched);
+    match membership::advance(&row.summary, &c.statement, &context)? {
+        Ok(delta) => append(cx, row, (&c, &s), &delta).map(|()| true),
+        Err(MembershipRefusal::SequenceError(SequenceError::AlreadyApplied { .. })) => Ok(true),
+        Err(_) => Ok(false),
+    }
 }
 
 /// Returns the role that the chat's next number is reserved for, if any.
@@ -263,26 +284,6 @@ fn take_turn(cx: &mut Context<'_>, s: &membership::ChatStatement) -> KvResult<bo
     Ok(true)
 }
 
-/// Removes the newest statement. Only one step can be undone.
-pub(super) fn undo(cx: &mut Context<'_>, c: &UndoStatement) -> KvResult<Reply> {
-    let Some(mut row) = cx.chat(&c.chat)? else {
-        return Ok(Reply::NotFound);
-    };
-    let undo: Option<MembershipDelta> = table::UNDO.get(cx.kv, c.chat)?;
-    let newest = row.summary.tip.number == c.number && row.summary.tip.hash == c.hash;
-    let Some(undo) = undo.filter(|_| newest) else {
-        let why = format!("statement {} of chat {} can no longer be undone", c.number, c.chat);
-        return Ok(Reply::invalid(why));
-    };
-    write(cx, &c.chat, &undo, None)?;
-    table::STATEMENT.delete(cx.kv, (c.chat, c.number))?;
-    table::UNDO.delete(cx.kv, c.chat)?;
-    table::UNRELAYED.delete(cx.kv, c.chat)?;
-    row.summary = undo.summary;
-    cx.put_chat(&c.chat, &row)?;
-    Ok(Reply::Done)
-}
-
 fn store_statement(
     cx: &mut Context<'_>,
     chat: &ChatId,
@@ -290,7 +291,7 @@ fn store_statement(
     delta: &MembershipDelta,
 ) -> KvResult<()> {
     note_losses(cx, delta)?;
-    write(cx, chat, delta, Some(c.account))?;
+    write(cx, chat, delta, c.account)?;
     // An account accepts a chat by signing any statement but its departure.
     let is_member = table::MEMBER.contains(cx.kv, (chat, c.account))?;
     let accepted = NewMark { chat: *chat, account: c.account, id: 0 };
@@ -298,15 +299,16 @@ fn store_statement(
         marks::put(cx, &accepted)?;
     }
     let key = (chat, delta.summary.tip.number);
-    table::STATEMENT.put(cx.kv, key, &c.statement)
+    let row = Vouched { envelope: c.statement.clone(), vouchers: c.vouchers.clone() };
+    table::STATEMENT.put(cx.kv, key, &row)
 }
 
-/// Stores the changes of a statement of `signer`, or those that undo a statement.
+/// Stores the changes of a statement of `signer`.
 fn write(
     cx: &mut Context<'_>,
     chat: &ChatId,
     delta: &MembershipDelta,
-    signer: Option<AccountId>,
+    signer: AccountId,
 ) -> KvResult<()> {
     if cx.chat(chat)?.is_some_and(|row| row.summary.loses_subscribers(&delta.summary)) {
         marks::end_subscriptions(cx, *chat, cx.now)?;
@@ -314,29 +316,16 @@ fn write(
     for (who, member) in &delta.members {
         table::CLOSURES.set_member(cx.kv, (chat, who), member.as_ref())?;
         if let Some(member) = member {
-            let known = table::ACCOUNT.get(cx.kv, (who, chat))?.or(signer);
-            let added_by = known.map_or_else(|| signer_of(cx, chat, member.since), Ok)?;
+            let added_by = table::ACCOUNT.get(cx.kv, (who, chat))?.unwrap_or(signer);
             table::ACCOUNT.put(cx.kv, (who, chat), &added_by)?;
         } else {
             table::ACCOUNT.delete(cx.kv, (who, chat))?;
-            // A subscriber whose join is undone stays a subscriber.
-            if signer.is_some() || delta.summary.subscribers_from.is_none() {
-                marks::delete(cx, chat, who)?;
-            }
+            marks::delete(cx, chat, who)?;
         }
     }
     delta.invites.iter().try_for_each(|(key, invite)| match invite {
         Some(invite) => table::INVITE.put(cx.kv, (chat, key), invite),
         None => table::INVITE.delete(cx.kv, (chat, key)),
-    })
-}
-
-fn signer_of(cx: &Context<'_>, chat: &ChatId, number: u64) -> KvResult<AccountId> {
-    let stored = table::STATEMENT.get(cx.kv, (chat, number))?;
-    Ok(match stored.and_then(|statement| statement.read("chat statement").ok()) {
-        Some(ChatPayload::Genesis(genesis)) => genesis.creator,
-        Some(ChatPayload::Statement(statement)) => statement.account,
-        None => AccountId::default(),
     })
 }
 

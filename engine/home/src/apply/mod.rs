@@ -106,7 +106,9 @@ fn decide(cx: &mut Context<'_>, proposal: Proposal) -> KvResult<Reply> {
         Command::Move(c) => moves::step(cx, c)?,
         Command::CreateChat(c) => members::create_chat(cx, &c)?,
         Command::ChatStatement(c) => members::advance(cx, &c)?,
-        Command::UndoStatement(c) => members::undo(cx, &c)?,
+        Command::AdoptStatements(chat, deployment, list) => {
+            members::adopt_all(cx, &chat, deployment, list).map(|_| Reply::Done)?
+        }
         Command::SealSessions(c) => seal_sessions(cx, c)?,
         Command::EpochIntent(c) => epochs::intent(cx, c)?,
         Command::EpochAcks(c) => epochs::acks(cx, c)?,
@@ -130,6 +132,7 @@ fn decide(cx: &mut Context<'_>, proposal: Proposal) -> KvResult<Reply> {
         Command::AccountStatement(c) => accounts::assign_number(cx, &c)?,
         Command::CloseAccount(account) => accounts::close(cx, &account)?,
         Command::StatementsRelayed(list) => members::note_relayed(cx, &list)?,
+        Command::StatementsDelivered(to, list) => members::note_delivered(cx, &to, &list)?,
         Command::EndIfOrphaned(chat) => accounts::end_if_orphaned(cx, &chat)?,
         Command::SetMarks(c) => marks::set(cx, &c)?,
         Command::Unsubscribe { chat, account } => marks::unsubscribe(cx, &chat, &account)?,

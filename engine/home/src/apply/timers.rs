@@ -32,6 +32,8 @@ pub(super) fn step(cx: &mut Context<'_>, step: TimerStep) -> KvResult<Reply> {
 
 /// Checks the statement now, so that its signer cannot stop the timer by leaving the chat.
 fn seen(cx: &mut Context<'_>, c: &RecordDeletion, ttl_s: u32) -> KvResult<Reply> {
+    // The sender chose this deletion, so it needs no announcement.
+    let c = &RecordDeletion { is_announced: true, ..c.clone() };
     let Checked { mandate, plan } = match deletions::check(cx, c)? {
         Ok(checked) => checked,
         Err(reply) => return Ok(reply),

@@ -1,6 +1,7 @@
 //! Decides from the custodians' inventories how a restored chat must change.
 //!
 //! Only a report of a blocking set counts. Such a set could withhold the chat's keys anyway.
+//! A statement about members can instead be [`adoptable`] by its vouchers.
 
 use crate::command::RestoreStep;
 use crate::deletion::pending::names_epoch;
@@ -8,6 +9,7 @@ use crate::deletion::read::{record_for, rekey};
 use crate::moderation::takedown;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, RecordRow, table};
+use crate::statements::adoptable;
 use quorate_authz::deletion::RECORD_LIFE_MS;
 use quorate_authz::envelope::Envelope;
 use quorate_core::policy::Policy;
@@ -291,17 +293,6 @@ impl Comparison {
         Ok(Self { request, epochs, drops_changed, tip: tip.map(|tip| tip.hash.0) })
     }
 
-    /// Returns the agreed statements from the home's tip on, without that tip itself.
-    fn statements(&self, policy: &Policy, answers: &Answers<Inventory>) -> Vec<Envelope> {
-        let at = |n: usize| {
-            let versions = answers.values().filter_map(|answer| answer.statements.get(n));
-            let support = |s| those(answers, |answer| answer.statements.get(n) == Some(s));
-            let best = versions.max_by_key(|s| support(*s).len());
-            best.filter(|s| blocks(policy, &support(*s))).cloned()
-        };
-        (0..).map_while(at).filter(|statement| Some(statement.hash()) != self.tip).collect()
-    }
-
     /// Returns the keys that the lost home split after the backup.
     pub fn orphans(
         &self,
@@ -327,6 +318,8 @@ impl Comparison {
     }
 
     /// Returns the steps to commit, in order. `policy` is the one for new epochs.
+    ///
+    /// The vouchers in `answers` must be verified.
     pub fn decide(
         &self,
         kv: &dyn KvRead,
@@ -352,7 +345,9 @@ impl Comparison {
         if is_all_destroyed && blocks(policy, &those(answers, |answer| !answer.holds_any)) {
             return Ok(vec![RestoreStep::DropChat(chat)]);
         }
-        let statements = self.statements(policy, answers);
+        let shown = answers.iter().map(|(id, answer)| (id.clone(), answer.statements.clone()));
+        let mut statements = adoptable(policy, &shown.collect());
+        statements.retain(|statement| Some(statement.envelope.hash()) != self.tip);
         if !statements.is_empty() {
             steps.push(RestoreStep::Statements(chat, deployment, statements));
         }

@@ -7,6 +7,7 @@
 use super::plan::{Plan, Selection};
 use super::read::deletion;
 use super::rows::{DeletionId, PendingRow};
+use crate::marks::mark;
 use crate::read;
 use crate::rows::{KvResult, Meta, table};
 use quorate_authz::deletion::pending::{self, FOREIGN_PER_DAY_MAX, PENDING_MS};
@@ -21,6 +22,10 @@ use quorate_protocol::backup::DELETIONS_PER_PAGE;
 pub(crate) const WHOLE_CHAT_MAX: usize = 16;
 /// Pending deletions of one chat beyond which only those scopes are accepted.
 pub(crate) const PENDING_MAX: usize = 1024;
+/// The counts of other people's content in [`table::DELETED_COUNT`].
+pub(crate) const FOREIGN: u8 = 0;
+/// The counts of content older than a day that admins of a guarded chat deleted or edited.
+pub(crate) const OLD: u8 = 1;
 
 impl PendingRow {
     /// Returns when the destruction begins, unless the deletion was cancelled.
@@ -98,13 +103,59 @@ pub(crate) fn is_shared(kv: &dyn KvRead, chat: &ChatId, now_ms: WallMs) -> KvRes
 /// All admins share the daily number, or a thief would appoint further ones.
 pub fn must_wait(kv: &dyn KvRead, s: &Selection, plan: &Plan, now_ms: WallMs) -> KvResult<bool> {
     if s.what == DeletionScope::Anyone && plan.foreign > 0 {
-        let since = (s.chat, now_ms.saturating_sub(PENDING_MS));
-        let counts =
-            table::FOREIGN_DELETED.under(s.chat).from(since).values(kv, FOREIGN_PER_DAY_MAX)?;
-        let count = counts.into_iter().fold(plan.foreign, usize::saturating_add);
-        return Ok(count > FOREIGN_PER_DAY_MAX && is_shared(kv, &s.chat, now_ms)?);
+        let is_much = exceeds_daily_number(kv, (s.chat, FOREIGN), plan.foreign, now_ms)?;
+        return Ok(is_much && is_shared(kv, &s.chat, now_ms)?);
     }
     Ok(s.what.ends_epochs() && is_shared(kv, &s.chat, now_ms)?)
+}
+
+fn exceeds_daily_number(
+    kv: &dyn KvRead,
+    (chat, kind): (ChatId, u8),
+    more: usize,
+    now_ms: WallMs,
+) -> KvResult<bool> {
+    let since = (chat, kind, now_ms.saturating_sub(PENDING_MS));
+    let today = table::DELETED_COUNT.under((chat, kind)).from(since);
+    let counts = today.values(kv, FOREIGN_PER_DAY_MAX)?;
+    Ok(counts.into_iter().fold(more, usize::saturating_add) > FOREIGN_PER_DAY_MAX)
+}
+
+/// Whether `account` is an admin of a chat in which no second admin can be relied on to cancel.
+pub(crate) fn is_guarded_admin(
+    kv: &dyn KvRead,
+    (chat, account): (&ChatId, &AccountId),
+    now_ms: WallMs,
+) -> KvResult<bool> {
+    let Some(row) = read::chat(kv, chat)? else { return Ok(false) };
+    Ok(read::member(kv, chat, account)?.is_some_and(|member| member.administers())
+        && table::CLOSURES.is_guarded(kv, &row.summary, now_ms)?)
+}
+
+/// Whether a deletion or edit needs a ripe announcement of its device.
+pub fn must_announce(
+    kv: &dyn KvRead,
+    s: &Selection,
+    plan: &Plan,
+    now_ms: WallMs,
+) -> KvResult<bool> {
+    let is_much = s.what.ends_epochs()
+        || (plan.old > 0 && exceeds_daily_number(kv, (s.chat, OLD), plan.old, now_ms)?);
+    Ok(is_much && is_guarded_admin(kv, (&s.chat, &s.account), now_ms)?)
+}
+
+/// Whether leaving needs a ripe announcement, because it would destroy a dialogue.
+///
+/// Anybody may decline a request. Only the home knows of that, so custodians cannot judge this.
+pub fn must_announce_leaving(
+    kv: &dyn KvRead,
+    (chat, account): (&ChatId, &AccountId),
+    now_ms: WallMs,
+) -> KvResult<bool> {
+    // A dialogue is guarded once the other account has left or is closed.
+    Ok(read::chat(kv, chat)?.is_some_and(|row| row.summary.kind.partner().is_some())
+        && mark(kv, chat, account)?.is_some()
+        && is_guarded_admin(kv, (chat, account), now_ms)?)
 }
 
 /// Whether `account` may cancel a deletion in `chat` that is dated `signed_ms`.

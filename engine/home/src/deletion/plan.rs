@@ -11,6 +11,7 @@ use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::table::CLOSURES;
 use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, table};
+use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::kv::KvRead;
@@ -77,6 +78,8 @@ pub struct Plan {
     pub kept_by_others: bool,
     /// How many of the messages and objects other accounts wrote.
     pub foreign: usize,
+    /// How many of them are older than a day.
+    pub old: usize,
     /// For a `clear` that was pending: where it ends, and how many later messages are deleted.
     pub clears: Option<(ClearedRow, u64)>,
     /// The epochs that the statement must name.
@@ -246,6 +249,7 @@ impl Plan {
         self.bytes += row.bytes;
         self.epochs.insert(row.epoch);
         self.foreign += usize::from(row.account != s.account);
+        self.old += usize::from(s.now_ms.saturating_sub(row.sent_ms) > PENDING_MS);
     }
 
     /// Returns whether all named messages and objects exist.
@@ -259,6 +263,7 @@ impl Plan {
             let Some(row) = read::object(kv, &of)? else { return Ok(false) };
             self.epochs.insert(row.header.epoch);
             self.foreign += usize::from(row.header.account != s.account);
+            self.old += usize::from(s.now_ms.saturating_sub(row.at_ms) > PENDING_MS);
         }
         Ok(true)
     }

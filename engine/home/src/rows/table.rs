@@ -20,7 +20,7 @@ use crate::objects::{ObjectRef, ObjectRow, Placement, UploadRow};
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::envelope::{ENVELOPE_BYTES_MAX, Envelope};
-use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
+use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, Succession};
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, RowLimits, Table};
 use quorate_core::types::{
@@ -30,7 +30,7 @@ use quorate_core::types::{
 use quorate_protocol::api::register::RegisterEntry;
 use quorate_protocol::backup::{ChatLoss, DeletionCursor};
 use quorate_protocol::erasure::EraseOutcome;
-use quorate_protocol::peer::{Receipt, RegisterSeen, SealSession};
+use quorate_protocol::peer::{Receipt, RegisterSeen, SealSession, Vouched};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
 use std::collections::BTreeSet;
 
@@ -144,17 +144,25 @@ quorate_core::tables! {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// A chat's chain, by number. The genesis is 0.
-    pub STATEMENT: Table<(ChatId, u64), Envelope> =
-        Table::new(0x13, "statement").up_to(ENVELOPE_BYTES_MAX), {
+    pub STATEMENT: Table<(ChatId, u64), Vouched> =
+        Table::new(0x13, "statement").up_to(Vouched::BYTES_MAX), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
-    /// What reverts a chat's newest statement.
-    pub UNDO: Table<ChatId, MembershipDelta> = Table::new(0x14, "undo").up_to(64 << 10), {
-        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    /// Each device's later chat statements, by number, and its pending deletions, with number 0.
+    pub SIGNED: Table<(AccountId, DeviceId, ChatId, u64, StatementHash), Nothing> =
+        Table::new(0x14, "signed"), {
+        owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// A chat's newest statement, until custodians have answered it.
     pub UNRELAYED: Table<ChatId, StatementHash> = Table::new(0x4d, "unrelayed"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The newest relayed statement of a chat that a custodian has not signed.
+    pub UNDELIVERED: Table<(CustodianId, ChatId), StatementHash> =
+        Table::new(0x4e, "undelivered"), {
+        owner: Owner::shard("it is not ordered by chat, and its queue skips deleted ones"),
+        backup: Backup::included(),
+        expiry: Expiry::after_ms(METADATA_MS_MAX),
     };
     /// The role that a chat's next number is reserved for.
     pub PRECEDENCE: Table<ChatId, PrecedenceRow> = Table::new(0x4c, "precedence"), {
@@ -202,8 +210,8 @@ quorate_core::tables! {
         expiry: Expiry::never(),
     };
     /// An account's newest statement that got its number here, with that number.
-    pub ACCOUNT_STATEMENT: Table<AccountId, (u64, Envelope)> =
-        Table::new(0x50, "account-statement").up_to(ENVELOPE_BYTES_MAX), {
+    pub ACCOUNT_STATEMENT: Table<AccountId, (u64, Vouched)> =
+        Table::new(0x50, "account-statement").up_to(Vouched::BYTES_MAX), {
         owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// What each account has used of its [quota](crate::quota). It shows when the account wrote.
@@ -555,9 +563,9 @@ quorate_core::tables! {
         backup: Backup::included(),
         expiry: Expiry::custom("`pending::stop_hiding`, when the deletion is due or cancelled"),
     };
-    /// How many of other people's messages and objects each deletion removed.
-    pub FOREIGN_DELETED: Table<(ChatId, WallMs, StatementHash), usize> =
-        Table::new(0xaa, "foreign-deleted"), {
+    /// How many messages and objects each deletion removed: other people's (0), or old ones (1).
+    pub DELETED_COUNT: Table<(ChatId, u8, WallMs, StatementHash), usize> =
+        Table::new(0xaa, "deleted-count"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::after_ms(PENDING_MS),
     };
     /// Pending deletions and cancellations, which every custodian must get.

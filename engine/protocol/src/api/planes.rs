@@ -35,7 +35,7 @@ planes! {
     client_operations {
         AddChat, ListChats, GetChat, GetChatTip, ListEpochs,
         ListMembers, ListInvites,
-        SubmitChatStatement, SubmitAccountStatement, GetAccountChain,
+        SubmitChatStatement, SubmitAccountStatement, GetAccountChain, ListDeviceChanges,
         AppendMessages, ListMessages, GetMessage, EditMessage,
         SubmitDeletion, PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion,
         ListPendingDeletions, CancelDeletion,

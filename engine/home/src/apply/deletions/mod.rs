@@ -15,6 +15,7 @@ pub(super) use remove::end_chat;
 use crate::apply::context::Context;
 use crate::apply::messages;
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
+use crate::deletion::pending::{OLD, is_guarded_admin, must_announce};
 use crate::deletion::plan::{self, Plan, PlanError, Selection};
 use crate::deletion::read::{deletion, has_key_before};
 use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, EndingKeys};
@@ -25,6 +26,7 @@ use crate::rows::rules::LogIndex;
 use crate::rows::{ChatRow, KvResult, Removal, table};
 use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
+use quorate_authz::membership::MembershipRefusal;
 use quorate_authz::standing::DeviceStanding;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::refusal::require;
@@ -104,6 +106,7 @@ fn edit_and_delete(
             return Ok(None);
         }
         cx.pay(&former.account, price::unpaid_bytes(&checked.mandate, &checked.plan))?;
+        count_old(cx, &checked)?;
         carry_out(cx, checked, former.now).map(|_| None)
     })
 }
@@ -214,6 +217,9 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
         Ok(plan) if d.what == DeletionScope::Anyone && plan.needs_own => {
             return Ok(Err(refused(before_membership)));
         }
+        Ok(plan) if !c.is_announced && must_announce(cx.kv, &selection, &plan, cx.now)? => {
+            (StatementCode::Unannounced, MembershipRefusal::Unannounced.to_string())
+        }
         Ok(plan) if !plan.needs_ms.is_empty() && d.what != DeletionScope::Rekey => {
             return Ok(Err(refused(MandateRefusal::DateNotNamed)));
         }
@@ -228,6 +234,15 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
         }
     };
     Ok(Err(Reply::refused(code, why, None)))
+}
+
+/// Counts the content that [`must_announce`] limits.
+fn count_old(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<()> {
+    let d = mandate.deletion();
+    if plan.old > 0 && is_guarded_admin(cx.kv, (&d.chat, &d.account), cx.now)? {
+        table::DELETED_COUNT.put(cx.kv, (d.chat, OLD, cx.now, mandate.id()), &plan.old)?;
+    }
+    Ok(())
 }
 
 /// Hides the content, and schedules the destruction of the keys that open it.

@@ -5,12 +5,13 @@
 
 use super::lost_epochs::{add_lost_epochs, retire_lost_epochs};
 use super::{
-    Checked, carry_out, id_of, price, put_deletion, refused, rekey, remove, rounds, signer_context,
+    Checked, carry_out, count_old, id_of, price, put_deletion, refused, rekey, remove, rounds,
+    signer_context,
 };
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
 use crate::deletion::pending::{
-    PENDING_MAX, WHOLE_CHAT_MAX, may_cancel, must_wait, pending_deletion,
+    FOREIGN, PENDING_MAX, WHOLE_CHAT_MAX, may_cancel, must_wait, pending_deletion,
 };
 use crate::deletion::plan::Plan;
 use crate::deletion::read::deletion;
@@ -53,8 +54,10 @@ pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResu
     }
     cx.pay(&d.account, price::unpaid_bytes(&checked.mandate, plan))?;
     if d.what == DeletionScope::Anyone && plan.foreign > 0 {
-        table::FOREIGN_DELETED.put(cx.kv, (d.chat, cx.now, checked.mandate.id()), &plan.foreign)?;
+        let key = (d.chat, FOREIGN, cx.now, checked.mandate.id());
+        table::DELETED_COUNT.put(cx.kv, key, &plan.foreign)?;
     }
+    count_old(cx, &checked)?;
     if !d.pending {
         return carry_out(cx, checked, now);
     }
@@ -110,6 +113,7 @@ pub(in crate::apply) fn begin(cx: &mut Context<'_>, mandate: &Mandate, plan: Pla
         row.objects.extend(read::object(cx.kv, &ObjectRef { chat, blob })?.map(|_| blob));
     }
     start_hiding(cx, chat, id.hash, &row)?;
+    table::SIGNED.insert(cx.kv, (d.account, d.device, chat, 0u64, id.hash))?;
     let recorded = DeletionRow {
         statement: mandate.envelope().clone(),
         at_ms: cx.now,
@@ -162,6 +166,7 @@ fn start_hiding(
 /// Reverses [`start_hiding`], and lets the rounds of new keys rise again.
 fn stop_hiding(cx: &mut Context<'_>, mandate: &Mandate, row: &PendingRow) -> KvResult<()> {
     let (chat, hash) = (mandate.deletion().chat, mandate.id());
+    table::SIGNED.delete(cx.kv, (row.account, mandate.deletion().device, chat, 0u64, hash))?;
     table::PENDING_DUE.delete(cx.kv, (chat, row.due_ms, hash))?;
     if let Some(whole) = row.whole {
         table::WITHHELD_CHAT.delete(cx.kv, (chat, whole, hash))?;

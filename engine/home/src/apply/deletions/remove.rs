@@ -15,10 +15,13 @@ use crate::read;
 use crate::rows::rules::Owner;
 use crate::rows::table::TABLES;
 use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, Removal, records, table};
+use quorate_authz::membership::ChatPayload;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::table::{Key, RowFormat, Scan, prefix_end};
-use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId, PROFILE_EPOCH};
+use quorate_core::types::{
+    AccountId, ChatId, EpochNo, KeyId, MessageId, PROFILE_EPOCH, StatementHash,
+};
 use quorate_protocol::peer::KeyRef;
 
 /// Rows that one command drops.
@@ -267,6 +270,12 @@ fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
         && let Ok((chat, account)) = table::MEMBER.decode_key(key)
     {
         table::ACCOUNT.delete(cx.kv, (account, chat))?;
+    } else if table::STATEMENT.holds(key)
+        && let Ok(row) = table::STATEMENT.decode_row(value)
+        && let Ok(ChatPayload::Statement(s)) = row.envelope.read("chat statement")
+    {
+        let hash = StatementHash(row.envelope.hash());
+        table::SIGNED.delete(cx.kv, (s.account, s.device, s.chat, s.number, hash))?;
     }
     moderation::drop_counterpart(cx, key)
 }

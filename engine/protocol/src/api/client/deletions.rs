@@ -116,6 +116,8 @@ pub struct DeletionPlan {
     pub is_admin: bool,
     /// Whether the statement must have `"pending": true`.
     pub pending: bool,
+    /// Whether it would be refused, because the device has no ripe announcement for the chat.
+    pub needs_announcement: bool,
 }
 
 operation! {

@@ -5,7 +5,7 @@ pub use crate::api::registry::StatementAck;
 use crate::code::StatementCode;
 use crate::operation::RequestBody;
 use quorate_authz::envelope::PAYLOAD_BYTES_MAX;
-use quorate_core::types::{AccountId, ChatId};
+use quorate_core::types::{AccountId, ChatId, DeviceId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
@@ -21,7 +21,7 @@ pub struct PostStatement {
     pub statement: registry::Statement,
 }
 
-/// The custodians' answers to a statement. It is in effect once the client has verified
+/// The custodians' answers to a statement. It is in force once the client has verified
 /// acknowledgements from a blocking set.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct StatementAcks {
@@ -30,7 +30,7 @@ pub struct StatementAcks {
     /// Custodians that refused it, each with code and reason.
     #[schema(value_type = Vec<(String, String, String)>)]
     pub refused: Vec<(String, StatementCode, String)>,
-    /// Custodians that did not answer in time; they catch up from the others.
+    /// Custodians that did not answer in time; they get it later.
     pub unreachable: Vec<String>,
 }
 
@@ -45,7 +45,7 @@ pub struct AccountChain {
     pub statements: Vec<registry::Statement>,
     /// Each custodian's signed tip.
     pub acks: Vec<StatementAck>,
-    /// The devices and forks at each custodian, by its name. Not signed.
+    /// The account at each custodian, by its name. Its tip signs only the hash of `restrictions`.
     pub custodians: BTreeMap<String, registry::Account>,
     /// Custodians that did not answer in time.
     pub unreachable: Vec<String>,
@@ -90,6 +90,8 @@ pub struct ChainQuery {
 
 operation! {
     /// Get the caller's own account chain from the custodians.
+    ///
+    /// An expired or revoked device can call it, too, as long as it may veto.
     GetAccountChain "account_chain" GET "/v1/accounts/{account}/statements" {
         /// Account id, 64 hex characters
         account: AccountId,
@@ -98,4 +100,37 @@ operation! {
     query: ChainQuery,
     grant: Read, |_| Vec::new(),
     reply: 200 AccountChain, "The chain, and each custodian's signed tip",
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DeviceChangesQuery {
+    /// Use `next` from the previous page.
+    pub after: Option<String>,
+}
+
+/// What one device has signed in this home's chats. Nothing proves that the list is complete.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct DeviceChanges {
+    /// Its chat statements other than geneses, in order of chat and number.
+    pub statements: Vec<registry::Statement>,
+    /// Its deletion statements that can still be cancelled.
+    pub pending_deletions: Vec<registry::Statement>,
+    /// Pass as `after` for the next page; absent at the end.
+    pub next: Option<String>,
+}
+
+operation! {
+    /// List what a device of the caller's account changed in chats, also in those that it left.
+    ListDeviceChanges "device_changes" GET "/v1/accounts/{account}/devices/{device}/changes" {
+        /// Account id, 64 hex characters
+        account: AccountId,
+        /// Device id, 64 hex characters
+        device: DeviceId,
+    }
+    tag: "members",
+    query: DeviceChangesQuery,
+    grant: Read, |_| Vec::new(),
+    reply: 200 DeviceChanges, "A page of changes",
 }
