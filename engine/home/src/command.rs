@@ -605,6 +605,11 @@ impl Reply {
         codec::decode("home reply", COMMAND_VERSION, bytes)
     }
 
+    /// Whether the command lacks only [`RecordDeletion::is_announced`], as far as it was checked.
+    pub fn is_unannounced(&self) -> bool {
+        matches!(self, Self::Refused(why) if why.code == StatementCode::Unannounced)
+    }
+
     pub(crate) fn refused(
         code: StatementCode,
         reason: impl Into<String>,

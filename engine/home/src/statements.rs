@@ -52,7 +52,7 @@ pub fn adoptable(policy: &Policy, shown: &BTreeMap<CustodianId, Vec<Vouched>>) -
     adopted
 }
 
-/// Whether custodians still take a numbered account statement from a home.
+/// Whether the vouchers of a numbered account statement still count at custodians.
 pub fn is_deliverable(statement: &Envelope, now_ms: WallMs) -> bool {
     matches!(statement.read("account statement"), Ok(AccountPayload::Statement(s))
         if now_ms <= s.at_ms.saturating_add(STATEMENT_AGE_MS_MAX))

@@ -4,7 +4,7 @@ use crate::access::sessions::parse_token;
 use crate::access::{self, AuthorizedCaller, admit};
 use crate::admin::backup;
 use crate::admin::status::{Audience, is_available, status};
-use crate::error::{not_found, unavailable};
+use crate::error::{invalid, not_found, unavailable};
 use crate::forward::{Home, to_node};
 use crate::objects::service::Chunks;
 use crate::operations::AnyOperation;
@@ -21,6 +21,7 @@ use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_authz::identity::AccountChange;
 use quorate_core::types::{AccountId, BlobId, ChatId, Outcome};
 use quorate_home::objects::ObjectRef;
+use quorate_home::statements::changes_of;
 use quorate_http::client::ClientPlane;
 use quorate_http::home_api::{
     At, Caller, HomeApi, HomeError, HomeResult, Notification, Perform, Session,
@@ -29,8 +30,9 @@ use quorate_protocol::api::events::{RenewStream, StreamRenewed};
 use quorate_protocol::api::planes;
 use quorate_protocol::api::sync::{SyncCursor, SyncEvent};
 use quorate_protocol::api::{
-    AccountChain, Availability, ChatList, ChatsQuery, GetAccountChain, GetDeployment, GetStatus,
-    GetTrustNews, ListChats, StatementAcks, Status, SubmitAccountStatement, TrustNews,
+    AccountChain, Availability, ChatList, ChatsQuery, DeviceChanges, GetAccountChain,
+    GetDeployment, GetStatus, GetTrustNews, ListChats, ListDeviceChanges, StatementAcks, Status,
+    SubmitAccountStatement, TrustNews,
 };
 use quorate_protocol::operation::{Operation, PageLimit};
 use quorate_protocol::peer::{ChainId, to_custodian};
@@ -69,20 +71,20 @@ fn without_position<T>(value: T) -> At<T> {
     At { shard: 0, index: 0, value }
 }
 
+/// Admits only the account itself: its devices, authorities and releases are private.
+fn require_owner(caller: AccountId, account: AccountId) -> Result<(), HomeError> {
+    if caller != account {
+        let why = GrantRefusal::DeviceUnknown;
+        let detail = format!("the grant does not belong to account {account}");
+        return Err(HomeError::Denied { why, detail, date_ms: None });
+    }
+    Ok(())
+}
+
 impl Home {
     /// Admits a caller for a request that is not about a chat.
     async fn admitted(&self, caller: &Caller) -> Result<AuthorizedCaller, HomeError> {
         Ok(admit(&self.parts.access, caller, GrantAction::Read, None).await?)
-    }
-
-    /// Admits only the account itself: its devices, authorities and releases are private.
-    async fn admit_owner(&self, caller: &Caller, account: AccountId) -> Result<(), HomeError> {
-        if self.admitted(caller).await?.account() != account {
-            let why = GrantRefusal::DeviceUnknown;
-            let detail = format!("the grant does not belong to account {account}");
-            return Err(HomeError::Denied { why, detail, date_ms: None });
-        }
-        Ok(())
     }
 
     /// The peer service that carries chunks of large objects.
@@ -159,10 +161,11 @@ impl Perform<SubmitAccountStatement> for Home {
         let (account, signed) = (operation.account, Envelope::from(&operation.body.statement));
         let statement =
             NumberAccountStatement::parse(&self.parts.cx.config.deployment, account, signed)?;
-        if matches!(statement.payload.change, AccountChange::Close) {
+        let change = statement.payload.as_ref().map(|s| &s.change);
+        if matches!(change, Some(AccountChange::Close)) {
             self.await_hand_overs().await;
         }
-        let restricts = statement.payload.change.removes_rights();
+        let restricts = change.is_none_or(AccountChange::removes_rights);
         let done = self.run(caller, statement).await;
         let may_be_stored =
             matches!(done, Ok(_) | Err(HomeError::Quorum { outcome: Outcome::Unknown, .. }));
@@ -180,16 +183,39 @@ impl Perform<GetAccountChain> for Home {
         operation: GetAccountChain,
     ) -> HomeResult<AccountChain> {
         let account = operation.account;
-        self.admit_owner(&caller, account).await?;
+        require_owner(access::admit_for_veto(&self.parts.access, &caller).await?, account)?;
         let from = operation.query.from.unwrap_or(0);
         Ok(without_position(relay::account_chain(&self.parts.cx, account, from).await?))
+    }
+}
+
+impl Perform<ListDeviceChanges> for Home {
+    /// Reads the shards in order, because they hold consecutive ranges of chat ids.
+    async fn perform(&self, caller: Caller, list: ListDeviceChanges) -> HomeResult<DeviceChanges> {
+        require_owner(self.admitted(&caller).await?.account(), list.account)?;
+        let after = hex::decode(list.query.after.unwrap_or_default());
+        let after = after.map_err(|_| invalid("`after` must be the `next` of a page"))?;
+        self.catch_up().await?;
+        for shard in &self.parts.cx.shards {
+            let (page, last) = shard.view(|kv| {
+                let mut cursor = after.clone();
+                Ok((changes_of(kv, (list.account, list.device), &mut cursor)?, cursor))
+            })?;
+            if last != after {
+                return Ok(without_position(DeviceChanges {
+                    next: Some(hex::encode(last)),
+                    ..page
+                }));
+            }
+        }
+        Ok(without_position(DeviceChanges::default()))
     }
 }
 
 impl Perform<ListKeyReleases> for Home {
     async fn perform(&self, caller: Caller, operation: ListKeyReleases) -> HomeResult<KeyReleases> {
         let ListKeyReleases { account, query } = operation;
-        self.admit_owner(&caller, account).await?;
+        require_owner(self.admitted(&caller).await?.account(), account)?;
         let mut all = self.parts.cx.current_policy().custodians().into_iter();
         let custodian = all.find(|id| query.custodian.as_ref().is_none_or(|named| named == id));
         let custodian = custodian.ok_or_else(|| not_found("the custodian"))?;
@@ -251,7 +277,10 @@ impl HomeApi for Home {
             }
             // Some requests without a chat must work while no shard has a leader.
             if chat.is_none() {
-                return self.admitted(caller).await.map(|_| account.0);
+                access::admit_for_veto(access, caller).await?;
+                // A revoked device must not use up the places of its account.
+                let is_live = access::has_known_signer(access, &grant);
+                return Ok(if is_live { account.0 } else { grant.device().0 });
             }
         }
         let at_leader = Identify(chat.unwrap_or(ChatId(account.0)));

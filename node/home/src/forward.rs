@@ -284,7 +284,7 @@ impl Home {
         match request.into() {
             NodeCall::Report(reply) => reply.send(own_report(&parts.cx)),
             NodeCall::Forget(chain, reply) => {
-                parts.access.directory.forget(&chain);
+                self.forget(chain);
                 reply.send(())
             }
             NodeCall::Session(hash, reply) => {
@@ -308,12 +308,19 @@ impl Home {
             .map_err(|e| CallError::Unknown(format!("malformed answer from node {node}: {e}")))
     }
 
+    fn forget(&self, chain: ChainId) {
+        self.parts.access.directory.forget(&chain);
+        if let ChainId::Account(account) = chain {
+            self.events.inboxes.note_restriction(account);
+        }
+    }
+
     /// Invalidates every node's cache, so that a revocation is in effect once it is confirmed.
     ///
     /// If a node is unreachable, the shards' leaders are enough: only they serve content, and a new
     /// leader clears its cache. Without them, waits [`STANDING_MS`] for the caches to expire.
     pub(crate) async fn forget_everywhere(&self, chain: ChainId) {
-        self.parts.access.directory.forget(&chain);
+        self.forget(chain);
         let (config, nodes) = (&self.parts.cx.config, self.parts.cx.nodes());
         let others = nodes.iter().filter(|n| **n != config.node);
 

@@ -1,73 +1,58 @@
-//! Relays signed statements about chats and accounts to every custodian.
+//! Collects vouchers for signed statements about chats and accounts, and relays the statements.
 
 use crate::access::Access;
 use crate::context::Context;
 use crate::context::moves::ActivePolicy;
-use crate::error::{Result, no_quorum, not_done, not_found};
+use crate::error::{OperationError, Result, no_chat, no_quorum, not_found};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use quorate_authz::chain::most_reported;
+use quorate_authz::chain::{Assurance, assurance, most_reported};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::AccountPayload;
+use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
-use quorate_core::types::{AccountId, ChatId, CustodianId};
-use quorate_home::command::{Reply, UndoStatement};
+use quorate_core::types::{AccountId, ChatId, CustodianId, StatementHash};
+use quorate_home::rows::table;
+use quorate_home::statements::{ADOPTED_MAX, adoptable, is_deliverable};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
+use quorate_platform::join_few;
 use quorate_protocol::api::registry::{Account, Statement};
 use quorate_protocol::api::{AccountChain, QuorumProblem, StatementAck, StatementAcks};
+use quorate_protocol::backup::InventoryRequest;
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{
-    ChainId, ChainRequest, CustodianRequest, SignedTip, StatementRefused, StatementRequest,
-    to_custodian,
+    ChainId, ChainRequest, SignedTip, StatementRefused, StatementRequest, VouchRequest, Vouched,
+    Voucher, to_custodian,
 };
-use quorate_protocol::request::Request;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Extra wait for slow custodians after enough others have accepted a statement.
+/// Extra wait for slow custodians after the others have decided about a statement.
 const LATE_MS: u64 = 400;
 
 /// Timeout for one custodian.
 const STATEMENT_MS_MAX: u64 = 5_000;
 
-/// Longest check that an account exists. A signer's reservation must outlast it.
-const EXISTENCE_MS_MAX: u64 = 1_000;
+/// Timeout for a question without whose answer a statement can go on.
+const OPTIONAL_MS_MAX: u64 = 1_000;
 
-/// Marks a chat's newest statement as confirmed if nobody refused it, or undoes it if all did.
-pub(crate) async fn conclude(
-    cx: &Context,
-    undo: UndoStatement,
-    replies: &StatementReplies,
-    confirmed: &mut Option<u64>,
-) -> Result<()> {
-    let UndoStatement { chat, number, .. } = undo;
-    if replies.is_stored_anywhere() {
-        *confirmed = replies.lacking().is_empty().then_some(number);
-    } else if let Some(why) = replies.refused_by_all() {
-        tracing::info!(%chat, number, "undoing a statement that every custodian refused: {why}");
-        let (_, reply) = cx.shard(&chat).propose(Command::UndoStatement(undo)).await?;
-        if reply != Reply::Done {
-            tracing::warn!(%chat, number, "could not undo the statement: {reply:?}");
-        }
-    }
-    Ok(())
-}
+/// A chat's statement that was relayed, with the custodians that have not signed it.
+pub type Relayed = (StatementHash, BTreeSet<CustodianId>);
 
-/// Ends a chat that its last open account has left. A custodian must have that statement.
-pub(crate) async fn end_if_orphaned(cx: &Context, chat: ChatId) -> Result<()> {
-    let shard = cx.shard(&chat);
-    if shard.view(|kv| read::is_orphaned(kv, &chat))? {
-        shard.propose(Command::EndIfOrphaned(chat)).await?;
-    }
-    Ok(())
+/// What a custodian is asked to do with a statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Vouch,
+    Store,
 }
 
 /// The custodians' answers to one statement.
 #[derive(Debug, Default)]
 pub struct StatementReplies {
-    /// Verified acknowledgements.
-    pub acks: BTreeMap<CustodianId, SignedTip>,
+    /// Verified vouchers and acknowledgements. Only the check of a restriction has neither.
+    consents: BTreeMap<CustodianId, Option<Voucher>>,
     pub refused: BTreeMap<CustodianId, StatementRefused>,
     /// Custodians that timed out or sent an invalid answer.
     pub silent: BTreeSet<CustodianId>,
@@ -75,61 +60,43 @@ pub struct StatementReplies {
 
 impl StatementReplies {
     pub fn accepted(&self) -> BTreeSet<CustodianId> {
-        self.acks.keys().cloned().collect()
+        self.consents.keys().cloned().collect()
     }
 
-    /// Returns the custodians that answered a check by saying that they have the statement.
-    fn holders(&self) -> impl Iterator<Item = CustodianId> {
-        self.refused
-            .iter()
-            .filter(|(_, why)| why.code == StatementCode::AlreadyApplied)
-            .map(|(id, _)| id.clone())
+    pub fn vouchers(&self) -> impl Iterator<Item = &Voucher> {
+        self.consents.values().flatten()
     }
 
-    /// Whether any custodian says that it has the statement. It may lie.
-    pub fn has_holder(&self) -> bool {
-        self.holders().next().is_some()
+    /// Returns the signatures of the custodians that have the statement.
+    pub fn acks(&self) -> impl Iterator<Item = &SignedTip> {
+        self.vouchers().filter(|voucher| voucher.is_held).map(|voucher| &voucher.tip)
     }
 
-    /// Whether the custodians that have the statement satisfy the policy or form a blocking set.
-    pub fn is_vouched(&self, policy: &Policy) -> bool {
-        let holders = self.holders().collect();
-        policy.satisfied_by(&holders) || !policy.satisfied_by(&(&policy.custodians() - &holders))
+    pub fn unsigned(&self) -> BTreeSet<CustodianId> {
+        self.refused.keys().chain(&self.silent).cloned().collect()
     }
 
     /// Whether the accepting custodians both satisfy the policy and form a blocking set.
     fn is_effective(&self, policy: &Policy) -> bool {
-        let accepted: BTreeSet<_> = self.holders().chain(self.accepted()).collect();
+        let accepted = self.accepted();
         policy.satisfied_by(&accepted) && !policy.satisfied_by(&(&policy.custodians() - &accepted))
     }
 
-    /// Returns the custodians that answered without storing the statement.
-    pub(crate) fn lacking(&self) -> BTreeSet<CustodianId> {
-        self.refused
-            .iter()
-            .filter(|(_, why)| why.code != StatementCode::Unconfirmed)
-            .map(|(id, _)| id.clone())
-            .collect()
+    /// Whether so many have refused that the silent custodians cannot outvote them.
+    pub fn is_refused(&self, policy: &Policy) -> bool {
+        !self.refused.is_empty() && !policy.satisfied_by(&(&self.accepted() | &self.silent))
     }
 
-    /// Whether any custodian has stored the statement, even without signing for it.
-    pub(crate) fn is_stored_anywhere(&self) -> bool {
-        !self.acks.is_empty()
-            || self.refused.values().any(|why| why.code == StatementCode::Unconfirmed)
-    }
-
-    /// Returns a refusal if every custodian refused permanently.
-    ///
-    /// One that is behind may still accept. One that reports a fork may have the statement already.
-    pub fn refused_by_all(&self) -> Option<&StatementRefused> {
-        let refused = self.acks.is_empty() && self.silent.is_empty();
-        let later = [StatementCode::Behind, StatementCode::Forked, StatementCode::Unconfirmed];
-        let for_good = self.refused.values().all(|why| !later.contains(&why.code));
-        self.refused.values().next().filter(|_| refused && for_good)
+    /// Explains why no quorum has accepted a statement that cannot take effect any more.
+    pub fn into_error(self, policy: &Policy) -> OperationError {
+        match self.refusal().filter(|_| self.is_refused(policy)) {
+            Some(why) => why.into(),
+            None => no_quorum(policy, self.accepted(), self.silent).into(),
+        }
     }
 
     /// Returns the refusal with the most common code. Its reason lists those of all custodians.
-    pub fn refusal(&self) -> Option<StatementRefused> {
+    fn refusal(&self) -> Option<StatementRefused> {
         let count =
             |code: &StatementCode| self.refused.values().filter(|why| why.code == *code).count();
         let common = self.refused.values().max_by_key(|why| count(&why.code))?;
@@ -145,17 +112,17 @@ impl StatementReplies {
     /// That needs acknowledgements from a blocking set, and from a quorum if it `gives_access`.
     pub fn into_reply(self, active: &ActivePolicy, gives_access: bool) -> Result<StatementAcks> {
         let accepted = self.accepted();
-        let others = |policy: &Policy| &(&policy.custodians() - &accepted) - &active.lost;
-        let blocks = active.all().all(|policy| !policy.satisfied_by(&others(policy)));
+        let policies = Vec::from_iter(active.all().map(|policy| Policy::clone(policy)));
         let opens = !gives_access || active.policy.satisfied_by(&accepted);
-        if blocks && opens && !accepted.is_empty() {
+        if opens && assurance(&policies, &active.lost, &accepted) >= Assurance::InForce {
             return Ok(self.to_api());
         }
-        if let Some(why) = self.refusal().filter(|_| self.refused_by_all().is_some()) {
-            return Err(why.into());
-        }
-        // The home keeps the statement, and a worker delivers it again.
-        let state = match self.is_stored_anywhere() {
+        Err(self.into_unknown())
+    }
+
+    /// Reports a statement that too few custodians have signed, but that they can still get.
+    pub fn into_unknown(self) -> OperationError {
+        let state = match self.acks().next().is_some() {
             true => "may be in force already",
             false => "may still take effect",
         };
@@ -163,19 +130,19 @@ impl StatementReplies {
         let refused = self.refused.iter();
         let refused =
             refused.map(|(c, why)| (c.to_string(), format!("{} ({})", why.reason, why.code)));
-        Err(HomeError::Quorum {
+        HomeError::Quorum {
             detail: format!(
                 "the statement {state}, but too few custodians confirmed it; submit it again"
             ),
             problem: QuorumProblem {
-                answered: names(&accepted),
+                answered: names(&self.accepted()),
                 refused: refused.collect(),
                 unreachable: names(&self.silent),
                 ..QuorumProblem::default()
             },
             outcome: quorate_core::types::Outcome::Unknown,
         }
-        .into())
+        .into()
     }
 
     pub fn to_api(&self) -> StatementAcks {
@@ -183,7 +150,7 @@ impl StatementReplies {
             (c.to_string(), why.code.clone(), why.reason.clone())
         };
         StatementAcks {
-            acks: self.acks.values().map(StatementAck::from).collect(),
+            acks: self.acks().map(StatementAck::from).collect(),
             refused: self.refused.iter().map(refused).collect(),
             unreachable: self.silent.iter().map(ToString::to_string).collect(),
         }
@@ -191,43 +158,27 @@ impl StatementReplies {
 }
 
 /// Sends a statement to every custodian, and invalidates affected lookups before and after.
-pub async fn broadcast(access: &Access, chain: ChainId, statement: &Envelope) -> StatementReplies {
-    access.directory.forget_affected(&chain, statement);
-    let replies = submit_to_all(&access.cx, chain, statement).await;
-    access.directory.forget_affected(&chain, statement);
+pub async fn broadcast(access: &Access, chain: ChainId, statement: &Vouched) -> StatementReplies {
+    access.directory.forget_affected(&chain, &statement.envelope);
+    let replies = collect(&access.cx, Purpose::Store, chain, statement).await;
+    access.directory.forget_affected(&chain, &statement.envelope);
     replies
 }
 
-/// Like [`broadcast`], but keeps the cache. Only for a genesis, which takes no right away.
-pub async fn submit_to_all(cx: &Context, chain: ChainId, statement: &Envelope) -> StatementReplies {
-    let submit = |id| async move { (submit_to(cx, &id, &chain, statement).await, id) };
-    collect(&cx.active_policy(), submit).await
-}
-
-/// Asks every custodian whether it would accept a statement. `acks` has the tips of those that would.
-///
-/// They get no signatures. Otherwise one of them could pass on a statement that the home then refuses.
-pub async fn check_account_statement(
-    cx: &Context,
-    account: AccountId,
-    statement: &Envelope,
-) -> StatementReplies {
-    let request =
-        &to_custodian::CheckAccountStatement(request_for(cx, &statement.without_signatures()));
-    let chain = &ChainId::Account(account);
-    let check =
-        |id| async move { (ask(cx, &id, chain, request.clone(), STATEMENT_MS_MAX).await, id) };
-    collect(&cx.active_policy(), check).await
-}
-
-/// Once enough have accepted, the rest get only [`LATE_MS`], since they can learn it from their peers.
+/// Asks every custodian. Once the result is clear, the rest get only [`LATE_MS`].
 ///
 /// Clients cannot know which of the charter's policies have keys, and want each one blocked. So the
 /// custodians of unused policies are asked too, but only their acknowledgements count.
-async fn collect<F>(active: &ActivePolicy, ask: impl Fn(CustodianId) -> F) -> StatementReplies
-where
-    F: Future<Output = (Option<StatementReply>, CustodianId)>,
-{
+pub async fn collect(
+    cx: &Context,
+    purpose: Purpose,
+    chain: ChainId,
+    statement: &Vouched,
+) -> StatementReplies {
+    let (active, policy) = (cx.active_policy(), cx.current_policy());
+    let ask = |id: CustodianId| async move {
+        (ask_in_order(cx, &id, purpose, chain, statement).await, id)
+    };
     let all = &BTreeSet::from_iter(active.all().flat_map(|p| p.custodians())) - &active.lost;
     let mut replies = StatementReplies { silent: all.clone(), ..StatementReplies::default() };
     let listed = || active.charter.all().map(|named| &named.policy);
@@ -240,15 +191,26 @@ where
         if let Some(reply) = reply.filter(|reply| is_required || reply.is_ok()) {
             replies.silent.remove(&custodian);
             match reply {
-                Ok(tip) => drop(replies.acks.insert(custodian, tip)),
+                Ok(consent) => drop(replies.consents.insert(custodian, consent)),
                 Err(why) => drop(replies.refused.insert(custodian, why)),
             }
         }
         let is_blocked = |policy: &Policy| !policy.satisfied_by(&(&optional - &replies.accepted()));
-        if awaited.is_empty() && (replies.acks.is_empty() || listed().all(is_blocked)) {
+        let (is_clear, is_complete) = match purpose {
+            Purpose::Vouch => {
+                let is_vouched = policy.satisfied_by(&replies.accepted());
+                let is_clear = is_vouched || replies.is_refused(&policy);
+                (is_clear, is_clear && !awaited.iter().any(|id| cx.custodians.answers(id)))
+            }
+            Purpose::Store => (
+                active.all().all(|policy| replies.is_effective(policy)),
+                awaited.is_empty() && (replies.consents.is_empty() || listed().all(is_blocked)),
+            ),
+        };
+        if is_complete {
             break;
         }
-        if late.is_none() && active.all().all(|policy| replies.is_effective(policy)) {
+        if late.is_none() && is_clear {
             late = Some(Instant::now() + Duration::from_millis(LATE_MS));
         }
     }
@@ -275,7 +237,7 @@ pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Resul
         from,
     });
     let mut silent = cx.current_policy().custodians();
-    let (mut replies, mut chains) = (StatementReplies::default(), BTreeMap::new());
+    let (mut replies, mut chains) = (StatementReplies::default(), Vec::new());
     let mut custodians = BTreeMap::new();
     let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, STATEMENT_MS_MAX));
     let mut late = None;
@@ -291,14 +253,19 @@ pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Resul
         }
         let homes = reply.homes.iter().map(ToString::to_string).collect();
         custodians.insert(custodian.to_string(), Account { homes, ..Account::from(&*reply.state) });
-        chains.insert((reply.tip.number, reply.tip.hash), reply.statements);
-        replies.acks.insert(custodian, reply.tip);
-        if late.is_none() && chains.len() == 1 && replies.is_effective(&cx.current_policy()) {
+        chains.push(((reply.tip.number, reply.tip.hash), reply.statements));
+        replies.consents.insert(custodian, Some(Voucher { tip: reply.tip, is_held: true }));
+        let agree = chains.iter().all(|chain| *chain == chains[0]);
+        if late.is_none() && agree && replies.is_effective(&cx.current_policy()) {
             late = Some(Instant::now() + Duration::from_millis(LATE_MS));
         }
     }
     replies.silent = silent;
-    let Some(tip) = most_reported(replies.acks.values().map(|tip| (tip.number, tip.hash))) else {
+    let tip = most_reported(chains.iter().map(|(tip, _)| *tip));
+    // A liar can sign the right tip, and send other statements.
+    let candidates = chains.iter().filter(|chain| Some(chain.0) == tip);
+    let best = candidates.max_by_key(|chain| chains.iter().filter(|other| other == chain).count());
+    let Some((tip, statements)) = best else {
         return Err(match replies.silent.is_empty() {
             true => not_found(format!("account {account}")),
             false => no_quorum(&cx.current_policy(), replies.accepted(), replies.silent).into(),
@@ -308,7 +275,7 @@ pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Resul
     Ok(AccountChain {
         number: tip.0,
         hash: hex::encode(tip.1),
-        statements: chains[&tip].iter().map(Statement::from).collect(),
+        statements: statements.iter().map(Statement::from).collect(),
         acks: shown.acks,
         custodians,
         unreachable: shown.unreachable,
@@ -323,7 +290,7 @@ pub async fn require_account(cx: &Context, account: AccountId) -> Result<()> {
     let request =
         to_custodian::AccountChain(ChainRequest { home, deployment, account, from: u64::MAX });
     let (policy, mut denying) = (cx.current_policy(), BTreeSet::new());
-    let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, EXISTENCE_MS_MAX));
+    let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, OPTIONAL_MS_MAX));
     while let Some((custodian, reply)) = asked.next().await {
         match reply {
             Ok(Some(_)) => break,
@@ -338,92 +305,148 @@ pub async fn require_account(cx: &Context, account: AccountId) -> Result<()> {
     Ok(())
 }
 
-pub(crate) type StatementReply = Result<SignedTip, StatementRefused>;
+type StatementReply = Result<Option<Voucher>, StatementRefused>;
 
-/// Sends a statement to one custodian, preceded by any earlier chat statements that it lacks.
-async fn submit_to(
+/// Asks one custodian, and first gives it the earlier statements that it lacks.
+pub async fn ask_in_order(
     cx: &Context,
     custodian: &CustodianId,
-    chain: &ChainId,
-    statement: &Envelope,
+    purpose: Purpose,
+    chain: ChainId,
+    statement: &Vouched,
 ) -> Option<StatementReply> {
-    let deadline = cx.clock.mono() + STATEMENT_MS_MAX;
-    let mut reply = send(cx, custodian, chain, statement, deadline).await?;
-    let ChainId::Chat(chat) = chain else {
-        return Some(reply);
-    };
-    // The loop ends because each round must start at a higher number.
-    let mut from = None;
-    while let Err(why) = &reply
-        && why.code == StatementCode::Behind
-        && let Some(next) = why.have.map_or(Some(0), |have| have.checked_add(1))
-        && from < Some(next)
-    {
+    let (deadline, mut from) = (cx.clock.mono() + STATEMENT_MS_MAX, None);
+    loop {
+        let reply = match purpose {
+            Purpose::Vouch => ask(cx, custodian, purpose, chain, statement, deadline).await?,
+            Purpose::Store => deliver(cx, custodian, chain, statement, deadline).await?,
+        };
+        let behind = reply.as_ref().err().filter(|why| why.code == StatementCode::Behind);
+        let next = behind.and_then(|why| why.have.map_or(Some(0), |have| have.checked_add(1)));
+        // The loop ends because each round must start at a higher number, and before the deadline.
+        let Some(next) = next.filter(|next| from < Some(*next)) else { return Some(reply) };
         from = Some(next);
-        let missing = cx.shard(chat).view(|kv| read::statements(kv, chat, next));
-        for missing in missing.unwrap_or_default() {
-            reply = send(cx, custodian, chain, &missing, deadline).await?;
-            if reply.is_err() {
-                break;
+        for earlier in stored(cx, chain, next).await.unwrap_or_default() {
+            if let Err(why) = deliver(cx, custodian, chain, &earlier, deadline).await? {
+                return Some(Err(why));
             }
         }
     }
-    Some(reply)
 }
 
-async fn send(
+/// Returns a chain's statements from number `from` on. Of an account, the home has only the newest.
+async fn stored(cx: &Context, chain: ChainId, from: u64) -> Result<Vec<Vouched>> {
+    let row = match chain {
+        ChainId::Chat(chat) => return cx.shard(&chat).view(|kv| read::statements(kv, &chat, from)),
+        ChainId::Account(id) => {
+            cx.shard(&ChatId(id.0)).view(|kv| read::account_statement(kv, &id))?
+        }
+    };
+    let Some((_, mut newest)) = row.filter(|(number, _)| *number >= from) else {
+        return Ok(Vec::new());
+    };
+    // An old one must not take effect now, unless a custodian has it already.
+    if !is_deliverable(&newest.envelope, cx.clock.wall()) {
+        newest.vouchers.clear();
+        newest.vouchers = further_vouchers(cx, chain, &newest).await;
+    }
+    Ok(if newest.vouchers.is_empty() { Vec::new() } else { vec![newest] })
+}
+
+/// Asks the custodians whose vouchers a statement lacks. Those that have it sign at any age.
+async fn further_vouchers(cx: &Context, chain: ChainId, statement: &Vouched) -> Vec<Voucher> {
+    let (until, mut asked) = (cx.clock.mono() + OPTIONAL_MS_MAX, Vec::new());
+    for id in &cx.current_policy().custodians() - &statement.vouched_by() {
+        asked.push(async move { ask(cx, &id, Purpose::Vouch, chain, statement, until).await });
+    }
+    join_few(asked).await.into_iter().filter_map(|reply| reply?.ok().flatten()).collect()
+}
+
+/// Submits a statement. If a stored chat statement is refused, it tries again with new vouchers.
+///
+/// That helps after custodians have changed their keys, because a retired key vouches for nothing.
+async fn deliver(
     cx: &Context,
     custodian: &CustodianId,
-    chain: &ChainId,
-    statement: &Envelope,
+    chain: ChainId,
+    statement: &Vouched,
     deadline: u64,
 ) -> Option<StatementReply> {
-    let body = request_for(cx, statement);
-    let attempt = || async {
-        let (body, left_ms) = (body.clone(), deadline.saturating_sub(cx.clock.mono()));
-        match chain {
-            ChainId::Chat(_) => {
-                ask(cx, custodian, chain, to_custodian::ChatStatement(body), left_ms).await
-            }
-            ChainId::Account(_) => {
-                ask(cx, custodian, chain, to_custodian::AccountStatement(body), left_ms).await
-            }
-        }
-    };
-    let reply = attempt().await?;
-    // The cosignatures may still arrive before the deadline.
-    if reply.as_ref().is_err_and(|why| why.code == StatementCode::Unconfirmed)
-        && let Some(Ok(tip)) = attempt().await
-    {
-        return Some(Ok(tip));
+    use StatementCode::{Behind, Fork, Forked};
+    let reply = ask(cx, custodian, Purpose::Store, chain, statement, deadline).await?;
+    let may_help = reply.as_ref().is_err_and(|why| !matches!(why.code, Behind | Fork | Forked))
+        && matches!(chain, ChainId::Chat(chat) if cx.shard(&chat).chat(&chat).is_ok());
+    if !may_help {
+        return Some(reply);
     }
-    Some(reply)
+    let mut renewed = verified(cx, &chain, statement.clone());
+    let further = further_vouchers(cx, chain, &renewed).await;
+    if further.is_empty() {
+        return Some(reply);
+    }
+    renewed.vouchers.extend(further);
+    ask(cx, custodian, Purpose::Store, chain, &renewed, deadline).await
 }
 
-fn request_for(cx: &Context, statement: &Envelope) -> StatementRequest {
-    let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
-    StatementRequest { home, deployment, statement: statement.clone() }
-}
-
+/// Sends one request, and verifies that the answer is about the statement.
 async fn ask(
     cx: &Context,
     custodian: &CustodianId,
-    chain: &ChainId,
-    request: impl Request<CustodianRequest, Reply = StatementReply>,
-    wait_ms: u64,
+    purpose: Purpose,
+    chain: ChainId,
+    signed: &Vouched,
+    deadline: u64,
 ) -> Option<StatementReply> {
-    match cx.custodians.ask(custodian, request, wait_ms).await {
-        Ok(Ok(tip)) if verify_tip(cx, custodian, chain, &tip) => Some(Ok(tip)),
-        Ok(Err(why)) => Some(Err(why)),
-        Ok(Ok(_)) => {
-            tracing::warn!(%custodian, "invalid acknowledgement of a statement");
-            None
+    let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
+    let Vouched { envelope: statement, vouchers } = signed.clone();
+    let (number, hash) = (number_of(&statement), statement.hash());
+    let request = StatementRequest { home, deployment, statement, vouchers };
+    let (all, wait_ms) = (&cx.custodians, deadline.saturating_sub(cx.clock.mono()));
+    let held = |reply: Result<SignedTip, StatementRefused>| {
+        reply.map(|tip| Some(Voucher { tip, is_held: true }))
+    };
+    let reply = match (purpose, chain) {
+        (Purpose::Vouch, _) => {
+            all.ask(custodian, to_custodian::Vouch(VouchRequest { chain, request }), wait_ms).await
         }
-        Err(e) => {
-            tracing::debug!("could not submit a statement: {e}");
-            None
+        (Purpose::Store, ChainId::Chat(_)) => {
+            all.ask(custodian, to_custodian::ChatStatement(request), wait_ms).await.map(held)
         }
+        (Purpose::Store, ChainId::Account(_)) => {
+            all.ask(custodian, to_custodian::AccountStatement(request), wait_ms).await.map(held)
+        }
+    };
+    let reply = reply.inspect_err(|e| tracing::debug!("could not submit a statement: {e}")).ok()?;
+    let is_valid = match &reply {
+        Err(_) => true,
+        Ok(None) => number == 0,
+        // Custodians answer a chat's repeated genesis with their present tip.
+        Ok(Some(voucher)) if number == 0 && matches!(chain, ChainId::Chat(_)) => {
+            verify_tip(cx, custodian, &chain, &voucher.tip)
+        }
+        Ok(Some(voucher @ Voucher { tip, .. })) => {
+            let is_signed = |key: [u8; 32]| voucher.is_valid(&deployment, (&chain, &hash), &key);
+            (&tip.custodian, tip.number) == (custodian, number)
+                && all.log_key(custodian).is_some_and(is_signed)
+        }
+    };
+    if !is_valid {
+        tracing::warn!(%custodian, "invalid acknowledgement of a statement");
     }
+    is_valid.then_some(reply)
+}
+
+/// Returns 0 for a genesis, a revocation or a veto.
+fn number_of(statement: &Envelope) -> u64 {
+    match (statement.read("chat statement"), statement.read("account statement")) {
+        (Ok(ChatPayload::Statement(s)), _) => s.number,
+        (_, Ok(AccountPayload::Statement(s))) => s.number,
+        _ => 0,
+    }
+}
+
+fn verified(cx: &Context, chain: &ChainId, statement: Vouched) -> Vouched {
+    statement.verified(&cx.config.deployment, chain, &|id| cx.custodians.log_key(id))
 }
 
 fn verify_tip(cx: &Context, custodian: &CustodianId, chain: &ChainId, tip: &SignedTip) -> bool {
@@ -431,33 +454,69 @@ fn verify_tip(cx: &Context, custodian: &CustodianId, chain: &ChainId, tip: &Sign
     log_key.is_some_and(|key| tip.verify(&cx.config.deployment, custodian, chain, &key).is_ok())
 }
 
-/// Ensures that a chat's newest statement is either accepted by a custodian or undone.
-///
-/// Returns the custodians that refuse it, if the others form a quorum.
-pub async fn confirm_or_undo_tip(
+/// Prepares the statements that one custodian shows for [`adoptable`].
+pub fn verify_shown(cx: &Context, chat: ChatId, shown: Vec<Vouched>) -> Vec<Vouched> {
+    shown.into_iter().take(ADOPTED_MAX).map(|s| verified(cx, &ChainId::Chat(chat), s)).collect()
+}
+
+/// Takes the statements that this home has lost from the custodians that reported a taken number.
+pub async fn adopt_lost(access: &Access, chat: ChatId, checked: &StatementReplies) -> Result<()> {
+    let (cx, mut asked) = (&access.cx, Vec::new());
+    let from_statement = cx.shard(&chat).chat(&chat)?.summary.tip.number + 1;
+    for (id, _) in checked.refused.iter().filter(|(_, why)| why.code == StatementCode::Fork) {
+        let request =
+            InventoryRequest { chat, keys: Vec::new(), since_ms: u64::MAX, from_statement };
+        asked.push(async move {
+            let reply =
+                cx.custodians.ask(id, to_custodian::Inventory(request), OPTIONAL_MS_MAX).await;
+            (id.clone(), verify_shown(cx, chat, reply.unwrap_or_default().statements))
+        });
+    }
+    let shown = BTreeMap::from_iter(join_few(asked).await);
+    let lost = adoptable(&cx.current_policy(), &shown);
+    if !lost.is_empty() {
+        cx.shard(&chat).propose(Command::AdoptStatements(chat, cx.config.deployment, lost)).await?;
+        access.directory.forget(&ChainId::Chat(chat));
+    }
+    Ok(())
+}
+
+/// Sends a stored statement of a chat. If it is the newest, and decided, notes that in `relayed`.
+pub async fn relay_chat_statement(
     access: &Access,
-    chat: &ChatId,
-    confirmed: &mut Option<u64>,
-) -> Result<BTreeSet<CustodianId>> {
-    let cx = &access.cx;
-    let tip = cx.shard(chat).chat(chat)?.summary.tip;
-    // The custodians accepted the genesis before this home did.
-    if *confirmed == Some(tip.number) || tip.number == 0 {
-        return Ok(BTreeSet::new());
+    (chat, number): (ChatId, u64),
+    relayed: &mut Option<Relayed>,
+) -> Result<StatementReplies> {
+    let (shard, policy) = (access.cx.shard(&chat), access.cx.current_policy());
+    let statement = shard.view(|kv| table::STATEMENT.get(kv, (chat, number)))?;
+    let statement = statement.ok_or_else(|| no_chat(&chat))?;
+    let replies = broadcast(access, ChainId::Chat(chat), &statement).await;
+    let is_stored = policy.satisfied_by(&replies.accepted());
+    if let Some(row) = shard.view(|kv| read::chat(kv, &chat))?
+        && row.summary.tip.number == number
+        && (is_stored || replies.is_refused(&policy))
+    {
+        // Ending a chat drops its statements, so the custodians must have them first.
+        if is_stored && shard.view(|kv| read::is_orphaned(kv, &chat))? {
+            shard.propose(Command::EndIfOrphaned(chat)).await?;
+        }
+        *relayed = Some((row.summary.tip.hash, replies.unsigned()));
     }
-    let newest = cx.shard(chat).view(|kv| read::statements(kv, chat, tip.number))?;
-    let newest =
-        newest.first().ok_or_else(|| not_done("the chat's newest statement is missing"))?;
-    let replies = broadcast(access, ChainId::Chat(*chat), newest).await;
-    let undo = UndoStatement { chat: *chat, number: tip.number, hash: tip.hash };
-    conclude(cx, undo, &replies, confirmed).await?;
-    if replies.is_stored_anywhere() || replies.refused_by_all().is_some() {
-        let (policy, behind) = (cx.current_policy(), replies.lacking());
-        let is_minority = policy.satisfied_by(&(&policy.custodians() - &behind));
-        return Ok(if is_minority { behind } else { BTreeSet::new() });
+    Ok(replies)
+}
+
+/// Relays a chat's newest statement, unless that has happened. Fails if too few custodians answer.
+pub async fn relay_tip(access: &Access, chat: ChatId, relayed: &mut Option<Relayed>) -> Result<()> {
+    let (shard, policy) = (access.cx.shard(&chat), access.cx.current_policy());
+    let tip = shard.chat(&chat)?.summary.tip;
+    if relayed.as_ref().is_some_and(|(hash, _)| *hash == tip.hash)
+        || !shard.view(|kv| table::UNRELAYED.contains(kv, chat))?
+    {
+        return Ok(());
     }
-    if let Some(why) = replies.refused.values().find(|why| why.code == StatementCode::Forked) {
-        return Err(why.clone().into());
+    let replies = relay_chat_statement(access, (chat, tip.number), relayed).await?;
+    match policy.satisfied_by(&replies.accepted()) || replies.is_refused(&policy) {
+        true => Ok(()),
+        false => Err(replies.into_error(&policy)),
     }
-    Err(no_quorum(&cx.current_policy(), replies.accepted(), replies.silent).into())
 }

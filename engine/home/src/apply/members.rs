@@ -62,11 +62,15 @@ impl MembershipReads for MemberReader<'_> {
         account: &AccountId,
         device: &DeviceId,
         _at_ms: WallMs,
-        _then: bool,
+        _ever: bool,
     ) -> KvResult<DeviceStanding> {
         let confirmed = *account == self.by.account && *device == device_id(&self.by.device);
         let public = self.by.device.0;
         Ok(if confirmed { DeviceStanding::Live { public } } else { DeviceStanding::Unknown })
+    }
+    /// The custodians decide this when they vouch.
+    fn is_ripe(&self, _: &AccountId, _: &DeviceId, _: WallMs) -> KvResult<bool> {
+        Ok(true)
     }
     fn standing(&self, number: u64) -> KvResult<Option<StatementHash>> {
         let row = table::STATEMENT.get(self.kv, (self.chat, number))?;

@@ -152,10 +152,11 @@ pub fn must_announce_leaving(
     (chat, account): (&ChatId, &AccountId),
     now_ms: WallMs,
 ) -> KvResult<bool> {
-    // A dialogue is guarded once the other account has left or is closed.
-    Ok(read::chat(kv, chat)?.is_some_and(|row| row.summary.kind.partner().is_some())
+    let Some(row) = read::chat(kv, chat)? else { return Ok(false) };
+    Ok(row.summary.kind.partner() == Some(*account)
+        && row.summary.is_established(now_ms)
         && mark(kv, chat, account)?.is_some()
-        && is_guarded_admin(kv, (chat, account), now_ms)?)
+        && table::CLOSURES.is_orphaned_without(kv, &row.summary, account)?)
 }
 
 /// Whether `account` may cancel a deletion in `chat` that is dated `signed_ms`.

@@ -8,25 +8,22 @@
 
 use crate::context::Context;
 use crate::context::locks::{Lock, LockMap};
-use crate::error::{OperationError, Result, no_quorum, not_done};
+use crate::error::{OperationError, Result, no_quorum};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantRefusal;
+use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatChange, ChatPayload};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::policy::Policy;
-use quorate_core::types::{
-    AccountId, ChatId, CustodianId, DeviceId, EpochNo, StatementHash, WallMs,
-};
+use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId, EpochNo, PublicKey, WallMs};
 use quorate_home::FEED_GRACE_MS;
 use quorate_home::quorum::join_names;
 use quorate_http::home_api::HomeError;
-use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{
-    CHATS_PER_LOOKUP_MAX, ChainId, LookupReply, LookupRequest, RESERVATION_MS, StatementRefused,
-    to_custodian,
+    CHATS_PER_LOOKUP_MAX, ChainId, LookupReply, LookupRequest, to_custodian,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -283,7 +280,7 @@ impl Directory {
         let chats: Vec<ChatId> = who.chat.into_iter().chain(others).collect();
         // The extra chats must not delay the caller.
         let enough = |replies: &LookupReplies| is_decided(&cx.current_policy(), replies, 0);
-        let replies = look_up(cx, who.account, who.device, &chats, None, wait_ms, enough).await;
+        let replies = look_up(cx, who.account, who.device, &chats, wait_ms, enough).await;
         let result = CachedStanding::of(cx, who, &replies, 0, now);
         let silence = matches!(result, Err(HomeError::Quorum { .. }));
         for (n, (chat, mut entry)) in extra_chats.into_iter().enumerate() {
@@ -337,7 +334,7 @@ impl Directory {
                 |chat: &ChatId| self.slots.get(Subject { account, device, chat: Some(*chat) });
             let slots: Vec<_> = chats.iter().map(slot).collect();
             let now = cx.clock.mono();
-            let replies = look_up(cx, account, device, chats, None, LOOKUP_MS_MAX, |replies| {
+            let replies = look_up(cx, account, device, chats, LOOKUP_MS_MAX, |replies| {
                 (0..chats.len()).all(|n| is_decided(&cx.current_policy(), replies, n))
             });
             let replies = replies.await;
@@ -354,44 +351,40 @@ impl Directory {
     }
 }
 
-/// Looks up the signer of a chat statement, and has a quorum keep it live until the statement arrives.
+/// Whether a quorum says that a device has a ripe announcement about a chat.
 ///
-/// Custodians that are `behind` in the chat do not count, because they cannot accept the statement.
-/// If it `is_charged`, neither do those at which the account's statement budget is exhausted.
-pub async fn reserve_signer(
+/// It is never cached, because a veto must end it at once.
+pub async fn is_announced(cx: &Context, who: (AccountId, DeviceId), chat: ChatId) -> Result<bool> {
+    let ripe = agreed(cx, who, &[chat], &|reply| reply.ripe == [true]).await?;
+    Ok(ripe.is_some())
+}
+
+/// Returns a device's key if a quorum says that it may veto.
+pub async fn veto_key(cx: &Context, who: (AccountId, DeviceId)) -> Result<Option<PublicKey>> {
+    let is_named = |reply: &LookupReply| reply.veto_key.is_some_and(|key| device_id(&key) == who.1);
+    Ok(agreed(cx, who, &[], &is_named).await?.and_then(|reply| reply.veto_key))
+}
+
+/// Returns one of a quorum's answers that pass `test`, or `None` if there can be no such quorum.
+async fn agreed(
     cx: &Context,
-    account: AccountId,
-    device: DeviceId,
-    statement: StatementHash,
-    is_charged: bool,
-    behind: &BTreeSet<CustodianId>,
-) -> Result<Standing> {
-    let is_exhausted = |reply: &LookupReply| is_charged && !reply.has_budget;
-    let counted = |mut replies: LookupReplies| {
-        replies.retain(|id, reply| {
-            !(behind.contains(id) || is_exhausted(reply)) || reply.device.live().is_none()
-        });
-        replies
+    (account, device): (AccountId, DeviceId),
+    chats: &[ChatId],
+    test: &(dyn Fn(&LookupReply) -> bool + Sync),
+) -> Result<Option<LookupReply>> {
+    let policy = cx.current_policy();
+    let is_quorum = |replies: &LookupReplies, with_silent: bool| {
+        let mut passing = policy.custodians();
+        passing.retain(|id| replies.get(id).map_or(with_silent, test));
+        policy.satisfied_by(&passing)
     };
-    let enough =
-        |replies: &LookupReplies| is_decided(&cx.current_policy(), &counted(replies.clone()), 0);
-    // After a slow lookup, the first reservations could end too early.
-    for _ in 0..3 {
-        let asked = cx.clock.mono();
-        let replies =
-            look_up(cx, account, device, &[], Some(statement), LOOKUP_MS_MAX, enough).await;
-        let mut others = cx.current_policy().custodians();
-        others.retain(|id| !replies.get(id).is_some_and(is_exhausted));
-        if !cx.current_policy().satisfied_by(&others) {
-            let reason = "the account's statement budget is exhausted".into();
-            return Err(StatementRefused { code: StatementCode::Budget, reason, have: None }.into());
-        }
-        let standing = evaluate(cx, &counted(replies), 0)?;
-        if cx.clock.mono().saturating_sub(asked) < RESERVATION_MS / 2 {
-            return Ok(standing);
-        }
+    let enough = |replies: &LookupReplies| is_quorum(replies, false) == is_quorum(replies, true);
+    let replies = look_up(cx, account, device, chats, LOOKUP_MS_MAX, enough).await;
+    match (is_quorum(&replies, false), is_quorum(&replies, true)) {
+        (true, _) => Ok(replies.into_values().find(test)),
+        (false, true) => Err(undecided(&policy, &replies)),
+        (false, false) => Ok(None),
     }
-    Err(not_done("the custodians answer too slowly to accept a statement safely"))
 }
 
 type LookupReplies = BTreeMap<CustodianId, LookupReply>;
@@ -402,7 +395,6 @@ async fn look_up(
     account: AccountId,
     device: DeviceId,
     chats: &[ChatId],
-    reserve: Option<StatementHash>,
     wait_ms: u64,
     enough: impl Fn(&LookupReplies) -> bool,
 ) -> LookupReplies {
@@ -412,7 +404,6 @@ async fn look_up(
         account,
         device,
         chats: chats.to_vec(),
-        reserve,
     });
     let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, wait_ms));
     let mut replies = LookupReplies::new();
@@ -518,7 +509,8 @@ mod tests {
 
     fn says(device: DeviceStanding, chat: Option<MemberStanding>) -> LookupReply {
         LookupReply {
-            has_budget: true,
+            veto_key: None,
+            ripe: Vec::new(),
             position: 1,
             expires_ms: u64::MAX,
             device,

@@ -188,6 +188,27 @@ pub async fn admit_despite_takedown(
     admit_under(access, caller, parse_grant(access, caller)?, action, chat, |_| {}).await
 }
 
+/// Admits a live device, or an expired or revoked one that may veto. Returns its account.
+///
+/// Such a device may read only its account's chain, which names what there is to veto.
+pub async fn admit_for_veto(access: &Access, caller: &Caller) -> Result<AccountId> {
+    use GrantRefusal::{DeviceExpired, DeviceRevoked};
+    let refusal = match admit(access, caller, GrantAction::Read, None).await {
+        Err(
+            e @ OperationError::Home(HomeError::Denied {
+                why: DeviceExpired | DeviceRevoked, ..
+            }),
+        ) => e,
+        other => return other.map(|who| who.account()),
+    };
+    let grant = parse_grant(access, caller)?;
+    let account = grant.claims().account;
+    match directory::veto_key(&access.cx, (account, *grant.device())).await? {
+        Some(key) if access.grants.verify(&grant, &key.0).is_ok() => Ok(account),
+        _ => Err(refusal),
+    }
+}
+
 /// Like [`admit`] for reading, but calls `meanwhile` before a known device is looked up again.
 ///
 /// The caller can then fetch keys in parallel and save a round trip. This is safe because

@@ -360,7 +360,7 @@ impl Custodians {
         let is_batch = matches!(request, CustodianRequest::Reshare(_));
         let held = matches!(request, CustodianRequest::Feed { since } if *since != 0);
         let attempt_ms = match request {
-            // A custodian holds its answer for up to 3 s while it waits for cosignatures.
+            // A new leader holds its answer for up to 3 s while it compares its chains.
             CustodianRequest::ChatStatement(_) | CustodianRequest::AccountStatement(_) => wait_ms,
             // A batch is much work, which a repetition would double.
             CustodianRequest::Reshare(_) => 5 * ATTEMPT_MS_MAX,

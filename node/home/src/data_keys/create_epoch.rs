@@ -6,7 +6,7 @@ use crate::data_keys::DataKeys;
 use crate::data_keys::deliver_shares::Delivery;
 use crate::data_keys::openings::DeliveryGuard;
 use crate::error::{OperationError, Result, no_quorum, not_done, quorum_error, quorum_problem};
-use crate::relay::confirm_or_undo_tip;
+use crate::relay::relay_tip;
 use crate::shard::{Shard, sleep_ms};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -96,10 +96,10 @@ pub async fn writable_key_from(
             }
             None => None,
         };
-        // Custodians refuse the new key while they lack the timer's statement, or have refused it.
+        // Custodians refuse the new key while they lack the timer's statement.
         if row.summary.timer.is_some_and(|timer| timer.number == row.summary.tip.number) {
-            let mut confirmed = data_keys.chains.get(*chat).lock_owned().await;
-            Box::pin(confirm_or_undo_tip(&data_keys.access, chat, &mut confirmed)).await?;
+            let mut relayed = data_keys.chains.get(*chat).lock_owned().await;
+            Box::pin(relay_tip(&data_keys.access, *chat, &mut relayed)).await?;
         }
         let _guard = data_keys.openings.chats.get(*chat).lock_owned().await;
         let again = shard.chat(chat)?;

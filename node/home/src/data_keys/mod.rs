@@ -17,6 +17,7 @@ use crate::context::leases::LeasedKey;
 use crate::context::locks::LockMap;
 use crate::context::scans::Scans;
 use crate::error::{OperationError, Result, not_done};
+use crate::relay::Relayed;
 use deleters::Deleters;
 use deliver_shares::ShareQueues;
 use fetch::KeyRequest;
@@ -44,9 +45,8 @@ pub struct DataKeys {
     pub sessions: Arc<SealSessions>,
     pub stores: ShareQueues,
     pub openings: Arc<Openings>,
-    /// Serialises each chat's statements. Holds the number of the newest one that a custodian
-    /// accepted and none refused.
-    pub chains: LockMap<ChatId, Option<u64>, CHAINS_MAX>,
+    /// Serialises the relay of each chat's statements, and holds the result for the newest one.
+    pub chains: LockMap<ChatId, Option<Relayed>, CHAINS_MAX>,
     pub deleters: Deleters,
     pub large_reads: LargeReads,
     pub scans: Scans,

@@ -5,97 +5,93 @@
 //! that needs the account's own home at any other, so two homes never number conflicting ones.
 
 use crate::deletion::await_hand_over;
-use crate::error::{OperationError, Result, invalid, no_quorum, rejected};
+use crate::error::{OperationError, Result, invalid, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::relay::{StatementReplies, broadcast, check_account_statement};
-use quorate_authz::chain::most_reported;
+use crate::relay::{Purpose, StatementReplies, broadcast, collect};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountPayload, AccountStatement, IdentityRefusal};
+use quorate_authz::identity::{AccountPayload, AccountStatement};
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::types::{AccountId, DeploymentId, StatementHash};
 use quorate_home::command::{NumberedStatement, Reply};
+use quorate_home::statements::{is_deliverable, is_replaceable};
 use quorate_home::{Command, read};
 use quorate_protocol::api::StatementAcks;
-use quorate_protocol::peer::{ChainId, StatementRefused};
+use quorate_protocol::peer::{ChainId, Vouched};
 use serde::{Deserialize, Serialize};
 
 /// A statement with valid signatures, by keys that are not checked yet.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct NumberAccountStatement {
-    signed: Envelope,
-    pub payload: AccountStatement,
+    account: AccountId,
+    signed: Vouched,
+    /// `None` for a revocation or veto, which gets no number.
+    pub payload: Option<AccountStatement>,
 }
 
 impl NumberAccountStatement {
     pub fn parse(deployment: &DeploymentId, account: AccountId, signed: Envelope) -> Result<Self> {
         let malformed = |e| invalid(format!("malformed statement: {e}"));
-        let payload = signed.read("account statement").map_err(malformed)?;
-        let AccountPayload::Statement(payload) = payload else {
-            return Err(invalid("an identity authority submits a genesis to the custodians"));
+        let (about, payload) = match signed.read("account statement").map_err(malformed)? {
+            AccountPayload::Statement(s) => (s.account, Some(s)),
+            AccountPayload::Restriction(r) => (r.account, None),
+            AccountPayload::Genesis(_) => {
+                return Err(invalid("an identity authority submits a genesis to the custodians"));
+            }
         };
-        if payload.account != account {
-            return Err(invalid(format!("the statement is about account {}", payload.account)));
+        if about != account {
+            return Err(invalid(format!("the statement is about account {about}")));
         }
         signed.signers(SIGN_ACCOUNT, deployment).map_err(malformed)?;
-        Ok(Self { signed, payload })
+        Ok(Self { account, signed: signed.into(), payload })
     }
 
     async fn check(&self, leader: &Leader) -> StatementReplies {
-        check_account_statement(&leader.cx, self.payload.account, &self.signed).await
+        collect(&leader.cx, Purpose::Vouch, ChainId::Account(self.account), &self.signed).await
     }
 
-    /// Whether the statement was relayed before.
-    ///
-    /// One custodian's word is not enough: it would get the signatures of any change by claiming it.
-    fn is_repetition(&self, leader: &Leader, checked: &StatementReplies) -> Result<bool> {
-        let newest = leader.shard.view(|kv| read::account_statement(kv, &self.payload.account))?;
-        let is_numbered = newest.is_some_and(|(_, newest)| newest.hash() == self.signed.hash());
-        // Revocations and vetoes need no number, and can bypass the home.
-        let may_be_known = is_numbered || self.payload.change.restricts();
-        Ok(checked.is_vouched(&leader.cx.current_policy())
-            || (may_be_known && checked.has_holder()))
-    }
-
-    async fn commit(&self, leader: &Leader, replaces: Option<StatementHash>) -> Result<Reply> {
-        let numbered = NumberedStatement { statement: self.signed.clone(), replaces };
-        Ok(leader.shard.propose(Command::AccountStatement(numbered)).await?.1)
-    }
-
-    /// Relays the statement if it follows the custodians' tip and its number is free.
-    async fn append(&self, leader: &Leader) -> Result<StatementAcks> {
-        let AccountStatement { account, previous, .. } = self.payload;
-        let (chain, policy) = (ChainId::Account(account), &leader.cx.current_policy());
-        let _turn = leader.locks.accounts.get(account).lock_owned().await;
-        let newest = leader.shard.view(|kv| read::account_statement(kv, &account))?;
-        // The statement before this one may have reached only some custodians. If it is not their
-        // tip even after this delivery, they refuse it, and its number is free again. Renewals
-        // through other homes may lie between the two.
-        let mut replaces = None;
-        if let Some((_, statement)) = newest {
-            broadcast(&leader.access, chain, &statement).await;
-            replaces = Some(StatementHash(statement.hash()));
-        }
+    /// Fails unless a quorum vouches for the statement.
+    async fn collect_vouchers(&self, leader: &Leader) -> Result<StatementReplies> {
         let checked = self.check(leader).await;
-        if !self.is_repetition(leader, &checked)? {
-            if !policy.satisfied_by(&checked.accepted()) {
-                return Err(refused(leader, checked));
-            }
-            let tips = checked.acks.values().map(|tip| (tip.number, tip.hash));
-            if most_reported(tips).map(|(_, hash)| hash) != Some(previous.0) {
-                return Err(StatementRefused::from(&IdentityRefusal::Outdated).into());
-            }
-            match self.commit(leader, replaces).await? {
-                Reply::Chained { .. } => {}
-                other => return Err(rejected("statement", other)),
-            }
+        match leader.cx.current_policy().satisfied_by(&checked.accepted()) {
+            true => Ok(checked),
+            false => Err(too_few(leader, checked)),
         }
-        self.relay(leader).await
     }
 
-    async fn relay(&self, leader: &Leader) -> Result<StatementAcks> {
-        let replies =
-            broadcast(&leader.access, ChainId::Account(self.payload.account), &self.signed).await;
-        replies.into_reply(&leader.cx.active_policy(), !self.payload.change.restricts())
+    /// Commits the statement unless it has its number already. Returns it with its vouchers.
+    async fn assign_number(&self, leader: &Leader, number: u64) -> Result<Vouched> {
+        let (policy, now_ms) = (&leader.cx.current_policy(), leader.cx.clock.wall());
+        let envelope = self.signed.envelope.clone();
+        let newest = leader.shard.view(|kv| read::account_statement(kv, &self.account))?;
+        let rival = newest.filter(|(taken, _)| number <= *taken).map(|(_, rival)| rival);
+        if let Some(same) = rival.as_ref().filter(|rival| rival.envelope == envelope)
+            && is_deliverable(&envelope, now_ms)
+        {
+            return Ok(same.clone());
+        }
+        let (mut checked, mut replaces) = (self.collect_vouchers(leader).await?, None);
+        let holders = checked.acks().map(|ack| ack.custodian.clone()).collect();
+        let is_repeated = policy.satisfied_by(&holders);
+        // If custodians still vouch after they got the rival, it is not their tip.
+        if let Some(rival) = rival.filter(|_| !is_repeated) {
+            let mut informed = checked.accepted();
+            if is_deliverable(&rival.envelope, now_ms) {
+                let sent = broadcast(&leader.access, ChainId::Account(self.account), &rival).await;
+                checked = self.collect_vouchers(leader).await?;
+                informed = &checked.accepted() - &sent.silent;
+            }
+            replaces = is_replaceable(policy, &rival.envelope, &informed, now_ms)
+                .then(|| StatementHash(rival.envelope.hash()));
+        }
+        let statement = Vouched { envelope, vouchers: checked.vouchers().cloned().collect() };
+        if is_repeated {
+            return Ok(statement);
+        }
+        let numbered = NumberedStatement { statement: statement.clone(), replaces };
+        match leader.shard.propose_checked(Command::AccountStatement(numbered)).await?.1 {
+            Reply::Chained { .. } => Ok(statement),
+            other => Err(rejected("statement", other)),
+        }
     }
 }
 
@@ -103,34 +99,32 @@ impl LeaderOperation for NumberAccountStatement {
     type Reply = StatementAcks;
     const WRITES: bool = true;
     fn shard(&self) -> ShardRef {
-        ShardRef::Account(self.payload.account)
+        ShardRef::Account(self.account)
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
-        // Checked before the account's lock, so that strangers cannot delay its owner.
-        let checked = self.check(leader).await;
-        if !self.is_repetition(leader, &checked)? {
-            if checked.acks.is_empty() {
-                return Err(refused(leader, checked));
+        let statement = match &self.payload {
+            Some(s) => Box::pin(self.assign_number(leader, s.number)).await?,
+            None => {
+                // The check keeps strangers from causing log entries.
+                let checked = self.check(leader).await;
+                if checked.accepted().is_empty() {
+                    return Err(too_few(leader, checked));
+                }
+                self.signed.clone()
             }
-            if !self.payload.change.restricts() {
-                return Ok((0, self.append(leader).await?));
-            }
-            // A revocation or veto waits for no other statement, and is relayed even if its number
-            // is taken. Otherwise a stolen device could keep taking the next number.
-            self.commit(leader, None).await?;
+        };
+        let replies = broadcast(&leader.access, ChainId::Account(self.account), &statement).await;
+        if self.payload.is_none() && replies.accepted().is_empty() && replies.silent.is_empty() {
+            return Err(too_few(leader, replies));
         }
-        Ok((0, self.relay(leader).await?))
+        Ok((0, replies.into_reply(&leader.cx.active_policy(), self.payload.is_some())?))
     }
 }
 
-/// Reports a check that too few custodians passed. Nobody has got the statement.
-fn refused(leader: &Leader, checked: StatementReplies) -> OperationError {
-    let (policy, accepted) = (leader.cx.current_policy(), checked.accepted());
-    // A refusal is not the reason if the silent custodians could still outvote it.
-    match checked.refusal().filter(|_| !policy.satisfied_by(&(&accepted | &checked.silent))) {
-        Some(why) => why.into(),
-        None => no_quorum(&policy, accepted, checked.silent).into(),
-    }
+/// Reports a statement that too few custodians accept. Any that has seen it can submit it again.
+fn too_few(leader: &Leader, checked: StatementReplies) -> OperationError {
+    let policy = leader.cx.current_policy();
+    if checked.is_refused(&policy) { checked.into_error(&policy) } else { checked.into_unknown() }
 }
 
 /// Invalidates the cached standings of an account or chat at a shard's confirmed leader.

@@ -26,7 +26,7 @@ use quorate_protocol::api::{
     AddChat, Chat, ChatEpoch, ChatEpochs, ChatTip, ChatsQuery, GetChat, GetChatTip, ListEpochs,
 };
 use quorate_protocol::code::StatementCode;
-use quorate_protocol::peer::{ChainId, StatementRefused};
+use quorate_protocol::peer::{ChainId, StatementRefused, Vouched};
 use serde::{Deserialize, Serialize};
 
 /// Prefix of internal idempotency keys. It cannot collide, because clients' keys are printable.
@@ -144,7 +144,10 @@ impl LeaderOperation for GetChatTip {
             && row.summary.kind.partner().is_some()
         {
             // Custodians answer a repeated genesis with their present tip.
-            let replies = relay::submit_to_all(&leader.cx, ChainId::Chat(*chat), genesis).await;
+            let genesis = &Vouched::from(genesis.clone());
+            let replies =
+                relay::collect(&leader.cx, relay::Purpose::Store, ChainId::Chat(*chat), genesis)
+                    .await;
             acks = replies.to_api().acks;
         }
         let (number, hash) =
@@ -227,7 +230,9 @@ async fn create(
     let directory = &leader.access.directory;
     let creator = Subject { account: who.account(), device: who.device(), chat: Some(id) };
     let entry = directory.creator_entry(creator).await;
-    let replies = relay::submit_to_all(&leader.cx, ChainId::Chat(id), &statement).await;
+    let genesis = &Vouched::from(statement.clone());
+    let replies =
+        relay::collect(&leader.cx, relay::Purpose::Store, ChainId::Chat(id), genesis).await;
     let accepted = replies.accepted();
     if !leader.cx.current_policy().satisfied_by(&accepted) {
         return Err(match replies.refused.values().next() {
@@ -240,10 +245,16 @@ async fn create(
         statement,
         account: who.account(),
         device: who.public,
+        vouchers: replies.vouchers().filter(|ack| ack.tip.number == 0).cloned().collect(),
     });
     match leader.shard.propose(created).await?.1 {
         Reply::Chat { repeated, .. } => {
-            let is_new = !repeated && replies.acks.values().all(|tip| tip.number == 0);
+            if !replies.unsigned().is_empty() {
+                let relayed =
+                    vec![(id, StatementHash(genesis.envelope.hash()), replies.unsigned())];
+                leader.shard.propose(Command::StatementsRelayed(relayed)).await?;
+            }
+            let is_new = !repeated && replies.acks().all(|tip| tip.number == 0);
             if is_new {
                 directory.confirm_creator(entry, &accepted);
             }

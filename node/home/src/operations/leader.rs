@@ -59,16 +59,16 @@ impl ShardRef {
     }
 }
 
-/// Locks of signers and accounts that are kept while not in use.
+/// Locks of signers and chats that are kept while not in use.
 const CHAINS_MAX: usize = 4_096;
 
 /// The locks that put statements in order.
 #[derive(Default)]
 pub struct StatementLocks {
-    /// Taken before [`DataKeys::chains`], so that each account has one place in a chat's queue.
+    /// Taken before `chats`, so that each account has one place in a chat's queue.
     pub signers: LockMap<(ChatId, AccountId), (), CHAINS_MAX>,
-    /// Serialises each account's statements.
-    pub accounts: LockMap<AccountId, (), CHAINS_MAX>,
+    /// Lets one statement of a chat at a time ask for vouchers, because only one gets the number.
+    pub chats: LockMap<ChatId, (), CHAINS_MAX>,
 }
 
 /// The parts of a node that operations work with.

@@ -1,15 +1,17 @@
-//! Lists the members and invites of a chat, and checks who created an invite.
+//! Lists the members and invites of a chat, and checks who may submit a statement.
 
-use crate::access::directory::{Subject, reserve_signer};
+use crate::access::directory::{Subject, is_announced};
 use crate::access::require_right;
 use crate::error::{OperationError, Result, no_chat};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::relay::require_account;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_authz::membership::{
     self, ChatAction, ChatChange, ChatStatement, Invite, MembershipRefusal,
 };
 use quorate_authz::standing::Role;
-use quorate_core::types::{AccountId, CustodianId, StatementHash};
+use quorate_core::types::AccountId;
+use quorate_home::deletion::pending::must_announce_leaving;
 use quorate_home::read;
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::{Invites, ListInvites, ListMembers, ListedInvite, Member, Members};
@@ -80,29 +82,27 @@ impl LeaderOperation for ListInvites {
     }
 }
 
-/// Refuses a new join with an expired invite or one of a revoked device. Reserves any other device.
-pub async fn reserve_inviter(
-    leader: &Leader,
-    statement: &ChatStatement,
-    hash: StatementHash,
-    tip: u64,
-    behind: &BTreeSet<CustodianId>,
-) -> Result<()> {
-    if let ChatChange::Join { invite: Some(key), .. } = statement.change
-        && statement.number > tip
-        && let Some(invite) = leader.shard.view(|kv| read::invite(kv, &statement.chat, &key))?
-    {
+/// Checks what custodians cannot know about a chat's next statement.
+pub async fn check_next(leader: &Leader, s: &ChatStatement) -> Result<()> {
+    let (cx, shard, now_ms) = (&leader.cx, &leader.shard, leader.cx.clock.wall());
+    match s.change {
+        ChatChange::Add { account, .. } | ChatChange::AddBot { account, .. } => {
+            require_account(cx, account).await?;
+        }
         // Custodians go by the statement's date, which the joining device chooses.
-        let why = if leader.cx.clock.wall() >= invite.limits.expires_ms {
-            MembershipRefusal::INVITE_EXPIRED
-        } else if is_revoked(
-            reserve_signer(&leader.cx, invite.issuer, invite.device, hash, false, behind).await,
-        )? {
-            MembershipRefusal::INVITE_OF_REVOKED_DEVICE
-        } else {
-            return Ok(());
-        };
-        return Err(refused(&why));
+        ChatChange::Join { invite: Some(key), .. } => {
+            let invite = shard.view(|kv| read::invite(kv, &s.chat, &key))?;
+            if invite.is_some_and(|invite| now_ms >= invite.limits.expires_ms) {
+                return Err(refused(&MembershipRefusal::INVITE_EXPIRED));
+            }
+        }
+        ChatChange::Leave => {
+            let ends = shard.view(|kv| must_announce_leaving(kv, (&s.chat, &s.account), now_ms))?;
+            if ends && !is_announced(cx, (s.account, s.device), s.chat).await? {
+                return Err(refused(&MembershipRefusal::Unannounced));
+            }
+        }
+        _ => {}
     }
     Ok(())
 }

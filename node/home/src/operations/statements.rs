@@ -1,32 +1,24 @@
 //! The operations that submit signed statements about chats.
 //!
-//! The shard commits a chat's statement first, so an honest home never relays two with the same
-//! number. The client need not trust the home: it counts the custodians' signed acknowledgements.
+//! A quorum vouches for a statement, the shard commits it, and only then do custodians store it. So
+//! an honest home never relays two with the same number, and nobody refuses one that it relays.
+//! The client need not trust the home: it counts the custodians' signed acknowledgements.
 
 use crate::access;
-use crate::access::directory::reserve_signer;
 use crate::deletion::await_hand_over;
 use crate::error::{Result, invalid, no_chat, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::operations::members::{require_member, require_visible_tip, reserve_inviter};
-use crate::relay::{broadcast, conclude, confirm_or_undo_tip, end_if_orphaned, require_account};
-use quorate_authz::chain::STATEMENT_AGE_MS_MAX;
+use crate::operations::members::{check_next, require_member, require_visible_tip};
+use crate::relay::{Purpose, adopt_lost, collect, relay_chat_statement, relay_tip};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
-use quorate_authz::membership::{ChatChange, ChatPayload};
-use quorate_core::types::{ChatId, PublicKey, StatementHash};
+use quorate_authz::membership::{self, ChatChange, ChatPayload};
+use quorate_core::types::{ChatId, StatementHash};
 use quorate_home::Command;
-use quorate_home::command::{ChatStatement, Reply, UndoStatement};
+use quorate_home::command::{ChatStatement, Reply};
 use quorate_protocol::api::{StatementAcks, SubmitChatStatement};
 use quorate_protocol::code::StatementCode;
-use quorate_protocol::peer::{ChainId, StatementRefused};
-use std::collections::BTreeSet;
-
-/// Age limit for a chat's next statement, well below the custodians' limit.
-///
-/// A statement that becomes too old on its way is accepted by only some custodians. The home can
-/// then neither complete nor undo it.
-const NEW_STATEMENT_AGE_MS_MAX: u64 = STATEMENT_AGE_MS_MAX / 2;
+use quorate_protocol::peer::{ChainId, StatementRefused, Vouched, Voucher};
 
 impl LeaderOperation for SubmitChatStatement {
     type Reply = StatementAcks;
@@ -62,19 +54,20 @@ impl LeaderOperation for SubmitChatStatement {
             // An account that has just left must be able to repeat that statement.
             if hash == tip.hash { Ok(tip) } else { require_visible_tip(leader, &s).map(|()| tip) }
         };
-        let command = |device| {
+        let command = |vouchers| {
             let (deployment, statement) = (leader.cx.config.deployment, statement.clone());
             Command::ChatStatement(ChatStatement {
                 deployment,
                 statement,
                 account: s.account,
-                device,
+                device: who.public,
+                vouchers,
             })
         };
-        // A later number is checked after the tip is confirmed, because that can undo the tip.
+        // A later number is checked in its turn, when its predecessor may have arrived.
         let newest = visible_tip()?.number;
         if s.number <= newest {
-            check_locally(leader, &chat, &command(who.public)).await?;
+            check_locally(leader, &chat, &command(Vec::new())).await?;
         }
         // No admin could stop a former member from repeating its old statements in a public chat.
         if s.number < newest {
@@ -83,37 +76,19 @@ impl LeaderOperation for SubmitChatStatement {
         if s.change == ChatChange::Leave && s.number > newest {
             await_hand_over(&leader.cx, &leader.shard).await?;
         }
-        // Otherwise a member could fill the queue, and so delay its own removal.
         let _place = leader.locks.signers.get((chat, s.account)).lock_owned().await;
-        let mut confirmed = leader.data_keys.chains.get(chat).lock_owned().await;
-        let tip = visible_tip()?;
-        let mut behind = BTreeSet::new();
-        // Only one statement can be undone, so the previous one must be confirmed first.
-        if s.number > tip.number {
-            behind = confirm_or_undo_tip(&leader.access, &chat, &mut confirmed).await?;
-            if leader.cx.clock.wall().saturating_sub(s.at_ms) > NEW_STATEMENT_AGE_MS_MAX {
-                let minutes = NEW_STATEMENT_AGE_MS_MAX / 60_000;
-                let reason = format!("the statement is over {minutes} minutes old; sign it again");
-                return Err(
-                    StatementRefused { code: StatementCode::BadDate, reason, have: None }.into()
-                );
-            }
-        }
-        check_locally(leader, &chat, &command(who.public)).await?;
-        let is_charged = s.number > tip.number && s.is_charged(&statement);
-        let signer = reserve_signer(&leader.cx, s.account, s.device, hash, is_charged, &behind);
-        let inviter = reserve_inviter(leader, &s, hash, tip.number, &behind);
-        let added = async {
-            match s.change {
-                ChatChange::Add { account, .. } | ChatChange::AddBot { account, .. }
-                    if s.number > tip.number =>
-                {
-                    require_account(&leader.cx, account).await
-                }
-                _ => Ok(()),
-            }
+        // A custodian can make its own users' turns slow, so an admin's removal waits for none.
+        let _turn = match s.change.restricts() && s.change != ChatChange::Leave {
+            true => None,
+            false => Some(leader.locks.chats.get(chat).lock_owned().await),
         };
-        let (signer, (), ()) = futures::try_join!(signer, inviter, added)?;
+        let tip = visible_tip()?;
+        check_locally(leader, &chat, &command(Vec::new())).await?;
+        let vouchers = match s.number > tip.number {
+            true => Box::pin(collect_vouchers(leader, &s, statement.clone().into())).await?,
+            false => Vec::new(),
+        };
+        let mut relayed = leader.data_keys.chains.get(chat).lock_owned().await;
         // An epoch that is being opened has the expiry of the former timer.
         let no_opening = match s.change {
             ChatChange::SetTimer { .. } => {
@@ -121,28 +96,40 @@ impl LeaderOperation for SubmitChatStatement {
             }
             _ => None,
         };
-        let (index, reply) = leader.shard.propose(command(PublicKey(signer.public))).await?;
+        let (index, reply) = leader.shard.propose(command(vouchers)).await?;
         drop(no_opening);
-        let (hash, repeated) = match reply {
-            Reply::Chained { hash, repeated, .. } => (hash, repeated),
+        match reply {
+            Reply::Chained { .. } => {}
             Reply::NotFound => return Err(no_chat(&chat)),
             other => return Err(rejected("statement", other)),
-        };
-        let replies = broadcast(&leader.access, ChainId::Chat(chat), &statement).await;
-        if !repeated || s.number == tip.number {
-            conclude(
-                &leader.cx,
-                UndoStatement { chat, number: s.number, hash },
-                &replies,
-                &mut confirmed,
-            )
-            .await?;
         }
-        if replies.is_stored_anywhere() {
-            end_if_orphaned(&leader.cx, chat).await?;
-        }
+        let replies = relay_chat_statement(&leader.access, (chat, s.number), &mut relayed).await?;
         Ok((index, replies.into_reply(&leader.cx.active_policy(), s.change.gives_access())?))
     }
+}
+
+/// Returns a quorum's vouchers for a chat's next statement.
+///
+/// It returns fewer only if the number is taken by now. The shard's refusal then gives a removal
+/// precedence for the next one.
+async fn collect_vouchers(
+    leader: &Leader,
+    s: &membership::ChatStatement,
+    statement: Vouched,
+) -> Result<Vec<Voucher>> {
+    let mut relayed = leader.data_keys.chains.get(s.chat).lock_owned().await;
+    relay_tip(&leader.access, s.chat, &mut relayed).await?;
+    drop(relayed);
+    let asked = collect(&leader.cx, Purpose::Vouch, ChainId::Chat(s.chat), &statement);
+    let (checked, allowed) = futures::join!(asked, check_next(leader, s));
+    allowed?;
+    adopt_lost(&leader.access, s.chat, &checked).await?;
+    let policy = leader.cx.current_policy();
+    let is_taken = s.number <= leader.shard.chat(&s.chat)?.summary.tip.number;
+    if !is_taken && !policy.satisfied_by(&checked.accepted()) {
+        return Err(checked.into_error(&policy));
+    }
+    Ok(checked.vouchers().cloned().collect())
 }
 
 /// Fails if the shard would refuse a statement. It asks no custodian, and commits nothing.

@@ -3,6 +3,7 @@
 //! A proposal contains only whole requests, so each request is atomic. Chats write concurrently,
 //! and the shard commits their proposals in batches.
 
+use crate::access::directory::is_announced;
 use crate::access::{Author, require_right};
 use crate::context::Context;
 use crate::context::leases::LeasedKey;
@@ -487,7 +488,7 @@ pub async fn edit(
     data_keys: &Arc<DataKeys>,
     who: &Author,
     edit: api::EditMessage,
-    former: RecordDeletion,
+    mut former: RecordDeletion,
 ) -> Result<(u64, Written)> {
     let cx = &data_keys.cx;
     let api::EditMessage { chat, id, revision, body } = edit;
@@ -512,6 +513,11 @@ pub async fn edit(
         if exemption.is_some() || refusal()?.is_some() {
             shard.read_index().await?;
             if let Some(reply) = refusal()? {
+                if reply.is_unannounced() && is_announced(cx, (who.account(), device), chat).await?
+                {
+                    former.is_announced = true;
+                    continue;
+                }
                 match shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
                     Some(_) => continue,
                     None => return Err(edit_refused(&chat, id, reply)),

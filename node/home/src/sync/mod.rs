@@ -73,6 +73,8 @@ struct Mailbox {
     needs_listing: bool,
     /// Whether the account may have a new statement.
     has_statement: bool,
+    /// Whether a revocation or veto may have arrived. It writes no row.
+    is_restricted: bool,
     /// The first bytes of the accounts that have blocked or unblocked this one.
     blockers: BTreeSet<u8>,
     /// The number of its chats, or 0 once it was displaced.
@@ -248,6 +250,11 @@ impl Inboxes {
         let worker = workers.add("read-inboxes").woken_by([inboxes.has_work.wakeup(0)]);
         worker.spawn_fn(&inboxes, read_changed_chats);
         inboxes
+    }
+
+    /// Has an account's streams check their devices and its chain at once.
+    pub fn note_restriction(&self, account: AccountId) {
+        self.table.lock().notify(account, |mailbox| mailbox.is_restricted = true);
     }
 
     /// Notes the rows that an applied batch wrote.

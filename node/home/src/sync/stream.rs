@@ -9,6 +9,7 @@ use crate::shard::{blocking, sleep_ms};
 use futures::stream::BoxStream;
 use quorate_authz::chain::ChainId;
 use quorate_authz::grant::{Grant, GrantAction, GrantRefusal};
+use quorate_authz::identity::Restrictions;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, WallMs};
 use quorate_home::inbox::{AccountPart, Change, ChatPart, Selection};
@@ -18,7 +19,7 @@ use quorate_protocol::api::sync::{
     InboxRow, SLICES, SyncCursor, SyncEvent, Tag, slice_hash, slice_of,
 };
 use quorate_protocol::code::ErrorCode;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -76,6 +77,8 @@ struct Stream {
     has_statement: bool,
     /// The highest number of a statement that the client was told of.
     told_number: u64,
+    /// The hashes of the custodians' revocations and vetoes at the last check.
+    told_restrictions: BTreeSet<String>,
     /// The version of the account in the custodians' feeds when they were last asked for its tip.
     seen_version: u64,
     next_listing: u64,
@@ -109,6 +112,7 @@ pub async fn open(
         needs_listing: false,
         has_statement: true,
         told_number: 0,
+        told_restrictions: BTreeSet::from([hex::encode(Restrictions::default().hash())]),
         seen_version: inboxes.cx.changes.read().version(&ChainId::Account(account)),
         next_listing: 0,
         next_check: inboxes.cx.clock.mono() + RECHECK_MS,
@@ -164,7 +168,8 @@ impl Stream {
             added.map(|chats| self.ask_worker(chats))
         } else {
             let until = if self.needs_listing { self.next_listing } else { self.next_check };
-            let wait_ms = (until.min(self.next_check) - now).min(self.ends_ms - wall_ms);
+            let wait_ms =
+                until.min(self.next_check).saturating_sub(now).min(self.ends_ms - wall_ms);
             tokio::select! {
                 biased;
                 () = self.wake.notified() => {}
@@ -194,6 +199,10 @@ impl Stream {
         }
         self.needs_listing |= std::mem::take(&mut mailbox.needs_listing);
         self.has_statement |= std::mem::take(&mut mailbox.has_statement);
+        if std::mem::take(&mut mailbox.is_restricted) {
+            // The custodians' feeds may not have raised the version yet.
+            (self.next_check, self.seen_version) = (0, u64::MAX);
+        }
         let is_listing_due =
             self.needs_listing && self.inboxes.cx.clock.mono() >= self.next_listing;
         if self.catching_up.is_some() || self.has_statement || is_listing_due {
@@ -231,7 +240,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Queues the number of a statement that came through another home, or through none.
+    /// Queues the tip's number after a restriction, or a statement through another home.
     async fn send_tip_number(&mut self) {
         let cx = &self.inboxes.cx;
         let version = cx.changes.read().version(&ChainId::Account(self.account));
@@ -241,8 +250,10 @@ impl Stream {
         // After a failure, the next check asks again.
         let Ok(chain) = relay::account_chain(cx, self.account, u64::MAX).await else { return };
         self.seen_version = version;
-        if chain.number > self.told_number {
-            self.told_number = chain.number;
+        let restrictions = BTreeSet::from_iter(chain.acks.into_iter().map(|ack| ack.restrictions));
+        if chain.number > self.told_number || restrictions != self.told_restrictions {
+            self.told_number = self.told_number.max(chain.number);
+            self.told_restrictions = restrictions;
             self.queue.push_back(SyncEvent::Account { number: chain.number });
         }
     }

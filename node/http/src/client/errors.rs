@@ -154,12 +154,15 @@ fn classify_statement(code: &StatementCode) -> ProblemKind {
         | NotMember
         | RoleMissing
         | EpochBeforeMembership
+        | Unannounced
+        | CodeOnly
         | Signature => problem::STATEMENT_FORBIDDEN,
-        Unconfirmed | AlreadyApplied | OtherTip | BadDate | Epochs | Pending | Sender | Form
-        | TooLarge | NoTimer | ChatDeleted | MoveStopped | Malformed | Envelope | WrongKind
-        | OtherAccount | UnknownAuthority | HomeNotApproved | OtherHome | ThroughHome
-        | AuthorityNotApproved | CustodianNotApproved | AlreadyMember | Unvouched | Unreadable
-        | Invalid | Refused | Other(_) => problem::STATEMENT_INVALID,
+        AlreadyApplied | OtherTip | BadDate | Epochs | Pending | Sender | Form | TooLarge
+        | NoTimer | ChatDeleted | MoveStopped | Malformed | Envelope | WrongKind | OtherAccount
+        | UnknownAuthority | HomeNotApproved | OtherHome | ThroughHome | AuthorityNotApproved
+        | CustodianNotApproved | AlreadyMember | Unreadable | Invalid | Refused | Other(_) => {
+            problem::STATEMENT_INVALID
+        }
     }
 }
 

@@ -26,7 +26,6 @@ use crate::rows::rules::LogIndex;
 use crate::rows::{ChatRow, KvResult, Removal, table};
 use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
-use quorate_authz::membership::MembershipRefusal;
 use quorate_authz::standing::DeviceStanding;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::refusal::require;
@@ -218,7 +217,9 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
             return Ok(Err(refused(before_membership)));
         }
         Ok(plan) if !c.is_announced && must_announce(cx.kv, &selection, &plan, cx.now)? => {
-            (StatementCode::Unannounced, MembershipRefusal::Unannounced.to_string())
+            let why = "deleting or editing this much cannot be undone, and the chat has no long-standing \
+                       second admin; run `quorate chat announce` first";
+            (StatementCode::Unannounced, why.into())
         }
         Ok(plan) if !plan.needs_ms.is_empty() && d.what != DeletionScope::Rekey => {
             return Ok(Err(refused(MandateRefusal::DateNotNamed)));

@@ -7,6 +7,7 @@ use crate::forward::Home;
 use crate::objects::replicas;
 use crate::objects::store::SealedChunk;
 use crate::operations::leader::Parts;
+use crate::relay::verify_shown;
 use futures::FutureExt;
 use futures::future::try_join_all;
 use quorate_core::policy::{NamedPolicy, Policy};
@@ -434,7 +435,10 @@ impl Restore<'_> {
             if reached.replace(tip) >= Some(tip) {
                 return Ok(());
             }
-            let answers = self.inventories(policy, &comparison).await?;
+            let mut answers = self.inventories(policy, &comparison).await?;
+            for Inventory { statements, .. } in answers.values_mut() {
+                *statements = verify_shown(&self.home.parts.cx, chat, std::mem::take(statements));
+            }
             for step in
                 shard.view(|kv| comparison.decide(kv, (config.deployment, policy), &answers))?
             {

@@ -68,7 +68,7 @@ impl Worker for Leadership {
             data_keys.sessions.clear(shard.number).await;
         }
         if leading.here {
-            // Statements may have been added or undone under another leader.
+            // Statements may have been added under another leader.
             access.directory.clear();
             data_keys.chains.retain(|_| false);
         }
@@ -115,6 +115,12 @@ fn start_queues(to: &Recipient, data_keys: &Arc<DataKeys>, workers: &Workers) {
     let shares = outbox::Shares(data_keys.clone());
     to.deliver(workers, "deliver-shares", (&[table::OUTBOX.id], OPENING_MS), shares);
     to.deliver(workers, "abandon-keys", (&[table::ABANDONED.id], 0), outbox::Abandonments);
+    to.deliver(
+        workers,
+        "deliver-statements",
+        (&[table::UNDELIVERED.id], 0),
+        statements::Undelivered,
+    );
     // Only the tick starts these two: receipts should share proofs, and disclosures send the register.
     to.deliver(workers, "prove-receipts", (&[], 0), proofs::UnprovenReceipts);
     if to.shard.number == 0 {

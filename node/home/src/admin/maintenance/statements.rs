@@ -1,18 +1,21 @@
-//! Relays the chat statements whose request ended between their commit and their relay.
+//! Gives every custodian each chat's newest statement.
 //!
-//! A client can cause that by closing its connection. Without this worker, it could leave a chat at
-//! the home and still get keys, or choose when custodians first see its statement.
+//! A client can end its request between the commit and the relay. Without the worker, it could
+//! leave a chat at the home and still get keys. Custodians that do not sign then get the statement
+//! from a queue of their own, because they believe no single peer.
 
 use crate::context::LedShard;
 use crate::data_keys::DataKeys;
-use crate::error::{OperationError, Result};
-use crate::relay::{confirm_or_undo_tip, end_if_orphaned};
+use crate::error::{Result, not_done};
+use crate::queue::{Page, Queue, Recipient, Sent};
+use crate::relay::{Purpose, Relayed, ask_in_order, relay_tip};
 use futures::future::join_all;
-use quorate_core::types::ChatId;
-use quorate_home::Command;
+use quorate_core::types::{ChatId, StatementHash};
 use quorate_home::rows::table;
-use quorate_http::home_api::HomeError;
+use quorate_home::{Command, read};
 use quorate_net::workers::{Next, WorkResult, Workers};
+use quorate_protocol::code::StatementCode;
+use quorate_protocol::peer::ChainId;
 
 /// Most requests have relayed their statement within this time.
 const REQUEST_MS: u64 = 1_000;
@@ -34,12 +37,9 @@ async fn relay_all((data_keys, shard): LedShard<DataKeys>) -> WorkResult {
         after = last;
         let results = join_all(rows.iter().map(|(chat, _)| relay(&data_keys, *chat))).await;
         let mut relayed = Vec::new();
-        for ((chat, hash), result) in rows.into_iter().zip(results) {
+        for ((chat, _), result) in rows.into_iter().zip(results) {
             match result {
-                // Officers settle a fork. Asking again would only fill the custodians' logs.
-                Ok(()) | Err(OperationError::Home(HomeError::Statement { .. })) => {
-                    relayed.push((chat, hash));
-                }
+                Ok(done) => relayed.extend(done.map(|(hash, unsigned)| (chat, hash, unsigned))),
                 // Backing off would let one chat delay all others.
                 Err(e) => {
                     quorate_net::warn_throttled!(%chat, "cannot relay a statement: {e}");
@@ -53,9 +53,67 @@ async fn relay_all((data_keys, shard): LedShard<DataKeys>) -> WorkResult {
     }
 }
 
-/// Asks no custodian if all have accepted the chat's newest statement.
-async fn relay(data_keys: &DataKeys, chat: ChatId) -> Result<()> {
-    let mut confirmed = data_keys.chains.get(chat).lock_owned().await;
-    confirm_or_undo_tip(&data_keys.access, &chat, &mut confirmed).await?;
-    end_if_orphaned(&data_keys.cx, chat).await
+async fn relay(data_keys: &DataKeys, chat: ChatId) -> Result<Option<Relayed>> {
+    let mut relayed = data_keys.chains.get(chat).lock_owned().await;
+    relay_tip(&data_keys.access, chat, &mut relayed).await?;
+    Ok(Option::clone(&relayed))
+}
+
+/// The chats whose newest statement a custodian has not signed.
+pub struct Undelivered;
+
+impl Queue for Undelivered {
+    type Item = (ChatId, StatementHash);
+    type Cursor = ChatId;
+    const PAGE: usize = 32;
+
+    /// Each refusal can cost the custodian a log entry.
+    fn repeat_ms(&self) -> (u64, u64) {
+        (1_000, 600_000)
+    }
+
+    fn read(&mut self, to: &Recipient, after: &mut ChatId) -> Result<Page<Self::Item>> {
+        let active = to.cx.active_policy();
+        if !active.all().any(|p| (&p.custodians() - &active.lost).contains(&to.custodian)) {
+            return Ok(Page::last(Vec::new()));
+        }
+        let rest = table::UNDELIVERED.under(&to.custodian).after((&to.custodian, *after));
+        let rows = to.shard.view(|kv| rest.rows(kv, Self::PAGE))?;
+        let page = Vec::from_iter(rows.into_iter().map(|((_, chat), hash)| (chat, hash)));
+        *after = page.last().map_or(*after, |(chat, _)| *chat);
+        Ok(Page::up_to(Self::PAGE, page))
+    }
+
+    async fn send(&mut self, to: &Recipient, page: Vec<Self::Item>) -> Result<Sent> {
+        let results = join_all(Vec::from_iter(page.iter().map(|(chat, _)| deliver(to, *chat))));
+        let (mut sent, mut done) = (Sent::default(), Vec::new());
+        for (item, result) in page.into_iter().zip(results.await) {
+            match result {
+                Ok(()) => done.push(item),
+                Err(e) => sent = Sent { left: sent.left + 1, error: Some(e) },
+            }
+        }
+        if !done.is_empty() {
+            to.shard.propose(Command::StatementsDelivered(to.custodian.clone(), done)).await?;
+        }
+        Ok(sent)
+    }
+}
+
+async fn deliver(to: &Recipient, chat: ChatId) -> Result<()> {
+    let Recipient { cx, shard, custodian } = to;
+    let newest = shard.view(|kv| match read::chat(kv, &chat)? {
+        Some(row) => table::STATEMENT.get(kv, (chat, row.summary.tip.number)),
+        None => Ok(None),
+    })?;
+    let Some(newest) = newest else { return Ok(()) };
+    match ask_in_order(cx, custodian, Purpose::Store, ChainId::Chat(chat), &newest).await {
+        Some(Ok(_)) => Ok(()),
+        // Its peers or its officers end a fork.
+        Some(Err(why)) if matches!(why.code, StatementCode::Fork | StatementCode::Forked) => Ok(()),
+        Some(Err(why)) => {
+            Err(not_done(format!("custodian {custodian} refuses a statement ({})", why.code)))
+        }
+        None => Err(not_done(format!("custodian {custodian} did not sign a statement"))),
+    }
 }

@@ -3,6 +3,7 @@
 mod pending;
 mod timers;
 
+use crate::access::directory::is_announced;
 use crate::access::{self, AuthorizedCaller};
 use crate::context::Context;
 use crate::data_keys::DataKeys;
@@ -17,7 +18,7 @@ use quorate_authz::standing::Role;
 use quorate_core::types::{AccountId, ChatId, StatementHash};
 use quorate_home::command::{DeletionStep, RecordDeletion, Reply};
 use quorate_home::deletion::own::list_own;
-use quorate_home::deletion::pending::{must_wait, pending_deletion};
+use quorate_home::deletion::pending::{must_announce, must_wait, pending_deletion};
 use quorate_home::deletion::plan::{PlanError, Selection, plan};
 use quorate_home::deletion::read::{deletion_for, deletions, rekey, replaced_epochs};
 use quorate_home::deletion::rows::DeletionRow;
@@ -62,20 +63,32 @@ impl LeaderOperation for PlanDeletion {
                 let plan = plan(kv, &selection)?;
                 let pending =
                     plan.as_ref().map_or(Ok(false), |p| must_wait(kv, &selection, p, now_ms))?;
-                Ok((plan, pending, read::member(kv, &chat, &account)?))
+                let is_guarded = plan
+                    .as_ref()
+                    .map_or(Ok(false), |p| must_announce(kv, &selection, p, now_ms))?;
+                Ok((plan, pending, is_guarded, read::member(kv, &chat, &account)?))
             })
         };
-        let (plan, pending, member) = blocking(work).await??;
+        let (plan, pending, is_guarded, member) = blocking(work).await??;
         let plan = match plan {
             Ok(plan) => plan,
             Err(PlanError::NotFound) => return Err(nothing_to_delete(&chat, what)),
             Err(why @ PlanError::TooLarge) => return Err(refused(StatementCode::TooLarge, why)),
         };
         let is_admin = member.is_some_and(|m| m.role >= Role::Admin) && !plan.needs_own;
+        let needs_announcement =
+            is_guarded && !is_announced(&leader.cx, (account, who.device()), chat).await?;
         let (epochs, needs_ms) = (plan.rounds, plan.needs_ms);
         Ok((
             leader.index,
-            DeletionPlan { epochs, needs_ms, is_admin, pending, ..Default::default() },
+            DeletionPlan {
+                epochs,
+                needs_ms,
+                is_admin,
+                pending,
+                needs_announcement,
+                ..Default::default()
+            },
         ))
     }
 }
@@ -104,8 +117,18 @@ impl LeaderOperation for SubmitDeletion {
         let hide_only = named.is_ok_and(|mandate| mandate.deletion().only_hides());
         let who = deleter(leader, chat, hide_only).await?;
         let (mandate, command) = command(&leader.cx, &who, chat, &self.body.statement, now)?;
-        let step = Command::Deletion(DeletionStep::Record(command));
-        let outcome = match leader.shard.refusal(&step).await? {
+        let mut step = Command::Deletion(DeletionStep::Record(command.clone()));
+        let mut refusal = leader.shard.refusal(&step).await?;
+        if refusal.as_ref().is_some_and(Reply::is_unannounced)
+            && is_announced(&leader.cx, (who.account(), who.device()), chat).await?
+        {
+            step = Command::Deletion(DeletionStep::Record(RecordDeletion {
+                is_announced: true,
+                ..command
+            }));
+            refusal = leader.shard.refusal(&step).await?;
+        }
+        let outcome = match refusal {
             Some(refusal) => (0, refusal),
             None => {
                 let _edits = leader.data_keys.deleters.chats.get(chat).lock_owned().await;
@@ -163,7 +186,11 @@ pub fn command(
         return Err(invalid("the statement and the grant are signed by different devices"));
     }
     let (deployment, home) = (cx.config.deployment, cx.config.home.clone());
-    Ok((mandate, RecordDeletion { deployment, home, statement, account, device: who.public, now }))
+    let (device, is_announced) = (who.public, false);
+    Ok((
+        mandate,
+        RecordDeletion { deployment, home, statement, account, device, now, is_announced },
+    ))
 }
 
 /// Starts the work for a recorded deletion.

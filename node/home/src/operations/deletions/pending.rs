@@ -71,8 +71,15 @@ impl LeaderOperation for CancelDeletion {
             leader.despite_takedown(GrantAction::Write, chat).await?;
         }
         let (deployment, home) = (leader.cx.config.deployment, leader.cx.config.home.clone());
-        let command =
-            RecordDeletion { deployment, home, statement, account, device: who.public, now: false };
+        let command = RecordDeletion {
+            deployment,
+            home,
+            statement,
+            account,
+            device: who.public,
+            now: false,
+            is_announced: false,
+        };
         let step = Command::Deletion(DeletionStep::Cancel(command));
         let index = match leader.shard.propose_checked(step).await? {
             (index, Reply::Done) => index,
