@@ -15,6 +15,7 @@ pub(super) use remove::end_chat;
 use crate::apply::context::Context;
 use crate::apply::messages;
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
+use crate::deletion::pending::{OLD, is_guarded_admin, must_announce};
 use crate::deletion::plan::{self, Plan, PlanError, Selection};
 use crate::deletion::read::{deletion, has_key_before};
 use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, EndingKeys};
@@ -104,6 +105,7 @@ fn edit_and_delete(
             return Ok(None);
         }
         cx.pay(&former.account, price::unpaid_bytes(&checked.mandate, &checked.plan))?;
+        count_old(cx, &checked)?;
         carry_out(cx, checked, former.now).map(|_| None)
     })
 }
@@ -214,6 +216,11 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
         Ok(plan) if d.what == DeletionScope::Anyone && plan.needs_own => {
             return Ok(Err(refused(before_membership)));
         }
+        Ok(plan) if !c.is_announced && must_announce(cx.kv, &selection, &plan, cx.now)? => {
+            let why = "deleting or editing this much cannot be undone, and the chat has no long-standing \
+                       second admin; run `quorate chat announce` first";
+            (StatementCode::Unannounced, why.into())
+        }
         Ok(plan) if !plan.needs_ms.is_empty() && d.what != DeletionScope::Rekey => {
             return Ok(Err(refused(MandateRefusal::DateNotNamed)));
         }
@@ -228,6 +235,15 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
         }
     };
     Ok(Err(Reply::refused(code, why, None)))
+}
+
+/// Counts the content that [`must_announce`] limits.
+fn count_old(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<()> {
+    let d = mandate.deletion();
+    if plan.old > 0 && is_guarded_admin(cx.kv, (&d.chat, &d.account), cx.now)? {
+        table::DELETED_COUNT.put(cx.kv, (d.chat, OLD, cx.now, mandate.id()), &plan.old)?;
+    }
+    Ok(())
 }
 
 /// Hides the content, and schedules the destruction of the keys that open it.
