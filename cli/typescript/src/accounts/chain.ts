@@ -41,8 +41,9 @@ const replyShape = s.object({
   custodians: s.optional(s.record),
 });
 /** A signer can repeat a name as often as it fits into a statement. */
-const names = s.list(s.name, 4096);
-const unlinkShape = struct({ authority: s.name, linked_ms: s.count });
+const names = s.list(s.text(), 4096);
+/** Custodians accept any 64-bit number here. */
+const unlinkShape = struct({ authority: s.anything, linked_ms: s.anything });
 
 /** Reads an announcement's intent. Its `subject` is a code's key, a chat's tag, or a login's time. */
 function intentShape(value: unknown, path: string) {

@@ -4,7 +4,7 @@ import { derive, hex, unhex } from "./bytes.ts";
 import * as s from "./shape.ts";
 
 /** More than the limits of `docs/identity.md` allow. */
-const ITEMS_MAX = 24_000;
+const ITEMS_MAX = 32_768;
 
 /** An item is one of these bytes and an id, in hex. */
 export const [REVOKED, VETO_ENDED, VETOED] = ["00", "01", "02"];

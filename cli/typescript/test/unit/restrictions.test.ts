@@ -2,8 +2,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { addIds } from "../../src/accounts/deployment.ts";
 import { accountId, deviceId, statementHash } from "../../src/core/statement.ts";
+import { outcomeOf, readTrust } from "../../src/core/trust.ts";
 import { memoryStore } from "../../src/index.ts";
-import { type Asked, accountViews, acks, sessionAt } from "./fake-home.ts";
+import { type Asked, accountViews, acks, canonical, sessionAt, trustFile } from "./fake-home.ts";
 
 const DAY_MS = 24 * 3_600_000;
 const keyOf = (n: number) => n.toString(16).padStart(64, "0");
@@ -101,4 +102,31 @@ test("one custodian neither ends a wait nor invents one on another branch", asyn
   home.sets.is = home.sets.ch;
   home.edit = ({ custodians: { ch, is } }) => (ch.announced = is.announced = [announced]);
   assert.deepEqual(await kinds(), ["close"]);
+});
+
+test("no spelling of an announcement makes the chain unreadable", async () => {
+  const { me, append } = await setUp();
+  const intents = [{ close: null }, { unlink: ["id-ee", 2 ** 63] }, { chat: ["AB".repeat(32)] }];
+  for (const intent of intents) append({ announce: [idOf(0).toUpperCase(), intent, null] });
+  assert.deepEqual(
+    (await me.waiting()).map(({ kind }) => kind),
+    ["close", "unlink", "chat"],
+  );
+});
+
+test("confirmed needs four of five under 3 of 5, and no lost custodian", () => {
+  const names = ["ch", "is", "sg", "nz", "jp"];
+  const judge = (file: object, counts: number[]) =>
+    counts.map((n) => outcomeOf(readTrust(file), names.slice(0, n))?.assurance);
+  const five = { canonical: canonical(3, names), text: "" };
+  assert.deepEqual(judge({ ...trustFile, policies: [five] }, [2, 3, 4]), [
+    undefined,
+    "in_force",
+    "confirmed",
+  ]);
+  const former = { canonical: canonical(2, ["ch", "is", "nz"]), text: "" };
+  const moved = { ...trustFile, policies: [...trustFile.policies, former] };
+  const custodians = moved.custodians.map((each) => ({ ...each, lost: each.name === "nz" }));
+  assert.deepEqual(judge(moved, [3]), ["in_force"]);
+  assert.deepEqual(judge({ ...moved, custodians }, [3]), ["confirmed"]);
 });

@@ -15,6 +15,7 @@ import {
   SIGN_IN,
   accountId,
   chatId,
+  chatTag,
   deviceId,
   keyFromSeed,
   signStatement,
@@ -27,6 +28,7 @@ import {
   judgeProof,
   proofShape,
 } from "../../src/core/proof.ts";
+import { restrictionsHash, restrictionsShape } from "../../src/core/restrictions.ts";
 import { readTrust, tipBytes } from "../../src/core/trust.ts";
 import { signGrant } from "../../src/net/grants.ts";
 
@@ -58,6 +60,16 @@ for (const file of ["statements", "deletions"]) {
     }
   });
 }
+
+test("restrictions, and a chat's tag", () => {
+  const { restrictions, statements } = load("statements");
+  assert.ok(restrictions.length > 0);
+  for (const { set, hash } of restrictions)
+    assert.equal(restrictionsHash(restrictionsShape(set, "set")), hash);
+  const { payload } = statements.find(({ payload }: any) => payload.includes('"announce"'));
+  const { account, change } = JSON.parse(payload).statement;
+  assert.equal(change.announce.intent.chat.tag, chatTag(account, "55".repeat(32)));
+});
 
 test("custodians", async () => {
   const { deployment, log_key, acks, attestations } = load("custodians");
