@@ -40,8 +40,7 @@ fn accounts() -> Vec<Vec<u8>> {
         authorities: authorities.clone().into(),
         device: KEY,
         expires_ms: T,
-        secret: Some(KEY),
-        code: None,
+        code: Some(KEY),
         created_ms: T,
         nonce: Nonce([3; 16]),
     };
@@ -49,9 +48,8 @@ fn accounts() -> Vec<Vec<u8>> {
     let (public, expires_ms) = (KEY, T);
     let authorities = authorities.into();
     let changes = [
-        AccountChange::AddDevice { public, expires_ms },
+        AccountChange::AddDevice { public, expires_ms, by: device },
         AccountChange::Renew { device, expires_ms },
-        AccountChange::Revoke { device },
         AccountChange::RecoverBegin { public, providers: [].into() },
         AccountChange::RecoverWithCode {
             public,
@@ -59,15 +57,15 @@ fn accounts() -> Vec<Vec<u8>> {
             code: public,
             next_code: public,
             revoke: [device].into(),
+            drop: genesis.authorities.clone(),
         },
-        AccountChange::AnnounceCode { device, code: None, next_code: public },
+        AccountChange::Announce { device, intent: Intent::Code { next_code: public }, code: None },
         AccountChange::SetCode { code: Some(public), next_code: public },
-        AccountChange::Veto,
         AccountChange::Close,
         AccountChange::SetInactivity { months: 6 },
         AccountChange::SetRestricted { restricted: true },
         AccountChange::RecoverFinish { public, expires_ms },
-        AccountChange::SetSecret { public: None },
+        AccountChange::SetRecovery { code_only: true },
         AccountChange::SetAuthorities { authorities },
     ];
     let statement = |change| {
@@ -81,6 +79,13 @@ fn accounts() -> Vec<Vec<u8>> {
     };
     let mut out: Vec<_> = changes.into_iter().map(statement).collect();
     out.push(json(&AccountPayload::Genesis(genesis)));
+    for change in [
+        Restrict::Revoke { device, keeps: [device].into(), ends_veto: true },
+        Restrict::Veto { statement: StatementHash([6; 32]) },
+    ] {
+        let restriction = Restriction { account: AccountId([4; 32]), at_ms: T, change };
+        out.push(json(&AccountPayload::Restriction(restriction)));
+    }
     out
 }
 

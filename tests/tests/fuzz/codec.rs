@@ -107,6 +107,7 @@ fn statement() -> StatementRequest {
         home: home(),
         deployment,
         statement: Envelope::sign(SIGN_MEMBERSHIP, &deployment, &"anything", &[&key]),
+        vouchers: Vec::new(),
     }
 }
 
@@ -183,7 +184,6 @@ pub(crate) fn custodian_request() -> Target {
             account: AccountId([2; 32]),
             device: DeviceId([3; 32]),
             chats: vec![ChatId([1; 32]), ChatId([2; 32])],
-            reserve: None,
         }),
     ];
     let corpus = requests.iter().map(|r| encode(PROTOCOL_VERSION, r)).collect();
@@ -254,6 +254,7 @@ pub(crate) fn custodian_reply() -> Target {
             chain: ChainId::Chat(ChatId([1; 32])),
             number: 7,
             hash: [4; 32],
+            restrictions: [0; 32],
             entry: 300,
             time_ms: 1_800_000_000_000,
             signature: rng.bytes(64),
@@ -264,7 +265,8 @@ pub(crate) fn custodian_reply() -> Target {
             have: Some(7),
         })),
         CustodianReply::Lookup(LookupReply {
-            has_budget: true,
+            veto_key: None,
+            ripe: vec![true, false],
             expires_ms: u64::MAX,
             position: 12,
             device: DeviceStanding::Live { public: [5; 32] },

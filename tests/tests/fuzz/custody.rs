@@ -7,7 +7,8 @@ use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, Grant, GrantAction};
 use quorate_authz::identity::{
-    AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, account_id, device_id,
+    AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, RECOVERY_WAIT_MS_MAX,
+    account_id, device_id,
 };
 use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload, chat_id};
 use quorate_authz::officers::{
@@ -67,7 +68,6 @@ fn member(operator: &Operator) -> Member {
         authorities: [id].into(),
         device: public(&device),
         expires_ms: START_MS + 1_000_000_000,
-        secret: None,
         code: None,
         created_ms: START_MS,
         nonce: Nonce([1; 16]),
@@ -310,7 +310,7 @@ fn officer_commands(operator: &Operator, policy: &Policy, key: KeyRef) -> Vec<Ve
         officers: (21..=23).map(officer).collect(),
         quorum: 2,
         floor: Some(Floor::default()),
-        waits: Some(Waits { cool_off_ms: None, recovery_ms: Some(officers::WAIT_MS_MAX) }),
+        waits: Some(Waits { cool_off_ms: None, recovery_ms: Some(RECOVERY_WAIT_MS_MAX) }),
         recovery: None,
     });
     let recovery = Statement::Bootstrap(Bootstrap {

@@ -468,7 +468,7 @@ fn check_statement(
     }
     if !ctx.source.is_vouched()
         && chat.is_established(ctx.now_ms)
-        && is_final(&s, (&before, after), ctx)?
+        && is_final(&s, &before, after, ctx)?
     {
         require(ctx.reads.is_ripe(&s.account, &s.device, ctx.now_ms)?, Refusal::Unannounced)?;
     }
@@ -490,7 +490,8 @@ fn needs_account(change: &ChatChange, actor: Option<Member>, source: Source) -> 
 /// Whether the signer can lose the chat for good through this statement.
 fn is_final(
     s: &ChatStatement,
-    (before, after): (&ChatSummary, &ChatSummary),
+    before: &ChatSummary,
+    after: &ChatSummary,
     ctx: &MembershipContext<'_>,
 ) -> Result<bool, KvError> {
     Ok(match s.change {

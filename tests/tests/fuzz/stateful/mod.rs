@@ -19,7 +19,7 @@ use world::World;
 
 type Step = (&'static str, fn(&mut World));
 
-const STEPS: [Step; 14] = [
+const STEPS: [Step; 15] = [
     ("large messages", accounts::write_and_edit),
     ("hidden ranges", accounts::hide_every_second_message),
     ("single deletions", accounts::delete_one_by_one),
@@ -33,6 +33,7 @@ const STEPS: [Step; 14] = [
     ("an authority", parties::lengthen_an_account),
     ("a custodian", parties::send_huge_answers),
     ("a home", parties::send_full_batches),
+    ("a home with vouchers", parties::deliver_many_vouched_statements),
     ("an operator", parties::freeze),
 ];
 

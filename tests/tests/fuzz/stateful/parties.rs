@@ -1,15 +1,20 @@
 //! What the other parties do, and what must still work when everything is full.
 
-use super::world::{AUTHORITY, CA, DAY_MS, World, home, operator, public, sign};
+use super::world::{AUTHORITY, CA, CODE, DAY_MS, World, home, operator, public, sign};
 use quorate_authz::budget::{BUDGETS, HOUR_MS, Spender};
+use quorate_authz::chain::Source;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Me, Own};
-use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement, device_id};
+use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::{
+    AccountChange, AccountPayload, AccountStatement, FORKED_STATEMENTS_MAX, Restrict, Restriction,
+    device_id,
+};
 use quorate_authz::membership::{ChatChange, ChatKind, ChatRefusal};
 use quorate_authz::officers::{Action, KeyHash, testkit as kit};
 use quorate_authz::standing::Role;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::types::{AccountId, ChatId, PolicyId};
-use quorate_custody::{self as custody, Effect};
+use quorate_custody::{self as custody, Chained, Effect};
 use quorate_home::command::{DeletionStep, ModerationStep};
 use quorate_home::rows::QuotaSetting;
 use quorate_home::{Command, Reply};
@@ -18,7 +23,7 @@ use quorate_protocol::peer::{FreezeScope, KeyRef, SHARES_PER_REQUEST_MAX};
 use quorate_protocol::reshare::GENERATIONS_MAX;
 use rand::RngExt;
 
-fn change_account(w: &mut World, account: AccountId, change: AccountChange, by: &[u64]) {
+fn sign_next(w: &World, account: AccountId, change: AccountChange, by: &[u64]) -> Envelope {
     let tip = custody::account(&w.custodian, &account).unwrap().unwrap().tip;
     let s = AccountStatement {
         account,
@@ -27,10 +32,25 @@ fn change_account(w: &mut World, account: AccountId, change: AccountChange, by: 
         at_ms: w.now_ms,
         change,
     };
-    w.append(
-        custody::Command::AccountStatement,
-        &sign(SIGN_ACCOUNT, &AccountPayload::Statement(s), 0, by),
-    );
+    sign(SIGN_ACCOUNT, &AccountPayload::Statement(s), 0, by)
+}
+
+fn change_account(w: &mut World, account: AccountId, change: AccountChange, by: &[u64]) {
+    let signed = sign_next(w, account, change, by);
+    w.append(custody::Command::AccountStatement, &signed);
+}
+
+/// A voucher reserves nothing, so a home can collect them for many statements at one tip.
+pub fn deliver_many_vouched_statements(w: &mut World) {
+    let (account, device) = (w.new_account(300, None), device_id(&public(300)));
+    let renew = |n: u64| AccountChange::Renew { device, expires_ms: w.now_ms + DAY_MS + n };
+    let all = Vec::from_iter((0..80).map(|n| sign_next(w, account, renew(n), &[300, AUTHORITY])));
+    for (n, envelope) in all.into_iter().enumerate() {
+        let vouched = Chained { source: Source::Vouched, ..Chained::by_client(envelope) };
+        let effect = w.at_custodian(custody::Command::AccountStatement(vouched));
+        assert_eq!(matches!(effect, Effect::Chained { .. }), n <= FORKED_STATEMENTS_MAX);
+    }
+    w.allowance = 80 * 4_096;
 }
 
 /// Replaces the device with key `n`, and the code with key `n + 1`, by the next two keys.
@@ -41,6 +61,7 @@ fn recover(w: &mut World, account: AccountId, n: u64) {
         code: public(n + 1),
         next_code: public(n + 3),
         revoke: [device_id(&public(n))].into(),
+        drop: [].into(),
     };
     change_account(w, account, change, &[AUTHORITY, n + 1, n + 2, n + 3]);
 }
@@ -212,8 +233,12 @@ pub fn remove_with_everything_full(w: &mut World) {
     w.change(group, 1, ChatChange::Leave);
     w.delete((group, 0, Chat), |_| {});
     recover(w, recovered, 200);
-    change_account(w, admin, AccountChange::Revoke { device: device_id(&public(1)) }, &[1]);
-    change_account(w, member, AccountChange::Close, &[2, AUTHORITY]);
+    let change =
+        Restrict::Revoke { device: device_id(&public(1)), keeps: [].into(), ends_veto: true };
+    let revocation =
+        AccountPayload::Restriction(Restriction { account: admin, at_ms: w.now_ms, change });
+    w.append(custody::Command::AccountStatement, &sign(SIGN_ACCOUNT, &revocation, 0, &[1]));
+    change_account(w, member, AccountChange::Close, &[2, AUTHORITY, CODE]);
     assert_eq!(w.at_home(Command::CloseAccount(member)), Reply::Done);
 
     w.wait(DAY_MS);

@@ -30,6 +30,8 @@ pub const CA: [u8; 32] = [0xca; 32];
 pub const DAY_MS: u64 = 24 * HOUR_MS;
 /// The number of the identity authority's key. Account `n` has the device with key `n`.
 pub const AUTHORITY: u64 = 100;
+/// The number of the recovery code of the first accounts.
+pub const CODE: u64 = 99;
 
 pub fn key(n: u64) -> SigningKey {
     SigningKey::from_seed(&Secret::from_slice(blake3::hash(&n.to_be_bytes()).as_bytes()).unwrap())
@@ -89,7 +91,7 @@ impl World {
             machine: Custody::new(kit::ch(), [2; 32]).serving(D),
         };
         w.set_up_custodian();
-        w.accounts = Vec::from_iter((0..3).map(|n| w.new_account(n, None)));
+        w.accounts = Vec::from_iter((0..3).map(|n| w.new_account(n, Some(CODE))));
         let margins = Margins { write_margin: 1, require_margin: false };
         w.at_home(Command::SetPolicy(SetPolicy { canonical: w.policy.canonical(), margins }));
         let sessions = (0..).zip(names).map(|(n, custodian)| SealSession {
@@ -144,7 +146,6 @@ impl World {
             authorities: ["bank".parse().unwrap()].into(),
             device: public(device),
             expires_ms: self.now_ms + 30 * DAY_MS,
-            secret: None,
             code: code.map(public),
             created_ms: self.now_ms,
             nonce: Nonce(self.rng.random()),
