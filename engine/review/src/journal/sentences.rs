@@ -175,6 +175,9 @@ impl Narrator {
             Event::RotateAuthority { identity_authority } => {
                 format!("accepted a new key of identity authority {identity_authority}")
             }
+            Event::ChatStatement(link) if link.change == LoggedName::ReplaceTip => {
+                format!("discarded statement {} of {chats} for that of its peers", link.number)
+            }
             Event::AccountStatement(link) | Event::ChatStatement(link) => {
                 format!("{account} {}", self.statement(entry, &link.change, fields, &chats))
             }
@@ -228,12 +231,12 @@ impl Narrator {
                     "was recovered with its code for {device}, and revoked {n} of its devices"
                 ),
             },
-            (false, LoggedName::AnnounceCode) => {
-                format!("announced a new recovery code from {device}")
+            (false, LoggedName::Announce) => {
+                format!("announced a permanent change from {device}")
             }
             (false, LoggedName::SetCode) => "replaced its recovery code".into(),
             (false, LoggedName::Close) => "was closed by its owner".into(),
-            (false, LoggedName::Veto) => "stopped its recovery".into(),
+            (false, LoggedName::Veto) => "stopped a recovery or an announced change".into(),
             (false, change) => {
                 format!("changed its settings: {}", change.to_string().replace('_', " "))
             }

@@ -15,6 +15,8 @@ pub(super) struct Accounts {
     accounts: BTreeSet<(AccountId, u64, LoggedName, Option<DeviceId>)>,
     /// The last statement number of each chat.
     chats: BTreeMap<ChatId, u64>,
+    /// The state before each chat's newest statement, which a custodian can still replace.
+    before_tip: BTreeMap<ChatId, BeforeTip>,
     /// `false` means revoked.
     devices: BTreeMap<(AccountId, DeviceId), bool>,
     /// The devices that only the closing of their account has revoked.
@@ -36,6 +38,15 @@ pub(super) struct Accounts {
     gaps: bool,
     /// The log was pruned, so a chain may start at any number.
     late: bool,
+}
+
+/// The values that statement `number` of a chat can have changed.
+#[derive(Debug)]
+struct BeforeTip {
+    number: u64,
+    /// Each account that it names: whether it was a member, had left, and was a bot.
+    accounts: Vec<(AccountId, [bool; 3])>,
+    allowed_subscribers: bool,
 }
 
 /// What allows an account to be closed.
@@ -96,14 +107,20 @@ impl Accounts {
         };
         // After a fork, numbers repeat or skip, and a statement of any branch can count.
         let is_new = self.accounts.insert((account, number, change.clone(), fields.device(0)));
-        if is_new && *change != LoggedName::Revoke {
+        if is_new && !matches!(change, LoggedName::Revoke | LoggedName::Veto) {
             let activity = self.activity.entry(account).or_default();
             activity.seen_ms = at_ms;
             activity.chose_period |= *change == LoggedName::SetInactivity;
             activity.signed_closing |= *change == LoggedName::Close;
         }
-        if is_new && *change == LoggedName::Close {
-            let all = (account, DeviceId([0; 32]))..=(account, DeviceId([0xff; 32]));
+        let all = (account, DeviceId([0; 32]))..=(account, DeviceId([0xff; 32]));
+        if is_new && *change == LoggedName::RecoverWithCode {
+            // It overrides a closing on another branch, unless that is final.
+            for device in Vec::from_iter(self.ended_by_closing.range(all).copied()) {
+                self.ended_by_closing.remove(&device);
+                self.devices.insert(device, true);
+            }
+        } else if is_new && *change == LoggedName::Close {
             for (device, live) in self.devices.range_mut(all) {
                 self.ended_by_closing.extend(std::mem::take(live).then_some(*device));
             }
@@ -119,9 +136,13 @@ impl Accounts {
         };
         match fields.device(0) {
             None => self.gaps = true,
-            Some(device) => *self.devices.entry((account, device)).or_insert(live) &= live,
+            Some(device) if live => _ = self.devices.entry((account, device)).or_insert(true),
+            Some(device) => {
+                self.devices.insert((account, device), false);
+                self.ended_by_closing.remove(&(account, device));
+            }
         }
-        // After its own device, a recovery with the code names those that it revokes.
+        // After its own device, a statement names the others that it revokes.
         for revoked in (1..fields.device_count()).filter_map(|n| fields.device(n)) {
             self.devices.insert((account, revoked), false);
         }
@@ -157,31 +178,35 @@ impl Accounts {
         self.members.range(all).map(|(_, account)| account)
     }
 
-    /// Applies a decision of the officers. Settling a fork can end revocations that it disputed.
-    pub(super) fn settle(
-        &mut self,
-        entry: &Entry,
-        statement: &OfficersStatement,
-        fields: &DisclosedFields,
-    ) {
+    /// Applies a decision of the officers. Settling a chat can undo removals.
+    pub(super) fn settle(&mut self, statement: &OfficersStatement, fields: &DisclosedFields) {
         if statement.change == Some(LoggedName::SettleChat) {
             let chat = fields.chat(0);
             self.gaps |= chat.is_none();
             self.settled.extend(chat);
+            if let Some(chat) = &chat {
+                self.before_tip.remove(chat);
+            }
             self.members.extend(self.former.iter().filter(|(of, _)| Some(*of) == chat));
             // The statement that made the chat private may be among the discarded ones.
             if let Some(allows) = chat.and_then(|chat| self.subscribers.get_mut(&chat)) {
                 *allows = true;
             }
         }
-        if statement.change != Some(LoggedName::SettleFork) {
-            return;
-        }
-        for n in 0..entry.devices.len() {
-            match fields.account(0).zip(fields.device(n)) {
-                Some(device) => drop(self.devices.insert(device, true)),
-                None => self.gaps = true,
+    }
+
+    /// Undoes statement `number` of a chat, if it is the newest.
+    fn discard_tip(&mut self, chat: ChatId, number: u64) {
+        let before = self.before_tip.remove(&chat).filter(|b| b.number == number && number > 0);
+        let Some(before) = before else { return };
+        self.chats.insert(chat, number - 1);
+        self.subscribers.entry(chat).and_modify(|allows| *allows = before.allowed_subscribers);
+        for (who, [was_member, had_left, was_bot]) in before.accounts {
+            for (set, was_in) in [(&mut self.members, was_member), (&mut self.left, had_left)] {
+                set.remove(&(chat, who));
+                set.extend(was_in.then_some((chat, who)));
             }
+            self.bots.entry((chat, who)).and_modify(|is_bot| *is_bot = was_bot);
         }
     }
 
@@ -190,6 +215,10 @@ impl Accounts {
             self.gaps = true;
             return false;
         };
+        if *change == LoggedName::ReplaceTip {
+            self.discard_tip(chat, number);
+            return false;
+        }
         let gives_access = matches!(
             change,
             LoggedName::Add
@@ -202,6 +231,12 @@ impl Accounts {
         if !advance(&mut self.chats, chat, number, self.late) && !may_replace {
             return false;
         }
+        let accounts = Vec::from_iter(fields.accounts().flatten().map(|who| {
+            let is_member = self.members.contains(&(chat, who));
+            (who, [is_member, self.has_left(&chat, &who), self.is_bot(&chat, &who)])
+        }));
+        let allowed_subscribers = self.subscribers.get(&chat) == Some(&true);
+        self.before_tip.insert(chat, BeforeTip { number, accounts, allowed_subscribers });
         if *change == LoggedName::Genesis {
             // A dialogue begins with two members.
             self.members.extend(fields.account(1).map(|partner| (chat, partner)));

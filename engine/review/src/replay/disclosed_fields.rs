@@ -37,6 +37,7 @@ pub(super) fn lacks_commitment(entry: &Entry) -> bool {
             EntryKind::ChatStatement,
             Some(LoggedName::Add | LoggedName::AddMany | LoggedName::AddBot | LoggedName::Remove),
         ) => (2, 0, 1),
+        (EntryKind::ChatStatement, Some(LoggedName::ReplaceTip)) => (0, 0, 1),
         (EntryKind::ChatStatement, _) => (1, 0, 1),
         (_, Some(LoggedName::SettleFork)) => (1, 0, 0),
         (_, Some(LoggedName::SettleChat)) => (0, 0, 1),

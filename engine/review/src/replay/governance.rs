@@ -403,7 +403,7 @@ impl Governance {
             && logged.change.as_ref().is_none_or(|change| *change == kind || !excuses(change))
             && (kind != LoggedName::CancelErasures || entry.home.as_ref() == cancelled_home)
             && (kind == LoggedName::Shred || entry.keys.is_empty())
-            && (kind == LoggedName::SettleFork || entry.devices.is_empty());
+            && entry.devices.is_empty();
         let as_signed = as_signed
             && (!excuses(&kind) || logged.change.as_ref() == Some(&kind))
             && action.as_ref().is_none_or(|action| has_signed_subject(action, entry, fields));

@@ -335,6 +335,9 @@ impl Replay {
             },
             Event::AccountStatement(link) | Event::ChatStatement(link) => {
                 self.chat_homes.statement(entry, &fields);
+                if link.change == LoggedName::ReplaceTip {
+                    self.change(entry, "replaced a chat's newest statement by its peers'".into());
+                }
                 if self.accounts.statement(entry, link, &fields) {
                     self.tally.statement(&self.period, entry.time_ms, &link.change);
                 }

@@ -81,7 +81,7 @@ fn a_release_that_the_log_itself_forbids_is_found() {
             l.read(LATE, 7, &[1]);
         }),
         ("release_to_stranger", &|l| {
-            l.put(Event::AccountStatement(link(1, "revoke")), LATE, |l| {
+            l.put(Event::AccountStatement(link(0, "revoke")), LATE, |l| {
                 l.person(ANNA, PHONE);
             });
             l.read(LATE, 7, &[1]);
@@ -413,6 +413,23 @@ fn an_account_is_closed_only_with_cause_and_gets_no_shares_afterwards() {
     assert_eq!(codes("close", false), [""; 0]);
     assert_eq!(codes("set_inactivity", false), ["decision_unauthorised"]);
     assert_eq!(codes("close", true), ["release_to_stranger"]);
+}
+
+#[test]
+fn a_recovery_with_the_code_undoes_a_closing_but_no_revocation() {
+    let codes = |changes: [&str; 3]| {
+        after(|w| {
+            for change in changes {
+                w.logs[0].put(Event::AccountStatement(link(1, change)), LATE, |l| {
+                    l.person(ANNA, PHONE);
+                });
+            }
+            w.logs[0].read(LATE, 7, &[1]);
+        })
+    };
+    assert_eq!(codes(["announce", "close", "recover_with_code"]), [""; 0]);
+    assert_eq!(codes(["announce", "close", "renew"]), ["release_to_stranger"]);
+    assert_eq!(codes(["close", "revoke", "recover_with_code"]), ["release_to_stranger"]);
 }
 
 #[test]

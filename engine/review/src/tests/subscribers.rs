@@ -52,3 +52,32 @@ fn a_release_to_a_non_member_is_found_unless_the_chat_allows_subscribers() {
     }
     assert_eq!(findings(&[public, allow], EntryKind::MandateRelease), ["release_to_stranger"]);
 }
+
+#[test]
+fn a_replaced_tip_undoes_only_the_newest_statement_and_is_listed() {
+    let replace = "replace_tip";
+    let cases: [(&[(u64, &str)], bool); 5] = [
+        (&[(1, "remove"), (1, replace), (1, "join"), (2, "leave")], true),
+        (&[(1, "join"), (1, replace), (1, "remove"), (2, "join")], false),
+        (&[(1, "remove"), (2, "add"), (2, replace), (2, "join")], false),
+        (&[(1, "remove"), (2, "join"), (1, replace)], false),
+        (&[(1, "remove"), (2, "join"), (2, replace), (1, replace)], false),
+    ];
+    for (changes, is_allowed) in cases {
+        let mut w = World::honest();
+        for &(number, change) in changes {
+            w.logs[0].put(Event::ChatStatement(link(number, change)), LATE, |l| {
+                l.chat(CHAT);
+                if change != replace {
+                    l.person(BO, DeviceId([1; 32]));
+                    l.open(DisclosedKind::Account, ANNA.0);
+                }
+            });
+        }
+        w.logs[0].read(NOW - DAY, 7, &[1]);
+        w.journal();
+        let expected: &[&str] = if is_allowed { &[] } else { &["release_to_stranger"] };
+        assert_eq!(w.codes(), expected, "{changes:?}");
+        assert!(w.audit().changes.iter().any(|change| change.what.contains("newest statement")));
+    }
+}
