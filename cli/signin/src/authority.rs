@@ -3,11 +3,11 @@
 use futures::StreamExt;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
-use quorate_client::ClientError;
 use quorate_client::accounts::{RegistryClient, TrustedCustodians};
+use quorate_client::{ClientError, now_ms};
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{AccountId, DeploymentId, WallMs};
+use quorate_core::types::{AccountId, DeploymentId, StatementHash, WallMs};
 use quorate_protocol::api::StatementAcks;
 use quorate_protocol::api::registry::GetAccount;
 use quorate_protocol::code::ErrorCode;
@@ -93,11 +93,14 @@ impl Authority {
                 }
             };
             answers.insert(custodian.clone(), standing);
-            if let Some(standing) = agreed(&answers, self.trusted.policies()) {
-                let _ = result.send(standing.clone());
+            if let Some(standing) = agreed(&answers, false, self.trusted.policies(), now_ms()) {
+                let _ = result.send(standing);
                 let _ = timeout(LATE_WAIT, asked.count()).await;
                 return;
             }
+        }
+        if let Some(standing) = agreed(&answers, true, self.trusted.policies(), now_ms()) {
+            let _ = result.send(standing);
         }
     }
 
@@ -113,13 +116,10 @@ impl Authority {
             let report = |acks: &StatementAcks| drop(report.send(Some(acks.clone())));
             this.registry.submit_genesis(&statement, Instant::now() + WAIT_MAX, report).await;
         });
-        // A repeated genesis is acknowledged with the present tip.
+        let tip = (0, StatementHash(genesis.hash()));
         let judge = |acks: &StatementAcks| {
-            let tips =
-                acks.acks.iter().filter_map(|ack| Some((ack.number, ack.hash.parse().ok()?)));
-            let trusted = self.trusted.at(quorate_client::now_ms());
-            let mut all = tips.map(|tip| trusted.judge(ChainId::Account(account), tip, acks));
-            all.any(|acceptance| acceptance.done && acceptance.sufficient)
+            let acceptance = self.trusted.at(now_ms()).judge(ChainId::Account(account), tip, acks);
+            acceptance.is_in_force() && acceptance.sufficient
         };
         let _ = answers.wait_for(|acks| acks.as_ref().is_some_and(judge)).await;
         let _ = timeout(LATE_WAIT, answers.wait_for(|_| false)).await;

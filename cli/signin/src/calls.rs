@@ -127,7 +127,8 @@ impl Exchange {
                 json(Logins { logins: record.logins })
             }
             Call::Unlink { login } => {
-                let record = self.change(move |caller, kv| caller.unlink(kv, &login)).await?.1;
+                let at = service.authority().authorities.own.clone();
+                let record = self.change(move |caller, kv| caller.unlink(kv, &login, at)).await?.1;
                 json(Logins { logins: record.logins })
             }
             Call::SetName { username, display_name } => {

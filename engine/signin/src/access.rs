@@ -3,9 +3,9 @@
 use crate::api::{Login, LoginId};
 use crate::directory::{self, AccountRecord, DAY_MS, LogEntry};
 use crate::refusal::{Refusal, SignInCode};
-use crate::standing::{Standing, find_device, is_live};
-use quorate_authz::identity::{DEVICE_LIFE_MS_MAX, device_id};
-use quorate_core::types::{AccountId, Kv, KvRead, PublicKey, WallMs};
+use crate::standing::{Standing, find_device, is_due, is_live};
+use quorate_authz::identity::{DEVICE_LIFE_MS_MAX, Intent, device_id};
+use quorate_core::types::{AccountId, AuthorityId, Kv, KvRead, PublicKey, WallMs};
 use quorate_protocol::api::registry::Account;
 
 /// The verified facts of one call about one account.
@@ -134,14 +134,26 @@ impl Caller {
         Ok(directory::log(kv, LogEntry { note: Some(other.id.to_string()), ..self.entry("link") })?)
     }
 
-    /// Removes a login, unless it is the last.
-    pub fn unlink(&self, kv: &mut dyn Kv, login: &LoginId) -> Result<(), Refusal> {
+    /// Removes a login at this `authority` after an announcement, unless it is the last.
+    pub fn unlink(
+        &self,
+        kv: &mut dyn Kv,
+        login: &LoginId,
+        authority: AuthorityId,
+    ) -> Result<(), Refusal> {
         // A repeated call may have removed its own login.
         if !self.authorize(kv, Need::Device)?.has_login(login) {
             return self.fresh_login().map(drop);
         }
-        let others = self.authorize(kv, Need::DeviceAndLogin)?.logins.len() - 1;
-        SignInCode::LastLogin.unless(others > 0, "this is the account's only login")?;
+        let logins = self.authorize(kv, Need::DeviceAndLogin)?.logins;
+        SignInCode::LastLogin.unless(logins.len() > 1, "this is the account's only login")?;
+        let linked_ms = logins.iter().find(|l| l.id == *login).and_then(|l| l.linked_ms);
+        let intent = Intent::Unlink { authority, linked_ms: linked_ms.unwrap_or(0) };
+        let device = device_id(&self.device);
+        let mut own = self.open_account()?.announced.iter().filter(|a| a.device == device);
+        let is_ripe = own.any(|a| a.intent == intent && is_due(a.ready_ms, self.now_ms));
+        let early = "removing a login needs the recovery code, or an announcement 14 days before";
+        SignInCode::Unannounced.unless(is_ripe, early)?;
         directory::unlink(kv, &self.account, login)?;
         Ok(directory::log(kv, LogEntry { note: Some(login.to_string()), ..self.entry("unlink") })?)
     }

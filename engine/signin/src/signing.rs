@@ -42,6 +42,11 @@ fn require(condition: bool, detail: &str) -> Result<(), Refusal> {
     SignInCode::Statement.unless(condition, detail)
 }
 
+/// Two stolen logins would otherwise end a device's veto.
+fn never_signed() -> Refusal {
+    SignInCode::Statement.because("a device signs revocations and vetoes without an authority")
+}
+
 impl Proposal {
     pub fn read(envelope: &Envelope, deployment: &DeploymentId) -> Result<Self, Refusal> {
         let payload: AccountPayload = envelope.read("account statement")?;
@@ -54,6 +59,7 @@ impl Proposal {
                 account_id(envelope)
             }
             AccountPayload::Statement(statement) => statement.account,
+            AccountPayload::Restriction(_) => return Err(never_signed()),
         };
         Ok(Self { account, payload, hash: StatementHash(envelope.hash()), signers })
     }
@@ -67,6 +73,7 @@ impl Proposal {
         match &self.payload {
             AccountPayload::Genesis(_) => "genesis",
             AccountPayload::Statement(statement) => statement.change.name(),
+            AccountPayload::Restriction(restriction) => restriction.change.name(),
         }
     }
 
@@ -109,6 +116,7 @@ impl Proposal {
                     directory::update(kv, &self.account, |record| record.claim = Some(claim))?;
                 }
             }
+            AccountPayload::Restriction(_) => return Err(never_signed()),
             AccountPayload::Statement(statement) => {
                 check_date(statement.at_ms, caller.now_ms)?;
                 match &statement.change {
@@ -201,9 +209,6 @@ impl Proposal {
         let unknown = "this service has no login of the account";
         SignInCode::UnknownAccount.unless(record.is_served(), unknown)?;
         match change {
-            AccountChange::Revoke { .. } | AccountChange::Veto => {
-                return require(false, "a live device signs this without an authority");
-            }
             AccountChange::Renew { device, .. } => {
                 let is_own = *device == device_id(&caller.device)
                     && find_device(state, &caller.device).is_some();
@@ -233,8 +238,8 @@ impl Proposal {
             }
             AccountChange::RecoverFinish { public, .. } => require_caller(caller, public)?,
             AccountChange::SetCode { .. }
-            | AccountChange::AnnounceCode { .. }
-            | AccountChange::SetSecret { .. }
+            | AccountChange::Announce { .. }
+            | AccountChange::SetRecovery { .. }
             | AccountChange::SetAuthorities { .. }
             | AccountChange::SetInactivity { .. }
             | AccountChange::SetRestricted { .. }
@@ -279,13 +284,14 @@ impl Proposal {
             }
             _ if !bots.contains(&self.account) => require(false, "it is not about a bot of yours")?,
             AccountPayload::Genesis(_) => {}
+            AccountPayload::Restriction(_) => return Err(never_signed()),
             AccountPayload::Statement(AccountStatement { at_ms, change, .. }) => {
                 check_date(*at_ms, owner.now_ms)?;
                 let is_recovery = matches!(
                     change,
                     AccountChange::RecoverBegin { .. } | AccountChange::RecoverFinish { .. }
                 );
-                require(!change.restricts() && !is_recovery, "it is not signed for a bot")?;
+                require(!is_recovery, "it is not signed for a bot")?;
                 self.require_live_signer(bot)?;
                 self.note_leaving(kv, change, &authorities.own)?;
             }

@@ -1,38 +1,126 @@
 //! What the custodians say about an account, and what follows from it for the service's records.
 
 use crate::directory::{self, AccountRecord, Claim, LogEntry};
-use quorate_authz::chain::STATEMENT_AGE_MS_MAX;
+use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, STATEMENT_AHEAD_MS_MAX};
+use quorate_authz::identity::{Announcement, Restrictions};
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, CustodianId, Kv, KvError, PublicKey, WallMs};
 use quorate_protocol::api::registry::{Account, AccountDevice};
+use serde_json::json;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An account as custodians agree on it. `None`: they know none that names this authority.
+///
+/// It has no expired announcement.
 pub type Standing = Option<Account>;
 
 /// Returns what custodians agree on who together can open a key.
 ///
 /// Such a set has a member in every blocking set, so it knows each revocation that is in force.
-pub fn agreed<'a>(
-    answers: &'a BTreeMap<CustodianId, Standing>,
+/// If the answers `are_final`, it need not agree on revocations and vetoes: a stolen device can
+/// give each custodian different ones.
+pub fn agreed(
+    answers: &BTreeMap<CustodianId, Standing>,
+    are_final: bool,
     policies: &[Policy],
-) -> Option<&'a Standing> {
+    now_ms: WallMs,
+) -> Option<Standing> {
     // Each custodian dates events by its own clock, so times of events are left out.
-    let facts = |standing: &'a Standing| {
-        let a = standing.as_ref()?;
-        let device = |d: &'a AccountDevice| (&d.public, d.expires_ms, d.revoked_ms.is_some());
-        let devices = BTreeSet::from_iter(a.devices.iter().map(device));
-        let recovery = a.recovery.as_ref().map(|recovery| &recovery.public);
-        Some((a.number, &a.hash, devices, &a.authorities, &a.code, recovery, a.closed_ms.is_some()))
+    let details = |a: &Account| {
+        let devices = a.devices.iter();
+        let devices =
+            devices.map(|d| (&d.id, &d.public, &d.by, d.expires_ms, d.revoked_ms.is_some()));
+        let recovery = a.recovery.as_ref();
+        let recovery = recovery.map(|r| (&r.statement, &r.public, is_due(r.ready_ms, now_ms)));
+        let open = open_announcements(a, now_ms).map(|(key, n)| (key, is_due(n.ready_ms, now_ms)));
+        json!([Vec::from_iter(devices), a.restrictions, recovery, Vec::from_iter(open)]).to_string()
     };
-    let mut groups = BTreeMap::<_, (BTreeSet<CustodianId>, &Standing)>::new();
+    let mut groups = BTreeMap::<_, BTreeSet<CustodianId>>::new();
     for (custodian, standing) in answers {
-        let group = groups.entry(facts(standing)).or_insert((BTreeSet::new(), standing));
-        group.0.insert(custodian.clone());
+        let facts = standing.as_ref().map(|a| {
+            let settings = (&a.authorities, &a.code, a.code_only, a.closed_ms.is_some());
+            (a.number, &a.hash, a.at_ms, &a.id, settings, (!are_final).then(|| details(a)))
+        });
+        groups.entry(facts).or_default().insert(custodian.clone());
     }
-    let mut newest_first = groups.into_values().rev();
-    let found = newest_first.find(|(set, _)| policies.iter().any(|p| p.satisfied_by(set)));
-    found.map(|(_, standing)| standing)
+    let newest = groups.into_values().rfind(|set| is_quorum(policies, set))?;
+    let copies = newest.iter().filter_map(|id| Some((id, answers[id].as_ref()?))).collect();
+    Some(Copies { copies, policies }.merge(now_ms))
+}
+
+fn is_quorum(policies: &[Policy], set: &BTreeSet<CustodianId>) -> bool {
+    policies.iter().any(|policy| policy.satisfied_by(set))
+}
+
+/// Whether a custodian's wait is over. Its clock may be a little ahead.
+pub(crate) fn is_due(ready_ms: WallMs, now_ms: WallMs) -> bool {
+    ready_ms <= now_ms + STATEMENT_AHEAD_MS_MAX
+}
+
+/// Returns each unexpired announcement, with a text that is the same at all custodians.
+fn open_announcements(
+    a: &Account,
+    now_ms: WallMs,
+) -> impl Iterator<Item = (String, &Announcement)> {
+    let open = a.announced.iter().filter(move |n| now_ms <= n.until_ms);
+    open.map(|n| (json!([n.statement, n.device, n.intent]).to_string(), n))
+}
+
+/// An account at custodians who have the same tip.
+struct Copies<'a> {
+    copies: Vec<(&'a CustodianId, &'a Account)>,
+    policies: &'a [Policy],
+}
+
+impl<'a> Copies<'a> {
+    /// Returns for each key the item with the lowest rank that a quorum does not exceed.
+    fn common<K: Ord, R: Ord, T, I: Iterator<Item = (K, R, T)>>(
+        &self,
+        items: impl Fn(&'a Account) -> I,
+    ) -> Vec<T> {
+        let mut all = BTreeMap::<K, BTreeMap<(R, &CustodianId), T>>::new();
+        for &(custodian, copy) in &self.copies {
+            for (key, rank, item) in items(copy) {
+                all.entry(key).or_default().insert((rank, custodian), item);
+            }
+        }
+        let chosen = all.into_values().filter_map(|ranked| {
+            let mut set = BTreeSet::new();
+            ranked.into_iter().find_map(|((_, custodian), item)| {
+                set.insert(custodian.clone());
+                is_quorum(self.policies, &set).then_some(item)
+            })
+        });
+        chosen.collect()
+    }
+
+    fn merge(&self, now_ms: WallMs) -> Standing {
+        let first = self.copies.first()?.1;
+        let revoked = self.common(|a| {
+            a.restrictions.revoked.iter().map(|(&id, &ends_veto)| (id, !ends_veto, (id, ends_veto)))
+        });
+        let vetoed = self.common(|a| a.restrictions.vetoed.iter().map(|&hash| (hash, (), hash)));
+        let recovery = self.common(|a| {
+            a.recovery.iter().map(|r| ((&r.statement, &r.public), r.ready_ms, r.clone()))
+        });
+        let announced = self
+            .common(|a| open_announcements(a, now_ms).map(|(key, n)| (key, n.ready_ms, n.clone())));
+        let mut devices = self.common(|a| {
+            let rank = |d: &AccountDevice| (d.revoked_ms.is_some(), Reverse(d.expires_ms));
+            a.devices.iter().map(move |d| ((&d.id, &d.public, &d.by), rank(d), d.clone()))
+        });
+        // If only some have revoked a device, it counts as expired, so that a recovery revokes it.
+        let ids = BTreeSet::from_iter(revoked.iter().map(|(id, _)| id.to_string()));
+        for device in devices.iter_mut().filter(|d| d.revoked_ms.is_some() && !ids.contains(&d.id))
+        {
+            (device.revoked_ms, device.expires_ms) = (first.closed_ms, 0);
+        }
+        let (revoked, vetoed) = (revoked.into_iter().collect(), vetoed.into_iter().collect());
+        let (restrictions, recovery) =
+            (Restrictions { revoked, vetoed }, recovery.first().cloned());
+        Some(Account { devices, restrictions, recovery, announced, ..first.clone() })
+    }
 }
 
 /// Finds a device that is not revoked. It may have expired.

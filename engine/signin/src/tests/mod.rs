@@ -88,7 +88,8 @@ fn state() -> Account {
     ];
     let state = json!({
         "id": ACCOUNT, "number": 3, "hash": TIP, "at_ms": 0, "fork": [], "authorities": ["bank", "post"],
-        "devices": devices, "secret": false, "code": public(CODE), "inactivity_months": 18, "restricted": false,
+        "devices": devices, "code_only": false, "code": public(CODE), "inactivity_months": 18, "restricted": false,
+        "announced": [], "restrictions": {"revoked": {device_id(&public(REVOKED)).to_string(): true}, "vetoed": []},
     });
     serde_json::from_value(state).unwrap()
 }
@@ -119,7 +120,6 @@ fn genesis(device: u8, nonce: u8) -> AccountGenesis {
         authorities: [authority("bank")].into(),
         device: public(device),
         expires_ms: NOW + 1,
-        secret: None,
         code: None,
         created_ms: NOW,
         nonce: Nonce([nonce; 16]),

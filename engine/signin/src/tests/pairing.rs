@@ -11,7 +11,8 @@ fn request(relay: &mut Relay, device: u8, now_ms: u64) -> Result<(), Refusal> {
 }
 
 fn approval(device: u8) -> Step {
-    let change = AccountChange::AddDevice { public: public(device), expires_ms: NOW + 1 };
+    let by = device_id(&public(LIVE));
+    let change = AccountChange::AddDevice { public: public(device), expires_ms: NOW + 1, by };
     Step::Approve(signed(&AccountPayload::Statement(statement(change)), &[LIVE]))
 }
 

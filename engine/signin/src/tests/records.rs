@@ -1,8 +1,9 @@
 use super::*;
 use crate::access::Need;
 use crate::directory::{FREED_NAMES_MAX, LOGINS_MAX, NAME_HOLD_MS};
-use crate::standing::agreed;
+use crate::standing::{agreed, find_device, is_live};
 use SignInCode::{Device, LastLogin, LoginRequired, LoginTaken, NameTaken, WrongLogin};
+use quorate_authz::identity::{Announcement, Intent};
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, Structure};
 
@@ -28,6 +29,38 @@ fn each_need_admits_exactly_its_callers() {
     }
 }
 
+fn unlinking(device: u8, at: &str, linked_ms: u64, ready_ms: u64) -> Standing {
+    let intent = Intent::Unlink { authority: authority(at), linked_ms };
+    let (device, until_ms) = (device_id(&public(device)), ready_ms + 1);
+    let announced = vec![Announcement { statement: TIP, device, intent, ready_ms, until_ms }];
+    Some(Account { announced, ..state() })
+}
+
+#[test]
+fn a_stolen_phone_replaces_no_login_without_a_ripe_announcement() {
+    let (mut records, thief) = (Records::of_anna(), caller(LIVE, Some("anna")));
+    records.write(|kv| thief.link(kv, &login("thief"))).unwrap();
+    let own_ms = records.get(&ACCOUNT).logins[1].linked_ms.unwrap();
+    let ripe = unlinking(LIVE, "bank", NOW, NOW);
+    // One custodian always says that the announcement is ripe.
+    let mut unlink = |honest: Standing| {
+        let standing = agree([ripe.clone(), honest.clone(), honest].map(Some), true).unwrap();
+        let thief = Caller { standing, ..thief.clone() };
+        records.write(|kv| thief.unlink(kv, &login("anna").id, authority("bank")))
+    };
+    for honest in [
+        Some(state()),
+        unlinking(LIVE, "bank", NOW, NOW + 120_001),
+        unlinking(LIVE, "bank", NOW, NOW - 2),
+        unlinking(LIVE, "bank", own_ms, NOW),
+        unlinking(LIVE, "post", NOW, NOW),
+        unlinking(EXPIRED, "bank", NOW, NOW),
+    ] {
+        assert_eq!(unlink(honest), Err(SignInCode::Unannounced));
+    }
+    assert_eq!(unlink(ripe.clone()), Ok(()));
+}
+
 #[test]
 fn logins_change_only_with_a_device_and_a_login_and_one_always_stays() {
     let mut records = Records::of_anna();
@@ -38,7 +71,10 @@ fn logins_change_only_with_a_device_and_a_login_and_one_always_stays() {
     assert_eq!(link(caller(LIVE, Some("anna")), "bo"), Err(LoginTaken));
     (0..2).for_each(|_| link(caller(LIVE, Some("anna")), "new").unwrap());
 
-    let mut unlink = |by: Caller, other: &str| records.write(|kv| by.unlink(kv, &login(other).id));
+    let mut unlink = |by: Caller, other: &str| {
+        let by = Caller { standing: unlinking(LIVE, "bank", NOW, NOW), ..by };
+        records.write(|kv| by.unlink(kv, &login(other).id, authority("bank")))
+    };
     assert_eq!(unlink(caller(LIVE, Some("bo")), "anna"), Err(WrongLogin));
     assert_eq!(unlink(caller(EXPIRED, Some("new")), "anna"), Err(Device));
     (0..2).for_each(|_| unlink(caller(LIVE, Some("anna")), "anna").unwrap());
@@ -133,22 +169,50 @@ fn only_closing_or_leaving_frees_a_login() {
     assert_eq!(directory::next_account(&records.0, &OTHER), Ok(None));
 }
 
-#[test]
-fn only_custodians_who_can_open_a_key_are_believed() {
+/// Combines the answers of three custodians, of which two can open a key.
+fn agree(answers: [Option<Standing>; 3], are_final: bool) -> Option<Standing> {
     let ids = ["ch", "is", "sg"].map(|name| CustodianId::new(name).unwrap());
     let gate = Structure::Gate { threshold: 2, children: ids.clone().map(Structure::Leaf).into() };
     let identities = ids.iter().cloned().zip([[1; 32], [2; 32], [3; 32]]).collect();
     let policies = [Policy::new(gate, identities).unwrap()];
-    // This one has the same tip, but hides the revocation.
-    let mut lie = state();
-    lie.devices[2].revoked_ms = None;
-    let choices = [None, Some(None), Some(Some(state())), Some(Some(lie))];
-    for n in 0..64 {
-        let chosen = [n % 4, n / 4 % 4, n / 16];
-        let answers =
-            ids.iter().zip(chosen).filter_map(|(id, c)| Some((id.clone(), choices[c].clone()?)));
-        let twice = (1..4).find(|c| chosen.iter().filter(|other| *other == c).count() >= 2);
-        let expected = twice.and_then(|c| choices[c].as_ref());
-        assert_eq!(agreed(&answers.collect(), &policies), expected, "{chosen:?}");
+    let answers = ids.into_iter().zip(answers).filter_map(|(id, answer)| Some((id, answer?)));
+    agreed(&answers.collect(), are_final, &policies, NOW)
+}
+
+#[test]
+fn only_custodians_who_can_open_a_key_are_believed() {
+    let mut honest = state();
+    honest.devices.sort_by_key(|device| device.id.clone());
+    // These have the same tip. One hides the revocation, and one would spoil the next date.
+    let mut hiding = honest.clone();
+    hiding.devices.iter_mut().for_each(|device| device.revoked_ms = None);
+    for lie in [hiding, Account { at_ms: 2 * NOW, ..honest.clone() }] {
+        let choices = [None, Some(None), Some(Some(honest.clone())), Some(Some(lie))];
+        for n in 0..64 {
+            let chosen = [n % 4, n / 4 % 4, n / 16];
+            let twice = (1..4).find(|c| chosen.iter().filter(|other| *other == c).count() >= 2);
+            let expected = twice.and_then(|c: usize| choices[c].clone());
+            assert_eq!(agree(chosen.map(|c| choices[c].clone()), false), expected, "{chosen:?}");
+        }
+    }
+}
+
+#[test]
+fn different_revocations_at_each_custodian_do_not_stop_the_service() {
+    let without = |seed: u8| {
+        let mut copy = state();
+        copy.devices[usize::from(seed - LIVE)].revoked_ms = Some(1);
+        copy.restrictions.revoked.insert(device_id(&public(seed)), true);
+        Some(Some(copy))
+    };
+    assert_eq!(agree([LIVE, EXPIRED, REVOKED].map(without), false), None);
+    // The third answer decides whether the device is live, expired or revoked.
+    for (third, expected) in
+        [(without(REVOKED), (true, true)), (None, (false, true)), (without(LIVE), (false, false))]
+    {
+        let merged = agree([without(LIVE), without(EXPIRED), third], true).flatten().unwrap();
+        let key = public(LIVE);
+        assert_eq!((is_live(&merged, &key, NOW), find_device(&merged, &key).is_some()), expected);
+        assert_eq!(find_device(&merged, &public(REVOKED)), None);
     }
 }

@@ -3,25 +3,25 @@ use crate::directory::DAY_MS;
 use crate::signing::BOTS_MAX;
 use AccountChange::*;
 use SignInCode::{Device, LoginRequired, LoginTaken, Statement, TooMany, WrongLogin};
+use quorate_authz::identity::{Intent, Restrict, Restriction};
 
 const HOUR_MS: u64 = 3_600_000;
 
 /// Lists one change of each kind about `device`, each with the other keys that sign it.
 fn changes(device: u8) -> Vec<(AccountChange, Vec<u8>)> {
     let (code, next_code, expires_ms) = (public(CODE), public(9), NOW + 1);
+    let (by, revoke, drop) = (device_id(&public(LIVE)), [].into(), [].into());
     let (public, device) = (public(device), device_id(&public(device)));
     let providers = [(authority("bank"), ISSUER.to_owned())].into();
     vec![
-        (AddDevice { public, expires_ms }, vec![LIVE]),
-        (RecoverWithCode { public, expires_ms, code, next_code, revoke: [].into() }, vec![CODE]),
+        (AddDevice { public, expires_ms, by }, vec![LIVE]),
+        (RecoverWithCode { public, expires_ms, code, next_code, revoke, drop }, vec![CODE]),
         (RecoverBegin { public, providers }, vec![]),
         (RecoverFinish { public, expires_ms }, vec![]),
         (Renew { device, expires_ms }, vec![]),
-        (Revoke { device }, vec![]),
-        (Veto, vec![]),
         (SetCode { code: Some(code), next_code }, vec![CODE]),
-        (AnnounceCode { device, code: Some(code), next_code }, vec![]),
-        (SetSecret { public: None }, vec![]),
+        (Announce { device, intent: Intent::Close, code: None }, vec![]),
+        (SetRecovery { code_only: true }, vec![CODE]),
         (SetAuthorities { authorities: [authority("bank")].into() }, vec![]),
         (SetInactivity { months: 6 }, vec![]),
         (SetRestricted { restricted: true }, vec![]),
@@ -52,7 +52,6 @@ fn the_service_signs_exactly_what_the_protocol_lists() {
                     let expected = match (kind, proposal.kind()) {
                         ("bot", "renew") => matches!(device, LIVE | EXPIRED),
                         ("person", "renew") => device == LIVE || (device == EXPIRED && is_owner),
-                        ("person", "revoke" | "veto") => false,
                         ("person", "add_device" | "recover_with_code") => is_owner,
                         ("person", "recover_begin" | "recover_finish") => is_owner,
                         ("person", _) => device == LIVE && is_owner,
@@ -71,6 +70,14 @@ fn the_service_signs_exactly_what_the_protocol_lists() {
         }
     }
     assert_eq!(signed, 36);
+
+    let device = device_id(&public(EXPIRED));
+    let revoke = |ends_veto| Restrict::Revoke { device, keeps: [].into(), ends_veto };
+    for change in [revoke(false), revoke(true), Restrict::Veto { statement: TIP }] {
+        let restriction = Restriction { account: ACCOUNT, at_ms: NOW, change };
+        let envelope = super::signed(&AccountPayload::Restriction(restriction), &[LIVE]);
+        assert_eq!(Proposal::read(&envelope, &DEPLOYMENT).unwrap_err().code, Statement);
+    }
 }
 
 #[test]
@@ -87,8 +94,14 @@ fn a_login_alone_gets_into_no_existing_account() {
         assert_eq!(attempt(recover, &[NEW, other]), Err(Statement));
     }
     let (public, code, next_code) = (public(NEW), public(ROGUE), public(9));
-    let own_code =
-        RecoverWithCode { public, expires_ms: NOW + 1, code, next_code, revoke: [].into() };
+    let own_code = RecoverWithCode {
+        public,
+        expires_ms: NOW + 1,
+        code,
+        next_code,
+        revoke: [].into(),
+        drop: [].into(),
+    };
     assert_eq!(attempt(&own_code, &[NEW, ROGUE]), Err(Statement));
 }
 
@@ -271,7 +284,8 @@ fn a_bot_is_always_a_new_account_of_a_person_who_has_logged_in() {
     };
     assert_eq!(for_bot(&mut records, &about(Close, LIVE), &owner), Ok(()));
     assert_eq!(for_bot(&mut records, &about(Close, NEW), &owner), Err(Statement));
-    assert_eq!(for_bot(&mut records, &about(Veto, LIVE), &owner), Err(Statement));
+    let finish = RecoverFinish { public: public(NEW), expires_ms: NOW + 1 };
+    assert_eq!(for_bot(&mut records, &about(finish, LIVE), &owner), Err(Statement));
     let stranger = Caller { account: AccountId([0xb0; 32]), ..caller(LIVE, Some("bo")) };
     assert_eq!(for_bot(&mut records, &about(Close, LIVE), &stranger), Err(Statement));
 

@@ -4,8 +4,8 @@ use crate::lifecycle::guide::{Shell, script};
 use crate::world::{World, eventually, node, topology};
 use anyhow::Context;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountChange, device_id};
-use quorate_client::accounts::enrolment::{device_expiry_ms, sign_statement};
+use quorate_authz::identity::{AccountChange, Restrict, device_id};
+use quorate_client::accounts::enrolment::{device_expiry_ms, sign_restriction, sign_statement};
 use quorate_client::accounts::submission::Submitter;
 use quorate_client::{Deployment, now_ms};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_SIGN_IN};
@@ -29,6 +29,8 @@ struct Device {
     url: String,
     deployment: DeploymentId,
     key: SigningKey,
+    /// The recovery code of the account that it creates.
+    code: SigningKey,
     account: Value,
     proof: Value,
 }
@@ -41,6 +43,7 @@ impl Device {
             url,
             deployment: world.d.layout.deployment,
             key,
+            code: SigningKey::generate(&mut rand::rng()),
             account: Value::Null,
             proof: Value::Null,
         }
@@ -84,9 +87,9 @@ impl Device {
         let expires_ms = device_expiry_ms();
         let genesis = json!({"genesis": {
             "deployment": self.deployment, "home": "ae", "authorities": [authority], "device": PublicKey(self.key.public()),
-            "expires_ms": expires_ms, "secret": null, "created_ms": now_ms(), "nonce": "22".repeat(16),
+            "expires_ms": expires_ms, "code": PublicKey(self.code.public()), "created_ms": now_ms(), "nonce": "22".repeat(16),
         }});
-        json!({"sign": {"statement": Envelope::sign(SIGN_ACCOUNT, &self.deployment, &genesis, &[&self.key])}})
+        json!({"sign": {"statement": Envelope::sign(SIGN_ACCOUNT, &self.deployment, &genesis, &[&self.key, &self.code])}})
     }
 
     /// Signs the statement that follows `state`.
@@ -170,7 +173,8 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     assert_eq!(phone.log_in("anna")["account"], account);
     assert_eq!(phone.call(phone.genesis(&authority.name))["code"], "login_taken");
     let (state, public) = (phone.state(), PublicKey(phone.key.public()));
-    let add = AccountChange::AddDevice { public, expires_ms: device_expiry_ms() };
+    let by = device_id(&PublicKey(anna.key.public()));
+    let add = AccountChange::AddDevice { public, expires_ms: device_expiry_ms(), by };
     assert_eq!(phone.sign(&state, add.clone(), &[])["code"], "statement");
     submit(&world, &phone.sign(&state, add, &[&anna.key])["statement"]);
 
@@ -178,8 +182,9 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
     (phone.account, phone.proof) = (anna.account.clone(), Value::Null);
     let state = phone.state();
     assert_eq!(phone.renew(&state)["account"], account);
-    let revoke = AccountChange::Revoke { device: device_id(&public) };
-    submit(&world, &json!(anna.statement(&state, revoke, &[])));
+    let revoke = Restrict::Revoke { device: device_id(&public), keeps: [].into(), ends_veto: true };
+    let about = (anna.deployment, account.parse().unwrap());
+    submit(&world, &json!(sign_restriction(about, now_ms(), revoke, &[&anna.key])));
     assert_eq!(phone.renew(&anna.state())["code"], "device");
 
     // A suspension outlasts a crash, and staff can lift it while the service is down.
@@ -219,7 +224,7 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
 
     // Closing frees the login. The name stays reserved.
     anna.log_in("anna");
-    submit(&world, &anna.sign(&anna.state(), AccountChange::Close, &[])["statement"]);
+    submit(&world, &anna.sign(&anna.state(), AccountChange::Close, &[&anna.code])["statement"]);
     let redeemed = bo.log_in("anna");
     assert_eq!(redeemed["account"], Value::Null);
 
