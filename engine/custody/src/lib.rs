@@ -26,7 +26,7 @@ pub use apply::{Custody, REQUEST_KEEP_MS};
 pub use command::trust::{CUSTODIANS_MAX, Party, PeerLosses, RecoverOfficers, Unapproved};
 pub use command::{reply::*, *};
 pub use known_peers::{KnownPeers, NodeIntroduction, PeerRefusal, PeerStanding};
-pub use leader::{departure::*, moves::*, share_checks::*, time::*, *};
+pub use leader::{departure::*, moves::*, relayed::*, share_checks::*, time::*, *};
 pub use quorate_protocol::program::{FileHash, Program, StartedRow, program_status};
 pub use quorate_protocol::signature::StatementError;
 pub use quorate_protocol::statement::SEALING_LIFE_MS_MAX;

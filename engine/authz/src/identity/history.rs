@@ -264,6 +264,34 @@ impl AccountHistory {
         })
     }
 
+    /// Like [`AccountState::is_ripe`], but ignores a revocation, recovery or closing after `at_ms`.
+    ///
+    /// An announcement that arrived late counts from its date, once its wait here is over at `now_ms`.
+    pub fn was_ripe(
+        &self,
+        device: &DeviceId,
+        intent: &Intent,
+        at_ms: WallMs,
+        now_ms: WallMs,
+    ) -> bool {
+        if self.is_ripe(device, intent, at_ms) {
+            return true;
+        }
+        let then = self.changed(0, |next| {
+            (next.set.keeps, next.final_ms) = Default::default();
+            // Dates never fall along a branch, so each remaining statement keeps its predecessor.
+            next.links.retain(|link| link.previous.is_none() || link.tip.at_ms <= at_ms);
+            for link in &mut next.links {
+                if matches!(link.change, AccountChange::Announce { code: Some(_), .. })
+                    || link.accepted_ms.saturating_add(ANNOUNCEMENT_WAIT_MS) <= now_ms
+                {
+                    link.accepted_ms = link.tip.at_ms;
+                }
+            }
+        });
+        self.device_then(device, at_ms).live().is_some() && then.is_ripe(device, intent, at_ms)
+    }
+
     /// Whether a recovery with the code overrides the statement `hash`.
     pub(super) fn is_void(&self, hash: &StatementHash) -> bool {
         let tree = Tree::of(&self.links);

@@ -21,6 +21,7 @@ mod statements;
 mod store;
 mod takeover;
 mod timers;
+mod trial;
 mod trust;
 mod witness;
 
@@ -41,7 +42,6 @@ use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::table::TableId;
-use quorate_core::types::transaction::Transaction;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, HomeId, KeyId, PolicyId, WallMs,
 };
@@ -115,19 +115,8 @@ impl Machine for Custody {
             }
         };
         let log = Log::load(kv)?;
-        let kv = Transaction::new(kv, &tables::ROW_LIMITS);
-        let mut metered = MeteredKv { kv, written: Written::default() };
-        let mut run = Run {
-            custody: self,
-            log,
-            kv: &mut metered,
-            clock_ms: proposal.clock_ms,
-            live: BTreeMap::new(),
-            keys_of_homes: BTreeMap::new(),
-            series: Series::default(),
-            freed: BTreeMap::new(),
-            ended_waits: Vec::new(),
-        };
+        let mut metered = MeteredKv::new(kv);
+        let mut run = Run::new(self, &mut metered, log, proposal.clock_ms);
         let mut applied = Vec::with_capacity(proposal.commands.len());
         for series in proposal.commands.chunk_by(Series::continues) {
             for stamped in series {
@@ -296,7 +285,12 @@ impl Draft<'_> {
     }
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    fn new(custody: &'a Custody, kv: &'a mut MeteredKv<'a>, log: Log, clock_ms: WallMs) -> Self {
+        let (live, keys_of_homes, series, freed, ended_waits) = Default::default();
+        Self { custody, kv, log, clock_ms, live, keys_of_homes, series, freed, ended_waits }
+    }
+
     /// Applies a command. If a row would be too large, refuses it like one that is over a limit.
     fn apply_or_roll_back(&mut self, stamped: &Stamped) -> Result<Applied, KvError> {
         let before = (self.log.clone(), self.live.clone(), self.keys_of_homes.clone());
@@ -318,6 +312,13 @@ impl Run<'_> {
     ) -> Result<Applied, KvError> {
         self.kv.written = Written::before(stamped);
         let applied = self.one(stamped, fits)?;
+        // Audits read each of the two statements from an entry of its own.
+        if let (Command::ReplaceTip(both), Effect::Done) = (&stamped.command, &applied.effect) {
+            for command in both.iter().cloned().map(Command::ChatStatement) {
+                let randomness = stamped.randomness.for_entry(self.log.size());
+                self.one(&Stamped { randomness, command, caller: None }, Ok(()))?;
+            }
+        }
         let changes = (std::mem::take(&mut self.kv.written), std::mem::take(&mut self.freed));
         charge_storage(self.kv, stamped, changes, (self.log.size(), applied.entry.time_ms))?;
         self.log_ended_waits(&stamped.randomness)?;
@@ -382,6 +383,7 @@ impl Run<'_> {
             Command::RotateAuthority(e) => self.rotate_authority(draft, e),
             Command::AccountStatement(c) => self.account_statement(draft, c),
             Command::ChatStatement(c) => self.chat_statement(draft, c),
+            Command::ReplaceTip(both) => self.make_way_for(draft, both),
             Command::CloseAccount(c) => self.close_account(draft, c),
             Command::KeyEvent(c) => self.key_event(draft, c),
             Command::RecoverOfficers(c) => self.recover_officers(draft, c),

@@ -206,7 +206,7 @@ impl Run<'_> {
         draft: &mut Draft<'_>,
         c: &Chained,
     ) -> Result<Option<Effect>, KvError> {
-        if c.source == Source::Client {
+        if c.senders.is_empty() && c.source != Source::Held {
             return Ok(None);
         }
         let row = tables::CUSTODIANS.get(self.kv, ())?;

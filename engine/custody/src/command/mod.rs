@@ -2,6 +2,7 @@
 
 mod keys;
 mod log;
+mod position;
 pub(crate) mod reply;
 mod shares;
 pub(crate) mod trust;
@@ -10,10 +11,10 @@ pub(crate) mod trust;
 pub const FREEZES_PER_PERSON_MAX: usize = 64;
 
 pub use quorate_protocol::limits::{FREEZES_MAX, VOTERS_MAX};
-pub use {keys::*, log::*, shares::*};
+pub use {keys::*, log::*, position::*, shares::*};
 
 use crate::command::trust::{CUSTODIANS_MAX, RecoverOfficers, Unapproved};
-use quorate_authz::chain::Source;
+use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX};
 use quorate_authz::grant::GRANT_BYTES_MAX;
@@ -29,7 +30,9 @@ use quorate_protocol::api::audit::AUDIT_NOTE_BYTES_MAX;
 use quorate_protocol::backup::{DELETIONS_PER_PAGE, DUE_KEYS_MAX, HandedStatement};
 use quorate_protocol::erasure::EraseCause;
 use quorate_protocol::limits::{COSIGNED_BYTES_MAX, PROGRAM_VERSION_BYTES_MAX};
-use quorate_protocol::peer::{FreezeScope, KEYS_PER_REQUEST_MAX, KeyRef, SHARES_PER_REQUEST_MAX};
+use quorate_protocol::peer::{
+    FreezeScope, KEYS_PER_REQUEST_MAX, KeyRef, SHARES_PER_REQUEST_MAX, Voucher,
+};
 use quorate_protocol::takeover::{ClusterId, SignedTakeover};
 use rand_core::CryptoRng;
 use serde::{Deserialize, Serialize};
@@ -184,6 +187,10 @@ pub enum Command {
     EndPeriod {
         descriptor_revision: u64,
     },
+    /// Replaces a chat's newest statement with another one and its successor, or changes nothing.
+    ///
+    /// The leader checks that a quorum of peers holds both.
+    ReplaceTip(Box<[Chained; 2]>),
 }
 
 /// Logs deletion statements, and keeps them for a home's restore.
@@ -212,18 +219,26 @@ pub struct CloseAccount {
 /// The next signed statement of an account chain or chat chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chained {
-    /// The leader verifies [`Source::Vouched`], and the signature of a chat's genesis, before it
+    /// The leader verifies this, the vouchers, and the signature of a chat's genesis before it
     /// proposes. `apply` checks the rest.
     pub source: Source,
     /// The peer custodians that sent it, with their identity key hashes. Empty for clients.
     pub senders: BTreeMap<CustodianId, [u8; 32]>,
     pub envelope: Envelope,
+    pub vouchers: Vec<Voucher>,
 }
 
 impl Chained {
     /// Wraps a statement that a client, an authority or a home submitted.
     pub fn by_client(envelope: Envelope) -> Self {
-        Self { source: Source::Client, senders: BTreeMap::new(), envelope }
+        Self { source: Source::Client, senders: BTreeMap::new(), envelope, vouchers: Vec::new() }
+    }
+
+    pub fn into_command(self, chain: &ChainId) -> Command {
+        match chain {
+            ChainId::Account(_) => Command::AccountStatement(self),
+            ChainId::Chat(_) => Command::ChatStatement(self),
+        }
     }
 }
 
@@ -314,6 +329,15 @@ impl Command {
         )
     }
 
+    /// Returns its statements of accounts and chats.
+    pub fn statements(&self) -> &[Chained] {
+        match self {
+            Command::AccountStatement(c) | Command::ChatStatement(c) => std::slice::from_ref(c),
+            Command::ReplaceTip(both) => &both[..],
+            _ => &[],
+        }
+    }
+
     /// Returns the home that asks about shares, and all keys that it names.
     pub(crate) fn named_keys(&self) -> Option<(&HomeId, Vec<KeyRef>)> {
         let key = |chat, key_id| KeyRef { chat, key_id };
@@ -374,9 +398,12 @@ impl Command {
             }
             Command::RotateAuthority(e) => enveloped(e),
             Command::Takeover(_) => Ok(()),
-            Command::AccountStatement(c) | Command::ChatStatement(c) => {
-                fewer("custodians", c.senders.len(), CUSTODIANS_MAX)?;
-                enveloped(&c.envelope)
+            Command::AccountStatement(_) | Command::ChatStatement(_) | Command::ReplaceTip(_) => {
+                self.statements().iter().try_for_each(|c| {
+                    fewer("custodians", c.senders.len(), CUSTODIANS_MAX)?;
+                    fewer("vouchers", c.vouchers.len(), CUSTODIANS_MAX + 1)?;
+                    enveloped(&c.envelope)
+                })
             }
             Command::CloseAccount(c) => at_most("custodians", c.agreed.len(), CUSTODIANS_MAX),
             Command::PeerLosses(c) => fewer("custodians", c.lost.len(), CUSTODIANS_MAX),

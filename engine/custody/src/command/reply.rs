@@ -9,7 +9,7 @@ use quorate_log::EntryRef;
 use quorate_log::publish::{SeenCheckpoint, WitnessRefusal};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::erasure::EraseOutcome;
-use quorate_protocol::peer::{AbandonOutcome, Refusal, StoreOutcome};
+use quorate_protocol::peer::{AbandonOutcome, Refusal, StatementRefused, StoreOutcome};
 use quorate_protocol::reshare::{Generation, KeyRefusal, MoveRefusal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -120,6 +120,40 @@ pub enum Effect {
     NotMoved(MoveRefusal),
     /// Nothing was done or logged, because another cluster has taken the caller's home over.
     Replaced,
+}
+
+impl Effect {
+    /// Returns whether a statement of an account or a chat is new, or why it is refused.
+    pub fn into_acceptance(self) -> Result<bool, StatementRefused> {
+        let refused =
+            |code, reason: &str| StatementRefused { code, reason: reason.into(), have: None };
+        Err(match self {
+            Effect::Chained { .. } | Effect::Done => return Ok(true),
+            Effect::Unchanged => return Ok(false),
+            Effect::Behind { have, got } => {
+                let reason = match have {
+                    Some(n) => format!("statement {got} cannot follow {n}"),
+                    None => format!("statement {got} of a chain that is not known here"),
+                };
+                StatementRefused { code: StatementCode::Behind, reason, have }
+            }
+            Effect::Forked { marked: false } => refused(
+                StatementCode::Fork,
+                "another statement has this number here; read the tip and sign the change again",
+            ),
+            Effect::Forked { marked: true } => refused(
+                StatementCode::Forked,
+                "two statements have the same number, so the custodians' officers must settle the chat",
+            ),
+            Effect::Refused { reason, code } => {
+                refused(code.unwrap_or(StatementCode::Refused), &reason)
+            }
+            Effect::Replaced => {
+                refused(StatementCode::Refused, "another cluster has taken this home over")
+            }
+            _ => refused(StatementCode::Refused, "the state machine returned an unexpected result"),
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 pub(crate) mod departure;
 pub(crate) mod moves;
 mod planted;
+pub(crate) mod relayed;
 pub(crate) mod share_checks;
 pub(crate) mod time;
 

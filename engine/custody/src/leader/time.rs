@@ -2,13 +2,11 @@
 //!
 //! See `docs/decisions/0060-confirmed-time.md`.
 
-use crate::command::{Chained, Command, KeyEventKind};
+use crate::command::{ChainKind, ChainPosition, Command, KeyEventKind};
 use crate::state::log::waiting::{WaitsFor, has_stored_shares, waits_for};
 use crate::state::{tables, view};
-use quorate_authz::chain::{STATEMENT_AHEAD_MS_MAX, Source};
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::AccountPayload;
-use quorate_authz::membership::ChatPayload;
 use quorate_authz::officers::{Action, Statement, Subject, Verdict, is_permission};
 use quorate_core::types::WallMs;
 use quorate_core::types::kv::{KvError, KvRead};
@@ -141,9 +139,10 @@ impl ConfirmedTime {
         let Some(fault) = self.fault(kv, own_ms)? else { return Ok(Ok(now_ms)) };
         let is_allowed = match command {
             Command::AccountStatement(c) | Command::ChatStatement(c) => {
-                let Some((at_ms, restricts)) = read_statement(command, c) else {
-                    return Ok(Err(fault));
-                };
+                let is_chat = matches!(command, Command::ChatStatement(_));
+                let kind = if is_chat { ChainKind::Chat } else { ChainKind::Account };
+                let Ok(at) = ChainPosition::read(kind, &c.envelope) else { return Ok(Err(fault)) };
+                let (at_ms, restricts) = (at.at_ms, at.removes_rights);
                 let fits = |ms: WallMs| at_ms <= ms.saturating_add(STATEMENT_AHEAD_MS_MAX);
                 if restricts
                     && !fits(now_ms)
@@ -152,7 +151,7 @@ impl ConfirmedTime {
                     return Ok(Ok(0));
                 }
                 // A removal needs the statements before it.
-                fits(now_ms) && (restricts || c.source == Source::Vouched)
+                fits(now_ms) && (restricts || c.source.is_vouched())
             }
             Command::Officers(c) => is_urgent(kv, &c.statement)?,
             Command::KeepDeletions(c) => c.only_cancels(),
@@ -190,20 +189,6 @@ fn last_cosigned_ms(kv: &dyn KvRead) -> Result<WallMs, KvError> {
     let by = tables::COSIGNED.get(kv, ())?.map(|row| row.by).unwrap_or_default();
     let cosigned_ms = by.values().map(|by| by.time_s.saturating_mul(1000)).max();
     Ok(cosigned_ms.unwrap_or(0).min(Log::load(kv)?.time_ms()))
-}
-
-/// Returns a statement's date, and whether it takes a right away.
-fn read_statement(command: &Command, c: &Chained) -> Option<(WallMs, bool)> {
-    Some(match command {
-        Command::AccountStatement(_) => match c.envelope.read("account statement").ok()? {
-            AccountPayload::Genesis(g) => (g.created_ms, false),
-            AccountPayload::Statement(s) => (s.at_ms, s.change.removes_rights()),
-        },
-        _ => match c.envelope.read("chat statement").ok()? {
-            ChatPayload::Genesis(g) => (g.created_ms, false),
-            ChatPayload::Statement(s) => (s.at_ms, s.change.restricts()),
-        },
-    })
 }
 
 /// Whether officers' `statement` restricts, keeps shares, or is needed for the way back.

@@ -26,62 +26,42 @@ pub fn account_history(kv: &dyn KvRead, id: &AccountId) -> Result<Option<Account
 }
 
 /// Returns the account as it would be with this statement, or the refusal. Changes nothing.
-pub fn check_account_statement(
+pub(crate) fn check_account_statement(
     kv: &dyn KvRead,
     deployment: &DeploymentId,
     now_ms: WallMs,
     source: Source,
-    statement: &Envelope,
+    (account, statement): (&AccountId, &Envelope),
 ) -> Result<Result<AccountHistory, IdentityRefusal>, KvError> {
-    with_context(kv, deployment, now_ms, source, |ctx| {
-        Ok(match statement.read("account statement") {
-            Err(e) => Err(e.into()),
-            Ok(AccountPayload::Genesis(_)) => match account_history(kv, &account_id(statement))? {
-                // The id is the hash of the genesis statement, so this is a repetition.
-                Some(_) => Err(SequenceError::AlreadyApplied { number: 0 }.into()),
-                None => match identity::genesis(statement, ctx) {
-                    // Peers may have accepted it before the home was withdrawn here.
-                    Ok((_, new))
-                        if source == Source::Client
-                            && !tables::HOME.contains(kv, new.home())? =>
-                    {
-                        Err(IdentityRefusal::HomeNotApproved(new.home().clone()))
-                    }
-                    checked => checked.map(|(_, history)| history),
-                },
-            },
-            Ok(AccountPayload::Statement(s)) => match account_history(kv, &s.account)? {
-                Some(history) => identity::advance(&history, statement, ctx),
-                // Anybody can ask, so the answer must not reveal whether an account exists.
-                None => Err(IdentityRefusal::Stranger),
-            },
-        })
-    })
-}
-
-/// Checks a client's statement whose signatures the home has verified and removed.
-///
-/// `home` is `None` if the statement bypasses all homes.
-pub fn check_unsigned_account_statement(
-    kv: &dyn KvRead,
-    deployment: &DeploymentId,
-    now_ms: WallMs,
-    (account, home): (&AccountId, Option<&HomeId>),
-    statement: &Envelope,
-) -> Result<Result<(), IdentityRefusal>, KvError> {
-    let Some(history) = account_history(kv, account)? else {
-        return Ok(Err(IdentityRefusal::Stranger));
+    let waits = view::roster(kv)?.and_then(|roster| roster.waits().recovery_ms);
+    let ctx = &IdentityContext {
+        deployment,
+        now_ms,
+        source,
+        authorities: &view::authorities(kv)?,
+        home_entities: &view::home_entities(kv)?.into_values().collect(),
+        recovery_wait_ms: waits.unwrap_or(identity::RECOVERY_WAIT_MS),
     };
-    let check = |ctx: &IdentityContext<'_>| Ok(identity::check_unsigned(&history, statement, ctx));
-    // The home passes the answer on, so only the account's signers may learn its home.
-    Ok(match (with_context(kv, deployment, now_ms, Source::Client, check)?, home) {
-        (Ok(()), Some(home)) => other_home(kv, home, statement)?.map_or(Ok(()), Err),
-        (checked, _) => checked,
+    let is_genesis = *account == account_id(statement);
+    Ok(match account_history(kv, account)? {
+        Some(_) if is_genesis => Err(SequenceError::AlreadyApplied { number: 0 }.into()),
+        Some(history) => identity::advance(&history, statement, ctx),
+        None if is_genesis => match identity::genesis(statement, ctx) {
+            // Peers may have accepted it before the home was withdrawn here.
+            Ok((_, new))
+                if source == Source::Client && !tables::HOME.contains(kv, new.home())? =>
+            {
+                Err(IdentityRefusal::HomeNotApproved(new.home().clone()))
+            }
+            checked => checked.map(|(_, history)| history),
+        },
+        // Anybody can ask, so the answer must not reveal whether an account exists.
+        None => Err(IdentityRefusal::Stranger),
     })
 }
 
 /// Returns the refusal of a new account statement that must come through another home.
-pub fn other_home(
+pub(crate) fn other_home(
     kv: &dyn KvRead,
     caller: &HomeId,
     statement: &Envelope,
@@ -95,35 +75,6 @@ pub fn other_home(
         return Ok(None);
     }
     Ok(required_home(kv, caller, (&history, &s.change))?.map(IdentityRefusal::OtherHome))
-}
-
-fn with_context<T>(
-    kv: &dyn KvRead,
-    deployment: &DeploymentId,
-    now_ms: WallMs,
-    source: Source,
-    check: impl FnOnce(&IdentityContext<'_>) -> Result<T, KvError>,
-) -> Result<T, KvError> {
-    let waits = view::roster(kv)?.and_then(|roster| roster.waits().recovery_ms);
-    check(&IdentityContext {
-        deployment,
-        now_ms,
-        source,
-        authorities: &view::authorities(kv)?,
-        home_entities: &view::home_entities(kv)?.into_values().collect(),
-        recovery_wait_ms: waits.unwrap_or(identity::RECOVERY_WAIT_MS),
-    })
-}
-
-/// Returns an accepted statement, from any branch.
-pub fn account_link(
-    kv: &dyn KvRead,
-    id: &AccountId,
-    hash: &StatementHash,
-) -> Result<Option<LinkRow>, KvError> {
-    let history = account_history(kv, id)?;
-    let position = history.and_then(|history| history.hashes().position(|h| h == *hash));
-    position.map(|n| link_at(kv, id, n)).transpose()
 }
 
 /// Returns the branch of the account's tip from number `from` on, up to [`STATEMENTS_BYTES_MAX`].

@@ -1,14 +1,14 @@
 //! Queries about account chains and chat chains.
 
-use crate::state::rows::{CustodiansRow, ForkRow, HomeRow};
+use crate::state::rows::{CustodiansRow, ForkRow, HomeRow, LinkRow};
 use crate::state::tables;
 use quorate_authz::chain::ChainId;
-use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountState;
 use quorate_authz::membership::{ChatGenesis, ChatPayload, ChatSummary};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeviceId, HomeId, StatementHash, WallMs};
+use quorate_protocol::peer::Vouched;
 use serde::{Deserialize, Serialize};
 
 /// Limit for one read of statements. The first statement is returned whatever its size.
@@ -28,7 +28,7 @@ pub struct ChainTip {
     pub time_ms: WallMs,
     /// Whether a chat has forked.
     pub forked: bool,
-    /// Equal at two custodians if they have the same statements, on all branches.
+    /// Equal at two custodians if they have the same statements on all branches, and restrictions.
     pub digest: [u8; 32],
 }
 
@@ -129,7 +129,7 @@ pub fn changed_since(kv: &dyn KvRead, since: u64, limit: usize) -> Result<Vec<Ch
 }
 
 /// Returns the statements from position `from` on, up to [`STATEMENTS_BYTES_MAX`].
-pub fn statements(kv: &dyn KvRead, chain: &ChainId, from: u64) -> Result<Vec<Envelope>, KvError> {
+pub fn statements(kv: &dyn KvRead, chain: &ChainId, from: u64) -> Result<Vec<Vouched>, KvError> {
     let links = tables::CHAIN.under(chain).from((chain, from));
     let (mut out, mut bytes) = (Vec::new(), 0);
     for (_, value) in links.raw(kv, STATEMENTS_MAX)? {
@@ -137,7 +137,8 @@ pub fn statements(kv: &dyn KvRead, chain: &ChainId, from: u64) -> Result<Vec<Env
         if bytes > STATEMENTS_BYTES_MAX && !out.is_empty() {
             break;
         }
-        out.push(tables::CHAIN.decode_row(value)?.envelope);
+        let LinkRow { envelope, vouchers, .. } = tables::CHAIN.decode_row(value)?;
+        out.push(Vouched { envelope, vouchers });
     }
     Ok(out)
 }

@@ -24,7 +24,7 @@ use quorate_log::publish::SeenCheckpoint;
 use quorate_log::{Hash, Operator};
 use quorate_protocol::backup::DeletionCursor;
 use quorate_protocol::limits::FREEZES_MAX;
-use quorate_protocol::peer::{FreezeScope, SealingKeyStatement};
+use quorate_protocol::peer::{FreezeScope, SealingKeyStatement, Voucher};
 use quorate_protocol::reshare::Generation;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -235,12 +235,14 @@ pub struct ChatRow {
 
 /// A signed statement of a chain, kept for peers that need to catch up.
 ///
-/// Its key has its position in order of arrival. That is its number, unless an account forked.
+/// Its key has its position in order of arrival. For a chat, that is its number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkRow {
     pub entry: u64,
     pub time_ms: WallMs,
     pub envelope: Envelope,
+    /// With them, this custodian alone can show that a home has numbered the statement.
+    pub vouchers: Vec<Voucher>,
 }
 
 /// Marks a chat as forked. It accepts only statements that officers decided to keep.

@@ -177,7 +177,7 @@ fn at_limit(
                 });
                 match is_next && !s.is_charged(&c.envelope) {
                     true => AtLimit::Served,
-                    // A missing statement blocks its chat's chain, and so the next removal.
+                    // It gets no voucher here. If others vouched, the next removal needs it.
                     false => AtLimit::Rationed,
                 }
             }
@@ -291,6 +291,12 @@ fn pay(
 pub(crate) struct MeteredKv<'a> {
     pub(crate) kv: Transaction<'a>,
     pub(crate) written: Written,
+}
+
+impl<'a> MeteredKv<'a> {
+    pub(crate) fn new(store: &'a mut dyn Kv) -> Self {
+        Self { kv: Transaction::new(store, &tables::ROW_LIMITS), written: Written::default() }
+    }
 }
 
 impl KvRead for MeteredKv<'_> {

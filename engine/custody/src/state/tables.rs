@@ -37,7 +37,7 @@ use quorate_core::types::{
 };
 use quorate_log::archive::{self, ArchivedBundle};
 use quorate_log::{DisclosedField, Log};
-use quorate_protocol::peer::{FreezeScope, RegisterSeen};
+use quorate_protocol::peer::{FreezeScope, RegisterSeen, Vouched};
 use quorate_protocol::program::StartedRow;
 use quorate_protocol::takeover::Takeovers;
 use std::collections::BTreeSet;
@@ -344,7 +344,7 @@ quorate_core::tables! {
           kept: for_ever("an author can delete its messages after leaving") };
     /// The signed statements of each chain, in order of arrival.
     pub(crate) CHAIN: Table<(ChainId, u64), LinkRow> =
-        Table::new(0x25, "statement").up_to(ENVELOPE_BYTES_MAX),
+        Table::new(0x25, "statement").up_to(Vouched::BYTES_MAX),
         { about: About::Account, kept: for_ever("peers and clients verify whole chains") };
     /// Each chain, under the entry that recorded its newest statement.
     pub(crate) CHANGED: Table<u64, ChainId> = Table::new(0x28, "changed-chain"),
@@ -352,9 +352,6 @@ quorate_core::tables! {
     /// The changes that the feed names, by entry.
     pub(crate) ANNOUNCED: Table<(u64, ChainId), Nothing> = Table::new(0x7c, "announced-change"),
         { about: About::Account, kept: a_year_in_order() };
-    /// The entry of each chain's newest statement that took a right away.
-    pub(crate) RESTRICTED: Table<ChainId, u64> = Table::new(0x4a, "chain-restriction"),
-        { about: About::Account, kept: for_ever("it follows from a chain, which stays") };
     /// The forked chats.
     pub(crate) FORK: Table<ChatId, ForkRow> = Table::new(0x27, "fork").up_to(ENVELOPE_BYTES_MAX),
         { about: About::Account, kept: until("the branch that officers chose is complete") };
@@ -369,10 +366,6 @@ quorate_core::tables! {
     /// The chats that lack a statement which officers chose.
     pub(crate) SETTLING: Table<ChatId, Nothing> = Table::new(0x6e, "settling-chat"),
         { about: About::Chat, kept: until("the branch that officers chose is complete") };
-    /// The newest refused statements of each chat.
-    pub(crate) REFUSED: Table<ChatId, Vec<StatementHash>> =
-        Table::new(0x6f, "refused-statements").up_to(4 << 10),
-        { about: About::Chat, kept: for_ever("a peer could bring a refused statement back") };
 
     // Officers
 

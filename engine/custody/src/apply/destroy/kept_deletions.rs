@@ -7,6 +7,7 @@
 use crate::apply::{Draft, Run};
 use crate::command::KeepDeletions;
 use crate::command::reply::Effect;
+use crate::state::erasure::announcements::is_unannounced;
 use crate::state::erasure::charges::DAY_MS;
 use crate::state::erasure::pending::accepted;
 use crate::state::erasure::pending_deletions::{PERIOD_KEPT_MS, cancel, obstacle};
@@ -146,6 +147,7 @@ impl Run<'_> {
             let deletion = verify_deletion(self.kv, standings, shown, statement)?.ok();
             let cancelled = newly_cancelled(self.kv, statement)?;
             let is_valid = match &deletion {
+                Some(valid) if is_unannounced(self.kv, &valid.mandate, now_ms)? => false,
                 Some(valid) => {
                     begin_period(self.kv, &valid.mandate, now_ms)?;
                     !valid.exceeds_history(self.kv, now_ms)?

@@ -7,18 +7,18 @@ use crate::command::Chained;
 use crate::command::reply::Effect;
 use crate::state::accounts::{account_history, check_account_statement};
 use crate::state::rows::AccountRow;
-use crate::state::tables;
+use crate::state::{chains, tables};
 use quorate_authz::chain::{ChainId, SequenceError};
 use quorate_authz::identity::{
     AccountHistory, AccountPayload, AccountState, IdentityRefusal, account_id, device_id,
 };
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AccountId, StatementHash};
+use quorate_core::types::{AccountId, DeviceId, StatementHash};
 use quorate_log::{ChainLink, DisclosedKind, Event, LoggedName};
 use std::collections::BTreeSet;
 
-/// The log entry of a settlement names each restored device, and must stay within its size limit.
-const RESTORED_DEVICES_MAX: usize = 256;
+/// Limit for the further devices that one entry names, so that it stays within its size limit.
+const LOGGED_DEVICES_MAX: usize = 256;
 
 impl Run<'_> {
     pub(in crate::apply) fn account_statement(
@@ -29,20 +29,20 @@ impl Run<'_> {
         let Some(deployment) = self.custody.deployment else {
             return Ok(draft.refuse(NO_DEPLOYMENT));
         };
-        let (mut revoked, mut at_ms) = (BTreeSet::new(), 0);
-        let (account, number, change, device, restricts) = match c
-            .envelope
-            .read("account statement")
-        {
-            Ok(AccountPayload::Genesis(g)) => {
-                (account_id(&c.envelope), 0, "genesis", Some(device_id(&g.device)), false)
-            }
-            Ok(AccountPayload::Statement(s)) => {
-                (revoked, at_ms) = (s.change.revoked(), s.at_ms);
-                (s.account, s.number, s.change.name(), s.change.device(), s.change.removes_rights())
-            }
-            Err(e) => return Ok(draft.refuse(e.to_string())),
-        };
+        let (account, number, change, device, restricts_ms) =
+            match c.envelope.read("account statement") {
+                Ok(AccountPayload::Genesis(g)) => {
+                    (account_id(&c.envelope), 0, "genesis", Some(device_id(&g.device)), None)
+                }
+                Ok(AccountPayload::Statement(s)) => {
+                    let restricts_ms = s.change.removes_rights().then_some(s.at_ms);
+                    (s.account, s.number, s.change.name(), s.change.device(), restricts_ms)
+                }
+                Ok(AccountPayload::Restriction(r)) => {
+                    (r.account, 0, r.change.name(), r.change.device(), Some(r.at_ms))
+                }
+                Err(e) => return Ok(draft.refuse(e.to_string())),
+            };
         draft.record(Event::AccountStatement(ChainLink { number, change: change.into() }));
         draft.open(DisclosedKind::Account, account.0);
         if let Some(device) = device {
@@ -51,8 +51,9 @@ impl Run<'_> {
         if let Some(refused) = self.refuse_unapproved_relay(draft, c)? {
             return Ok(refused);
         }
-        let now_ms = self.judged_ms(draft, restricts.then_some(at_ms));
-        let checked = check_account_statement(self.kv, &deployment, now_ms, c.source, &c.envelope);
+        let now_ms = self.judged_ms(draft, restricts_ms);
+        let statement = (&account, &c.envelope);
+        let checked = check_account_statement(self.kv, &deployment, now_ms, c.source, statement);
         let history = match checked? {
             Ok(history) => history,
             Err(e) if e.is_repetition() => return Ok(Effect::Unchanged),
@@ -61,13 +62,20 @@ impl Run<'_> {
             }
             Err(e) => return Ok(draft.refuse_statement(e.code().into(), e)),
         };
-        // Audits need the devices that a recovery revokes. Only now is their number checked.
-        for other in revoked.into_iter().filter(|other| Some(*other) != device) {
-            draft.open(DisclosedKind::Device, other.0);
+        if LoggedName::from(change) == LoggedName::Close && history.closed_ms.is_none() {
+            // A recovery on another branch overrides it, so audits must not take it for a closing.
+            draft
+                .record(Event::AccountStatement(ChainLink { number, change: "void_close".into() }));
         }
+        // Audits need the devices that a statement revokes, also those that it does not name.
+        let before = chains::account(self.kv, &account)?.map(|state| state.restrictions());
+        let before = before.unwrap_or_default().revoked;
+        let is_further = |id: &DeviceId| !before.contains_key(id) && Some(*id) != device;
+        let further = history.restrictions().revoked.into_keys().filter(is_further);
+        further.take(LOGGED_DEVICES_MAX).for_each(|id| draft.open(DisclosedKind::Device, id.0));
         let chain = ChainId::Account(account);
         let position = self.store_account(&history)?;
-        self.append_link(draft, (&chain, position), &c.envelope, restricts)?;
+        self.append_link(draft, (&chain, position), c)?;
         Ok(Effect::Chained { chain, number, hash: StatementHash(c.envelope.hash()) })
     }
 
@@ -99,8 +107,6 @@ impl Run<'_> {
     }
 
     /// Returns the account as it would be after the officers discarded these statements.
-    ///
-    /// The entry names the devices that are no longer revoked, so that audits accept their releases.
     pub(in crate::apply) fn settled(
         &self,
         draft: &mut Draft<'_>,
@@ -110,20 +116,9 @@ impl Run<'_> {
         let before = account_history(self.kv, account)?;
         let before = before.ok_or_else(|| impossible("the account is not known here"))?;
         let after = before.settle(discard).map_err(impossible)?;
-        let restored =
-            Vec::from_iter(before.revoked.keys().filter(|d| !after.revoked.contains_key(d)));
-        if restored.len() > RESTORED_DEVICES_MAX {
-            return Err(impossible(format!(
-                "it would restore {} revoked devices, and at most {RESTORED_DEVICES_MAX} are allowed; keep the statements that revoke them",
-                restored.len()
-            )));
-        }
         // One entry can check the action several times.
         if draft.officers().change.replace(LoggedName::SettleFork).is_none() {
             draft.open(DisclosedKind::Account, account.0);
-            for device in restored {
-                draft.open(DisclosedKind::Device, device.0);
-            }
         }
         Ok(after)
     }

@@ -24,7 +24,7 @@ impl Run<'_> {
     ) -> Result<bool, KvError> {
         let (signer, rights) = match payload {
             // Other custodians have charged it, and this one must catch up with them.
-            _ if source == Source::Vouched => return Ok(true),
+            _ if source == Source::Held => return Ok(true),
             ChatPayload::Statement(s) if !s.is_charged(envelope) => return Ok(true),
             ChatPayload::Statement(s) => (s.account, s.change.rights_given()),
             ChatPayload::Genesis(g) => {

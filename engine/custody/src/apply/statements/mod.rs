@@ -7,7 +7,6 @@ mod budget;
 mod closing;
 mod refusals;
 mod settlements;
-mod unvouched;
 
 use super::trust::shares_a_key;
 use super::{Draft, Run};
@@ -18,9 +17,9 @@ use crate::state::rows::{ChatRow, ForkRow, LinkRow};
 use crate::state::{chains, memberships, tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::AuthorityKeys;
+use quorate_authz::identity::{AuthorityKeys, Intent};
 use quorate_authz::membership::{
-    self, ADD_MANY_MAX, ChatChange, ChatPayload, INVITES_MAX, IssuedInvite, Member,
+    self, ADD_MANY_MAX, ChatChange, ChatPayload, ChatSummary, INVITES_MAX, IssuedInvite, Member,
     MembershipContext, MembershipDelta, MembershipReads, MembershipRefusal, Succession, chat_id,
 };
 use quorate_authz::standing::DeviceStanding;
@@ -58,15 +57,23 @@ impl MembershipReads for Reads<'_> {
         account: &AccountId,
         device: &DeviceId,
         at_ms: WallMs,
-        then: bool,
+        ever: bool,
     ) -> Result<DeviceStanding, KvError> {
         let row = tables::ACCOUNT.get(self.kv, account)?;
         Ok(row.map_or(DeviceStanding::Unknown, |r| {
-            if then { r.state.device_then(device, at_ms) } else { r.state.device(device, at_ms) }
+            if ever { r.state.device_ever(device) } else { r.state.device(device, at_ms) }
         }))
     }
     fn standing(&self, number: u64) -> Result<Option<StatementHash>, KvError> {
         chains::chat_statement_hash(self.kv, &self.chat, number)
+    }
+    fn is_ripe(&self, id: &AccountId, device: &DeviceId, now_ms: WallMs) -> Result<bool, KvError> {
+        let intent = Intent::chat(id, &self.chat);
+        Ok(chains::account(self.kv, id)?
+            .is_some_and(|state| state.is_ripe(device, &intent, now_ms)))
+    }
+    fn is_orphaned_without(&self, chat: &ChatSummary, id: &AccountId) -> Result<bool, KvError> {
+        tables::CLOSURES.is_orphaned_without(self.kv, chat, id)
     }
 }
 
@@ -152,25 +159,17 @@ impl Run<'_> {
         }
         let row = tables::CHAT_SUMMARY.get(self.kv, chat)?;
         let reads = Reads { kv: &*self.kv, chat };
-        let source = if kept.is_some() { Source::Vouched } else { c.source };
+        let source = if kept.is_some() { Source::Held } else { c.source };
         let now_ms = self.judged_ms(draft, restricts_ms);
         let ctx = MembershipContext { deployment: &deployment, now_ms, source, reads: &reads };
         let next = match (&row, number) {
-            (Some(_), 0) => return Ok(Effect::Unchanged),
+            (Some(_), _) if matches!(payload, ChatPayload::Genesis(_)) => {
+                return Ok(Effect::Unchanged);
+            }
             (None, 0) => membership::genesis(&c.envelope, &ctx)?,
             (None, got) => return Ok(behind(draft, None, got)),
             (Some(row), _) => membership::advance(&row.summary, &c.envelope, &ctx)?,
         };
-        if let (ChatPayload::Statement(s), Some(row), None) = (&payload, &row, kept) {
-            match &next {
-                Ok(_) | Err(MembershipRefusal::SequenceError(SequenceError::Fork { .. })) => {
-                    if let Some(reason) = self.unvouched_refusal((c, s), now_ms)? {
-                        return Ok(draft.refuse_statement(StatementCode::Unvouched, reason));
-                    }
-                }
-                Err(_) => self.remember_refusal(&deployment, &row.summary.tip, (c, s))?,
-            }
-        }
         let delta = match next {
             Ok(delta) => delta,
             Err(ref e @ MembershipRefusal::SequenceError(ref how)) => {
@@ -179,9 +178,6 @@ impl Run<'_> {
             Err(e) => return Ok(draft.refuse_statement(e.code().into(), e)),
         };
         if !self.charge_statement((&c.envelope, &payload), source, draft.time_ms())? {
-            if let (ChatPayload::Statement(s), Some(row)) = (&payload, &row) {
-                self.remember_refusal(&deployment, &row.summary.tip, (c, s))?;
-            }
             let why = "the account's statement budget is exhausted";
             return Ok(draft.refuse_statement(StatementCode::Budget, why));
         }
@@ -197,11 +193,10 @@ impl Run<'_> {
         if kept.is_some() {
             self.reopen_if_complete(&chat, number)?;
         }
-        let restricts = restricts_ms.is_some();
-        if restricts {
+        if restricts_ms.is_some() {
             self.announce(&chain)?;
         }
-        self.append_link(draft, (&chain, number), &c.envelope, restricts)?;
+        self.append_link(draft, (&chain, number), c)?;
         Ok(Effect::Chained { chain, number, hash: delta.summary.tip.hash })
     }
 
@@ -242,32 +237,27 @@ impl Run<'_> {
     }
 
     /// Stores the statement for peers and moves its chain to the end of the change list.
-    ///
-    /// After a statement that `restricts`, the tip is signed only once the entry is cosigned.
     fn append_link(
         &mut self,
         draft: &Draft<'_>,
         (chain, position): (&ChainId, u64),
-        envelope: &Envelope,
-        restricts: bool,
+        c: &Chained,
     ) -> Result<(), KvError> {
         let entry = draft.entry.index;
-        if restricts {
-            tables::RESTRICTED.put(self.kv, chain, &entry)?;
-        }
         if let Some(previous) = position.checked_sub(1)
             && let Some(before) = tables::CHAIN.get(self.kv, (chain, previous))?
         {
             tables::CHANGED.delete(self.kv, before.entry)?;
         }
-        let row = LinkRow { entry, time_ms: draft.time_ms(), envelope: envelope.clone() };
+        let (envelope, vouchers) = (c.envelope.clone(), c.vouchers.clone());
+        let row = LinkRow { entry, time_ms: draft.time_ms(), envelope, vouchers };
         tables::CHAIN.put(self.kv, (chain, position), &row)?;
         tables::CHANGED.put(self.kv, entry, chain)
     }
 
     /// Handles a chat statement that does not follow the tip.
     ///
-    /// A fork is marked only if another custodian committed the conflicting statement. Two clients
+    /// A fork is marked only if a blocking set of peers holds the conflicting statement. Two clients
     /// that sign at the same time merely race, and the loser signs again.
     fn misplaced(
         &mut self,
@@ -280,7 +270,7 @@ impl Run<'_> {
         match *how {
             SequenceError::AlreadyApplied { .. } => Ok(Effect::Unchanged),
             SequenceError::Behind { have, got } => Ok(behind(draft, Some(have), got)),
-            SequenceError::Fork { number, ours, .. } if c.source != Source::Client => {
+            SequenceError::Fork { number, ours, .. } if c.source == Source::Held => {
                 let row = ForkRow {
                     number,
                     ours,

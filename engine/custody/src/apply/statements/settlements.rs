@@ -1,10 +1,12 @@
-//! Carries out the officers' choice between the branches of a chat.
+//! Carries out a choice between the branches of a chat, by officers or by a quorum of peers.
 //!
 //! Officers name statements by hash. The statements themselves still arrive from a peer or the
 //! home, and must be signed by a member with the right to make the change.
 
 use crate::apply::decisions::{ActionResult, impossible};
 use crate::apply::{Draft, Run};
+use crate::command::reply::Effect;
+use crate::command::{ChainKind, ChainPosition, Chained};
 use crate::state::rows::{ForkRow, LinkRow};
 use crate::state::{chains, memberships, tables};
 use quorate_authz::chain::ChainId;
@@ -12,7 +14,7 @@ use quorate_authz::membership::MembershipDelta;
 use quorate_authz::officers::{ChatBranch, KEPT_STATEMENTS_MAX};
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{ChatId, StatementHash};
-use quorate_log::LoggedName;
+use quorate_log::{ChainLink, Event, LoggedName};
 
 /// Statements that one decision can discard.
 const DISCARDED_MAX: u64 = 4_096;
@@ -60,6 +62,49 @@ impl Run<'_> {
             }
         }
         Ok(self.reopen_if_complete(chat, tip)?)
+    }
+
+    /// Discards a chat's newest statement, if `both` can then be applied. The caller applies them.
+    pub(in crate::apply) fn make_way_for(
+        &mut self,
+        draft: &mut Draft<'_>,
+        both: &[Chained; 2],
+    ) -> Result<Effect, KvError> {
+        let [first, second] =
+            both.each_ref().map(|c| ChainPosition::read(ChainKind::Chat, &c.envelope));
+        let Ok(ChainPosition { chain: ChainId::Chat(chat), number: number @ 1.., hash, .. }) =
+            first
+        else {
+            return Ok(draft.refuse("only a later statement of a chat can replace a tip"));
+        };
+        draft.record(Event::ChatStatement(ChainLink { number, change: LoggedName::ReplaceTip }));
+        draft.chat(&chat);
+        let is_rival = chains::chat(self.kv, &chat)?
+            .is_some_and(|own| own.tip.number == number && own.tip.hash != hash);
+        if !is_rival || !second.is_ok_and(|at| at.previous == Some(hash)) {
+            return Ok(draft.refuse("the statements are not a rival of the tip and its successor"));
+        }
+        let discard = |run: &mut Run<'_>| {
+            run.discard_tip(draft, &chat, number)?;
+            // The mark stays if officers have chosen a statement with this number.
+            run.reopen_if_complete(&chat, number - 1)
+        };
+        let tried = self.custody.try_step(&*self.kv, self.clock_ms, &|trial| {
+            discard(trial)?;
+            for c in both {
+                let (index, time_ms) = (draft.entry.index, draft.time_ms());
+                let mut unlogged = trial.draft(draft.randomness, index, time_ms, Event::Invalid {});
+                match trial.chat_statement(&mut unlogged, c)? {
+                    Effect::Chained { .. } => {}
+                    refused => return Ok(refused),
+                }
+            }
+            Ok(Effect::Done)
+        })?;
+        if tried != Effect::Done {
+            return Ok(draft.refuse("the statements that would replace the tip are not valid here"));
+        }
+        discard(self).map(|()| Effect::Done)
     }
 
     /// Ends a settlement, unless a kept statement after `tip` has yet to arrive.

@@ -2,6 +2,7 @@
 //!
 //! `apply` carries out the plan. The leader computes it too, to answer repetitions without raft.
 
+pub(crate) mod announcements;
 pub(crate) mod budget;
 pub(crate) mod charges;
 pub(crate) mod frozen_periods;
@@ -113,7 +114,7 @@ impl<'a> ErasePlan<'a> {
         }
         let Some(row) = row else {
             return match self.permit(kv, key)? {
-                Err(why @ KeptReason::Pending { .. }) => keep(why),
+                Err(why @ (KeptReason::Pending { .. } | KeptReason::Unannounced)) => keep(why),
                 cause => Ok(cause.map_or_else(EraseStep::Refuse, |_| EraseStep::Forbid)),
             };
         };
@@ -127,6 +128,8 @@ impl<'a> ErasePlan<'a> {
             // Neither is an attack: this custodian's clock may be a little behind the home's.
             Ok(ValidCause::Expiry) | Err(KeptReason::NoCause) => return keep(KeptReason::NoCause),
             Err(why @ (KeptReason::Cancelled | KeptReason::Pending { .. })) => return keep(why),
+            // The announcement may have arrived here later than at the others.
+            Err(why @ KeptReason::Unannounced) => return keep(why),
             Err(why) => return Ok(EraseStep::Refuse(why)),
             Ok(ValidCause::AccountsClosed { creator }) => (Payer::creator(*creator), true),
             Ok(ValidCause::Statement(valid)) => {
@@ -229,6 +232,9 @@ impl<'a> ErasePlan<'a> {
             }
             if let Some(why) = outdated(kv, mandate, &key.key_id, self.now_ms)? {
                 return Ok(Err(why));
+            }
+            if announcements::is_unannounced(kv, mandate, self.now_ms)? {
+                return Ok(Err(KeptReason::Unannounced));
             }
             if let Some(why) = pending_deletions::obstacle(kv, mandate, self.now_ms)? {
                 return Ok(Err(why));
@@ -354,7 +360,12 @@ fn is_too_new(kv: &dyn KvRead, id: KeyId, row: &ShareRow, d: &Deletion) -> Resul
     let is_new = |id, stored_ms| made_ms(id, stored_ms) > last_ms;
     // A key of the named round can be split much later, for example after a freeze.
     let is_named = row.epoch.content().is_some_and(|epoch| d.reach(epoch, &row.terms).is_ok());
-    if is_named || d.what == DeletionScope::Chat || !is_new(id, row.stored_ms) {
+    if d.what == DeletionScope::Chat {
+        // Its date alone would let a thief backdate it to a time when the chat was not guarded.
+        let at_ms = made_ms(id, row.stored_ms).saturating_sub(last_ms - d.at_ms);
+        return Ok(d.at_ms < at_ms && !announcements::was_allowed(kv, d, at_ms, WallMs::MAX)?);
+    }
+    if is_named || !is_new(id, row.stored_ms) {
         return Ok(false);
     }
     // A slow replacement of an older key may leave new keys that were never used, or that only a

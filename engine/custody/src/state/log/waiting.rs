@@ -2,8 +2,8 @@
 //!
 //! | decision | takes effect |
 //! |---|---|
-//! | release under a grant or deletion statement | at commit |
-//! | **restriction**: freeze, shred, removal, revocation, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
+//! | release under a grant or deletion statement; statement of an account or a chat | at commit |
+//! | **restriction**: freeze, shred, withdrawal; a higher quorum, floor or wait | at commit; it is *confirmed* once its entry is cosigned |
 //! | **permission**: revision of the charter, order, thaw, legal hold, cancelled erasures, budget for erasures or releases, policy, move, lost custodians, home, authority, custodians, node, key slot, auditor, new officer or key, earlier time; a lower quorum or wait | when its entry is cosigned |
 //! | accepting a checkpoint; endorsing or recovering officers | at commit, because a rolled-back custodian neither gives nor gets cosignatures |
 //!
@@ -27,7 +27,6 @@ use crate::state::log::losses::lost_witnesses;
 use crate::state::log::witness::cosigned;
 use crate::state::rows::WaitingRow;
 use crate::state::tables;
-use quorate_authz::chain::ChainId;
 use quorate_authz::officers::{Action, Roster, revokes};
 use quorate_authz::orders::{OrderState, OrderStatus};
 use quorate_core::types::kv::{KvError, KvRead};
@@ -123,11 +122,6 @@ pub fn waiting(kv: &dyn KvRead) -> Result<Vec<(u64, WaitingRow)>, KvError> {
 /// Returns the hash of the new officers of `custodian` that this custodian endorsed last.
 pub fn endorsed(kv: &dyn KvRead, custodian: &CustodianId) -> Result<Option<[u8; 32]>, KvError> {
     tables::ENDORSED.get(kv, custodian)
-}
-
-/// Returns the entry of the newest restriction in `chain`, which signing its tip would confirm.
-pub fn restricted_at(kv: &dyn KvRead, chain: &ChainId) -> Result<Option<u64>, KvError> {
-    tables::RESTRICTED.get(kv, chain)
 }
 
 /// Returns an order's status. Only cosigned approvals allow releases.
