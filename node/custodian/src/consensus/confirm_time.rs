@@ -54,8 +54,26 @@ impl Replica {
         self.view(|kv| confirmed.fault(kv, own_ms))
     }
 
+    /// Like [`Self::time_for`], but neither waits nor refuses.
+    pub(crate) fn likely_time_for(&self, command: &Command) -> Result<WallMs, KvError> {
+        let (confirmed, own_ms) = self.confirmed_time();
+        Ok(self.view(|kv| confirmed.admit(kv, own_ms, command))?.unwrap_or_else(|_| self.now()))
+    }
+
     /// Returns the time for a command's proposal. After a start or a jump, it compares first.
-    pub(super) async fn time_for(&self, command: &Command) -> Result<WallMs, SubmitError> {
+    pub(crate) async fn time_for(
+        &self,
+        term: u64,
+        command: &Command,
+    ) -> Result<WallMs, SubmitError> {
+        let clock = match self.clock_known(term) {
+            Some(clock) => clock,
+            None => self.compare_clocks().await,
+        };
+        if clock.out() {
+            let off = clock.off_ms;
+            return Err(busy(format!("the leader's clock is {off} ms off its peers' median")));
+        }
         let (confirmed, own_ms) = self.confirmed_time();
         let has_jumped = |(_, at): (_, Reading)| at.now_ms().abs_diff(own_ms) > CLOCKS_EQUAL_MS;
         let last = *self.other_clocks.last.borrow();

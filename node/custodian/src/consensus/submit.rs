@@ -160,15 +160,7 @@ impl Proposer {
             self.replica.restrictions.send_modify(|n| *n += 1);
             return committed;
         }
-        let clock = match self.replica.clock_known(term) {
-            Some(clock) => clock,
-            None => self.replica.compare_clocks().await,
-        };
-        if clock.out() {
-            let off = clock.off_ms;
-            return Err(busy(format!("the leader's clock is {off} ms off its peers' median")));
-        }
-        let clock_ms = self.replica.time_for(&command).await?;
+        let clock_ms = self.replica.time_for(term, &command).await?;
         let (replica, cluster) = (self.replica.clone(), self.cluster.clone());
         let propose =
             Box::pin(async move { replica.batcher.submit(command, cluster, clock_ms).await });

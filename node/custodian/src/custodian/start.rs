@@ -114,8 +114,8 @@ impl Custodian {
         let witness = part!(Witnessing { signing, replica, proposer, trust, cosigning });
         let audits = part!(AuditRecords { options, replica, proposer, archive });
         let chains = part!(
-            Chains { signing, gate, replica, cosigning }
-            default { reservations, term, behind }
+            Chains { signing, gate, replica, trust }
+            default { term, behind, sources }
         );
         let registry = part!(Registry { replica, proposer, trust, chains });
         let freezes = part!(
@@ -124,9 +124,7 @@ impl Custodian {
         );
         let exchange = part!(
             Exchange { replica, proposer, trust, chains, freezes }
-            default {
-                disputed, postponed, branches, at, unfinished, budgets, compared_to, wanted, sources
-            }
+            default { postponed, branches, at, unfinished, budgets, compared_to, wanted }
         );
         let closing = part!(Closing { replica, proposer, trust, exchange });
         let readiness = part!(Readiness { replica, keys, cosigning, chains });

@@ -3,7 +3,6 @@
 //! `quorate-custody` decides when a decision takes effect.
 
 use crate::log::cosigning::{COSIGNING_LAG_WARN, Cosigning, WitnessLag};
-use quorate_authz::chain::ChainId;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{CustodianId, WallMs};
 use quorate_custody::{WaitsFor, Witnesses};
@@ -65,16 +64,6 @@ impl Cosigning {
             w.needed,
             named(&missing, &lags)
         )
-    }
-
-    /// Like [`Self::cosigned_entry`], for the newest restriction in `chain`.
-    pub(crate) async fn chain_cosigned(&self, chain: &ChainId) -> Option<String> {
-        let at = self.replica.view(|kv| quorate_custody::restricted_at(kv, chain));
-        match at {
-            Ok(Some(entry)) => self.cosigned_entry(entry).await,
-            Ok(None) => None,
-            Err(e) => Some(e.0),
-        }
     }
 
     /// Returns the waiting permissions, oldest first.

@@ -18,11 +18,10 @@ pub(super) fn admit(request: CustodianRequest, is_drill: bool) -> RequestResult<
         }
         R::Feed { .. }
         | R::Programs
+        | R::Lookup(_)
         | R::Inventory(_)
         | R::HeldChats { .. }
         | R::KeptDeletions { .. } => Ok(request),
-        // A reservation would delay changes of the account.
-        R::Lookup(ref r) if r.reserve.is_none() => Ok(request),
         R::Reshare(ref step) if matches!(**step, ReshareRequest::Holdings(_)) => Ok(request),
         _ => Err(invalid("the caller has the certificate of a restore drill, which may only read")),
     }

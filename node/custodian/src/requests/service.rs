@@ -16,7 +16,7 @@ use crate::requests::readiness::Readiness;
 use crate::requests::takeover::ServedClusters;
 use crate::requests::{cache, drill};
 use crate::signing::Signing;
-use crate::statements::chains::{Chains, Kind, by_client};
+use crate::statements::chains::Chains;
 use crate::trust::approved::Trust;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -29,9 +29,9 @@ use quorate_core::crypto::vault::KeyKind;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, DeploymentId, DeviceId, HomeId, NodeId, OrderId, codec};
 use quorate_custody::{
-    Audits, Command, Effect, LeaseSender, PreparedStore, RegisterTip, StoreDecision, WrappingKeys,
-    check_store, finish_release, open_session, prepare_abandon, prepare_mandate_release,
-    prepare_order_release, prepare_release, prepare_store,
+    Audits, ChainKind, Command, Effect, LeaseSender, PreparedStore, RegisterTip, StoreDecision,
+    WrappingKeys, check_store, finish_release, open_session, prepare_abandon,
+    prepare_mandate_release, prepare_order_release, prepare_release, prepare_store,
 };
 use quorate_deployment::config::ClusterRole;
 use quorate_log::Log;
@@ -43,7 +43,8 @@ use quorate_protocol::order_chats::SealedChats;
 use quorate_protocol::peer::{
     AbandonOutcome, AbandonRequest, CustodianCall, CustodianReply, CustodianRequest, FEED_HOLD_MS,
     Feed, OrderAccountsReply, RegisterReply, RegisterRequest, ReleaseReply, ReleaseRequest,
-    SealSession, SealingKeyStatement, ShareResult, StoreOutcome, StoreRequest,
+    SealSession, SealingKeyStatement, ShareResult, StoreOutcome, StoreRequest, VouchRequest,
+    Vouched,
 };
 use quorate_protocol::request::Replied;
 use quorate_protocol::takeover::Takeovers;
@@ -195,7 +196,7 @@ impl HomeService {
             CustodianRequest::Feed { .. } => "feed",
             CustodianRequest::ChatStatement(_) => "chat_statement",
             CustodianRequest::AccountStatement(_) => "account_statement",
-            CustodianRequest::CheckAccountStatement(_) => "check_account_statement",
+            CustodianRequest::Vouch(_) => "vouch",
             CustodianRequest::Lookup(_) => "lookup",
             CustodianRequest::OrderRelease(_) => "order_release",
             CustodianRequest::MandateRelease(_) => "mandate_release",
@@ -405,23 +406,18 @@ impl HomeService {
             }
             CustodianCall::ChatStatement(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(
-                    self.chains
-                        .submit_statement(proposer, Kind::Chat, by_client(), r.statement)
-                        .await?,
-                )
+                let statement = Vouched { envelope: r.statement, vouchers: r.vouchers };
+                reply.send(self.chains.submit(proposer, ChainKind::Chat, statement).await?)
             }
             CustodianCall::AccountStatement(r, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(
-                    self.chains
-                        .submit_statement(proposer, Kind::Account, by_client(), r.statement)
-                        .await?,
-                )
+                let statement = Vouched { envelope: r.statement, vouchers: r.vouchers };
+                reply.send(self.chains.submit(proposer, ChainKind::Account, statement).await?)
             }
-            CustodianCall::CheckAccountStatement(r, reply) => {
+            CustodianCall::Vouch(VouchRequest { chain, request: r }, reply) => {
                 approved(&r.home, r.deployment)?;
-                reply.send(self.chains.check_unsigned(Some(&r.home), &r.statement).await?)
+                let cluster = cluster.ok_or_else(|| invalid("the caller is not a home"))?;
+                reply.send(self.chains.vouch(cluster, &chain, &r.statement).await?)
             }
             CustodianCall::Lookup(r, reply) => {
                 approved(&r.home, r.deployment)?;

@@ -6,8 +6,8 @@
 
 use super::PAYLOADS_BYTES_MAX;
 use quorate_authz::chain::ChainId;
-use quorate_authz::envelope::Envelope;
 use quorate_core::types::{CustodianId, codec};
+use quorate_protocol::peer::Vouched;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -53,7 +53,7 @@ pub(crate) struct ChainTurn {
 /// One peer's answers about one chain, by their first position.
 pub(crate) struct SavedPages {
     pub chain: ChainId,
-    pub pages: BTreeMap<u64, Vec<Envelope>>,
+    pub pages: BTreeMap<u64, Vec<Vouched>>,
     pub bytes: usize,
     /// When the last one arrived.
     pub at: tokio::time::Instant,
@@ -111,7 +111,7 @@ impl PeerBudgets {
         &mut self,
         peer: &CustodianId,
         (chain, from): (ChainId, u64),
-        page: &[Envelope],
+        page: &[Vouched],
     ) {
         let (bytes, at) = (codec::encode(0, &page).len(), Instant::now());
         *self.turn.bytes.entry(peer.clone()).or_default() += bytes;

@@ -4,99 +4,40 @@
 //! decides everything else, and relies on this check for the genesis of a chat.
 
 use crate::consensus::submit::{Proposer, Replica};
-use crate::consensus::{RequestResult, SubmitError, busy, invalid};
-use crate::log::cosigning::Cosigning;
+use crate::consensus::{RequestResult, SubmitError, busy};
 use crate::options::RETRY_MS;
 use crate::requests::departure::Gate;
 use crate::signing::Signing;
-use crate::statements::reservations::Reservations;
 use crate::trust::approved::Trust;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_authz::chain::{ChainId, Source};
+use quorate_authz::chain::{ChainId, Deciders};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountPayload, AccountState, IdentityRefusal, account_id};
-use quorate_authz::membership::{ChatPayload, chat_id};
+use quorate_authz::identity::{AccountState, Intent, account_id};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels;
-use quorate_core::crypto::labels::SIGN_ACCOUNT;
+use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AccountId, ChatId, CustodianId, HomeId, Outcome, StatementHash};
-use quorate_custody::{ChainTip, Chained, Command, Effect};
+use quorate_core::types::{AccountId, ChatId, CustodianId, Outcome, PolicyId};
+use quorate_custody::{
+    ChainKind, ChainPosition, ChainTip, Chained, Command, Custody, Effect, HomeCluster,
+    StorageAdmission,
+};
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError, RegistryResult};
-use quorate_log::EntryRef;
 use quorate_protocol::api::registry::{Account, AccountTip};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{
-    ChainReply, ChainRequest, LookupReply, LookupRequest, SignedTip, StatementRefused,
+    ChainReply, ChainRequest, LookupReply, LookupRequest, SignedTip, StatementRefused, Vouched,
+    Voucher,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long an account statement waits for a new leader to compare its chains with its peers'.
+/// How long a statement waits for a new leader to compare its chains with its peers'.
 const COMPARISON_WAIT_MAX: Duration = Duration::from_secs(3);
 const COMPARISON_POLL: Duration = Duration::from_millis(20);
-
-/// The peer custodians that sent a statement, with their identity key hashes.
-pub(crate) type Senders = BTreeMap<CustodianId, [u8; 32]>;
-
-/// Returns the origin of a statement that did not come from a peer custodian.
-pub(crate) fn by_client() -> (Source, Senders) {
-    (Source::Client, Senders::new())
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Account,
-    Chat,
-}
-
-impl Kind {
-    pub(crate) fn of(chain: &ChainId) -> Self {
-        match chain {
-            ChainId::Account(_) => Self::Account,
-            ChainId::Chat(_) => Self::Chat,
-        }
-    }
-    fn label(self) -> &'static str {
-        match self {
-            Self::Account => labels::SIGN_ACCOUNT,
-            Self::Chat => labels::SIGN_MEMBERSHIP,
-        }
-    }
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Account => "account",
-            Self::Chat => "chat",
-        }
-    }
-}
-
-/// The position in a chain that a statement claims.
-pub(crate) struct ChainPosition {
-    pub(crate) chain: ChainId,
-    pub(crate) number: u64,
-    pub(crate) previous: Option<[u8; 32]>,
-}
-
-pub(crate) fn position_of(kind: Kind, statement: &Envelope) -> Result<ChainPosition, String> {
-    let text = |e: quorate_authz::envelope::EnvelopeError| e.to_string();
-    let (chain, number, previous) = match kind {
-        Kind::Account => match statement.read("account statement").map_err(text)? {
-            AccountPayload::Genesis(_) => (ChainId::Account(account_id(statement)), 0, None),
-            AccountPayload::Statement(s) => {
-                (ChainId::Account(s.account), s.number, Some(s.previous.0))
-            }
-        },
-        Kind::Chat => match statement.read("statement about a chat").map_err(text)? {
-            ChatPayload::Genesis(_) => (ChainId::Chat(chat_id(statement)), 0, None),
-            ChatPayload::Statement(s) => (ChainId::Chat(s.chat), s.number, Some(s.previous.0)),
-        },
-    };
-    Ok(ChainPosition { chain, number, previous })
-}
 
 fn refused(code: StatementCode, reason: impl Into<String>) -> StatementRefused {
     StatementRefused { code, reason: reason.into(), have: None }
@@ -107,8 +48,9 @@ pub(crate) struct Chains {
     pub signing: Arc<Signing>,
     pub gate: Arc<Gate>,
     pub replica: Arc<Replica>,
-    pub cosigning: Arc<Cosigning>,
-    pub reservations: Reservations,
+    pub trust: Arc<Trust>,
+    /// The old policies of approved moves. The approvals have only their ids.
+    pub sources: Mutex<BTreeMap<PolicyId, Policy>>,
     /// The term in which this leader completed a round of the exchange, or 0.
     pub term: AtomicU64,
     /// Chains that are known to be longer elsewhere.
@@ -129,142 +71,141 @@ impl Chains {
         };
     }
 
-    /// Submits a statement. Returns the chain's signed tip if the statement is accepted.
-    pub(crate) async fn submit_statement(
+    /// Returns the policies whose custodians can vouch here.
+    ///
+    /// A superseded policy does not count. Homes no longer wait for its custodians, so a statement
+    /// can take effect without a blocking set of it.
+    pub(super) fn deciders(&self) -> Result<Deciders, KvError> {
+        let (mut deciders, sources) = (Deciders::default(), self.sources.lock().clone());
+        for (id, policy) in sources {
+            if self.replica.view(|kv| quorate_custody::is_source(kv, &id, self.replica.now()))? {
+                deciders.sources.push(policy);
+            }
+        }
+        for policy in self.trust.parsed_policies()? {
+            if !self.replica.view(|kv| quorate_custody::is_superseded(kv, &policy.id()))? {
+                deciders.present.push(policy);
+            }
+        }
+        Ok(deciders)
+    }
+
+    /// Keeps the vouchers that this custodian and approved peers signed with their present keys.
+    pub(super) fn verify_vouchers(&self, chain: &ChainId, statement: Vouched) -> Vouched {
+        let (place, now_ms) = (&self.replica.place, self.replica.now());
+        let peers = std::cell::LazyCell::new(|| self.trust.approved_peers());
+        let log_key = |id: &CustodianId| {
+            if *id == place.custodian {
+                return self.signing.keys_at(Some(now_ms)).ok().map(|keys| keys.log.public());
+            }
+            let peer = peers.iter().find(|peer| peer.id == *id && now_ms < peer.until_ms)?;
+            Some(*peer.log.public())
+        };
+        statement.verified(&place.deployment, chain, &log_key)
+    }
+
+    /// Submits a statement of a home or a client. Returns the acknowledgement if it is accepted.
+    pub(crate) async fn submit(
         &self,
         proposer: &Proposer,
-        kind: Kind,
-        (source, senders): (Source, Senders),
-        statement: Envelope,
-    ) -> Result<Result<SignedTip, StatementRefused>, SubmitError> {
-        let place = match self.verify_statement(kind, &statement) {
-            Ok(place) => place,
-            Err(refusal) => {
-                self.count_statement(kind, Err(&refusal));
-                return Ok(Err(refusal));
-            }
+        kind: ChainKind,
+        statement: Vouched,
+    ) -> RequestResult<Result<SignedTip, StatementRefused>> {
+        let at = match self.verify_statement(kind, &statement.envelope) {
+            Ok(at) => at,
+            Err(refusal) => return Ok(self.counted(kind, Err(refusal))),
         };
-        // Peer custodians do not need the signed tip, so only clients wait for cosignatures.
-        let asked = source == Source::Client;
-        let hash = StatementHash(statement.hash());
-        // A statement that will be refused must not hold up the account's chat statements.
-        let mut changes_account = true;
-        if asked && kind == Kind::Account {
-            let term = match place.previous {
-                Some(_) => self.wait_for_comparison().await?,
-                // No missed revocation can affect a genesis.
-                None => self.replica.require_leader()?.term,
-            };
-            // Anybody who has seen a statement can repeat it, so that must not cause a write.
-            let checked = self.check_account(source, &statement)?;
-            let misrouted = match &proposer.cluster {
-                Some(caller) => self
-                    .replica
-                    .view(|kv| quorate_custody::other_home(kv, &caller.home, &statement))?,
-                None => None,
-            };
-            changes_account = checked.is_ok() && misrouted.is_none();
-            if checked.is_err_and(|e| e.is_repetition()) {
-                let answer = self.acknowledge_again(&place, &hash)?;
-                return Ok(self.confirm_statement(kind, answer, term, asked).await);
-            }
-        }
-        let chained = Chained { source, senders, envelope: statement };
-        let command = match kind {
-            Kind::Account => Command::AccountStatement(chained),
-            Kind::Chat => Command::ChatStatement(chained),
+        // No missed revocation can affect a genesis.
+        let mut term = match kind == ChainKind::Account && !at.is_genesis() {
+            true => self.wait_for_comparison().await?,
+            false => self.replica.require_leader()?.term,
         };
-        if let (ChainId::Account(account), true) = (place.chain, changes_account) {
-            self.reservations.wait_for_turn(account, hash).await;
-        }
-        let committed = proposer.submit(command).await?;
-        let is_applied =
-            matches!(committed.value().effect, Effect::Chained { .. } | Effect::Unchanged);
-        if kind == Kind::Chat {
-            let sender = proposer.cluster.as_ref().map(|caller| &caller.home);
-            self.reservations.finish_chat_statement(&hash, sender, is_applied);
-        } else if changes_account || is_applied {
-            self.reservations.finish_change(&hash);
-        }
-        let term = committed.position().term;
-        let applied = committed.into_value();
-        let logged = applied.is_logged();
-        let answer = match applied.effect {
-            Effect::Chained { chain, number, hash } => {
-                Ok(self.sign_tip(chain, (number, hash.0), &applied.entry)?)
+        let statement = self.verify_vouchers(&at.chain, statement);
+        let deciders =
+            if statement.vouchers.is_empty() { Deciders::default() } else { self.deciders()? };
+        let (own, now_ms) = (&self.replica.place.custodian, self.replica.now());
+        let command = quorate_custody::from_home(&deciders, own, &at.chain, statement, now_ms);
+        // Anybody who has seen an account's statement can repeat it, so that must not cause a write.
+        if kind == ChainKind::Chat || self.dry_run(&command)? != Effect::Unchanged {
+            let committed = proposer.submit(command).await?;
+            term = committed.position().term;
+            let is_logged = committed.value().is_logged();
+            if let Err(why) = committed.into_value().effect.into_acceptance() {
+                if is_logged {
+                    tracing::warn!(chain = kind.as_str(), code = %why.code, "a statement was refused: {why}");
+                }
+                return Ok(self.counted(kind, Err(why)));
             }
-            Effect::Unchanged => self.acknowledge_again(&place, &hash)?,
-            Effect::Behind { have, got } => {
-                let reason = match have {
-                    Some(n) => format!("statement {got} cannot follow {n}"),
-                    None => format!("statement {got} of a chain that is not known here"),
-                };
-                Err(StatementRefused { have, ..refused(StatementCode::Behind, reason) })
-            }
-            Effect::Forked { marked: false } => Err(refused(
-                StatementCode::Fork,
-                "another statement has this number here; read the tip and sign the change again",
-            )),
-            Effect::Forked { marked: true } => Err(refused(
-                StatementCode::Forked,
-                "two statements have the same number, so the custodians' officers must settle the chat",
-            )),
-            Effect::Refused { reason, code } => {
-                Err(refused(code.unwrap_or(StatementCode::Refused), reason))
-            }
-            _ => Err(refused(
-                StatementCode::Refused,
-                "the state machine returned an unexpected result",
-            )),
-        };
-        if logged && let Err(StatementRefused { code, reason, .. }) = &answer {
-            tracing::warn!(chain = kind.as_str(), %code, "a statement was refused: {reason}");
         }
-        Ok(self.confirm_statement(kind, answer, term, asked).await)
+        // A home that repeats the genesis of a chat must learn whether the chat has changed since.
+        let named = (kind == ChainKind::Account || !at.is_genesis()).then_some(&at);
+        let tip = self.acknowledge(self.unsigned(&at.chain, named)?, term).await?;
+        Ok(self.counted(kind, Ok(tip)))
     }
 
-    /// Counts an answer. Delays an acknowledgement until the statement is safely in force.
-    async fn confirm_statement(
+    /// Answers a home's request for a voucher. Refusals are only counted.
+    pub(crate) async fn vouch(
         &self,
-        kind: Kind,
-        answer: Result<SignedTip, StatementRefused>,
-        term: u64,
-        needs_cosignatures: bool,
-    ) -> Result<SignedTip, StatementRefused> {
-        self.count_statement(kind, answer.as_ref().map(|_| ()));
-        let tip = answer?;
+        caller: &HomeCluster,
+        chain: &ChainId,
+        statement: &Envelope,
+    ) -> RequestResult<Result<Option<Voucher>, StatementRefused>> {
+        let kind = ChainKind::of(chain);
+        let at = match self.verify_statement(kind, statement) {
+            Ok(at) => at,
+            Err(refusal) => return Ok(self.counted(kind, Err(refusal))),
+        };
+        let term = self.wait_for_comparison().await?;
+        let command = Chained::by_client(statement.clone()).into_command(chain);
+        let time = self.replica.time_for(term, &command).await;
+        let clock_ms = time.as_ref().map_or_else(|_| self.replica.now(), |ms| *ms);
+        self.replica.consensus.read_index().await?;
+        let decided = self
+            .replica
+            .view(|kv| self.rules().would_accept(kv, clock_ms, caller, chain, statement))?;
+        if decided.as_ref().is_err_and(|why| why.code == StatementCode::AlreadyApplied) {
+            if at.is_restriction() {
+                return Ok(Ok(None));
+            }
+            let tip = self.acknowledge(self.unsigned(chain, Some(&at))?, term).await?;
+            return Ok(Ok(Some(Voucher { tip, is_held: true })));
+        }
+        time?;
+        match decided {
+            Err(refusal) => return Ok(self.counted(kind, Err(refusal))),
+            Ok(()) if at.previous.is_none() => return Ok(Ok(None)),
+            Ok(()) => {}
+        }
+        let chat = if let ChainId::Chat(chat) = chain { Some(*chat) } else { None };
+        self.require_current(chat, Some(at.account))?;
+        // The ration beyond the limit is for statements that other custodians have vouched for.
+        if self.replica.check_storage(&caller.home, &command)? != StorageAdmission::AtOnce {
+            return Err(busy(
+                "the home's storage at this custodian is full; its operators must raise limits.home_storage_bytes_max",
+            ));
+        }
+        let (tip, keys) = (self.unsigned(chain, Some(&at))?, self.signing.keys()?);
+        Ok(Ok(Some(Voucher::sign(tip, &self.replica.place.deployment, &keys.log))))
+    }
+
+    async fn acknowledge(&self, tip: SignedTip, term: u64) -> Result<SignedTip, KvError> {
         // The statement may revoke access. No affected share may be sent after the reply.
         self.gate.confirmed(term).await;
-        if needs_cosignatures && let Some(missing) = self.cosigning.chain_cosigned(&tip.chain).await
-        {
-            let reason = format!("it is in force here, but not confirmed yet: {missing}");
-            return Err(refused(StatementCode::Unconfirmed, reason));
-        }
-        Ok(tip)
+        Ok(tip.signed(&self.replica.place.deployment, &self.signing.keys()?.log))
     }
 
-    /// Signs the tip of a chat, or the repeated statement of an account, which may be on any branch.
-    fn acknowledge_again(
-        &self,
-        place: &ChainPosition,
-        hash: &StatementHash,
-    ) -> Result<Result<SignedTip, StatementRefused>, KvError> {
-        let ChainId::Account(account) = place.chain else {
-            return self.sign_present_tip(&place.chain);
-        };
-        let link = self.replica.view(|kv| quorate_custody::account_link(kv, &account, hash))?;
-        let link = link.ok_or_else(|| KvError("an accepted statement is missing".into()))?;
-        let entry = EntryRef { index: link.entry, time_ms: link.time_ms, leaf: [0; 32] };
-        Ok(Ok(self.sign_tip(place.chain, (place.number, hash.0), &entry)?))
-    }
-
-    fn sign_present_tip(
-        &self,
-        chain: &ChainId,
-    ) -> Result<Result<SignedTip, StatementRefused>, KvError> {
+    /// Names a statement, or else the tip, with the chain's newest log entry.
+    fn unsigned(&self, chain: &ChainId, at: Option<&ChainPosition>) -> Result<SignedTip, KvError> {
         let tip = self.replica.view(|kv| quorate_custody::chain_tip(kv, chain))?;
-        let unknown = || refused(StatementCode::Refused, "the chain is unknown");
-        Ok(tip.map(|tip| self.sign_stored_tip(&tip)).transpose()?.ok_or_else(unknown))
+        let tip =
+            tip.ok_or_else(|| KvError("the chain of an accepted statement is missing".into()))?;
+        let (number, hash) = at.map_or((tip.number, tip.hash), |at| (at.number, at.hash));
+        Ok(self.unsigned_tip(ChainTip { number, hash, ..tip }))
+    }
+
+    fn unsigned_tip(&self, tip: ChainTip) -> SignedTip {
+        let own = self.replica.place.custodian.clone();
+        SignedTip::unsigned(own, tip.chain, (tip.number, tip.hash.0), (tip.entry, tip.time_ms))
     }
 
     /// Waits until this leader has asked its peers for revocations that it missed. Returns its term.
@@ -278,93 +219,49 @@ impl Chains {
         Ok(term)
     }
 
-    /// Decides about an account statement by this node's applied state, without proposing it.
-    pub(super) fn check_account(
-        &self,
-        source: Source,
-        statement: &Envelope,
-    ) -> Result<Result<(), IdentityRefusal>, KvError> {
-        let (deployment, now_ms) = (&self.replica.place.deployment, self.replica.now());
-        self.replica.view(|kv| {
-            let now_ms = quorate_log::Log::load(kv)?.time_for(now_ms);
-            let checked =
-                quorate_custody::check_account_statement(kv, deployment, now_ms, source, statement);
-            Ok(checked?.map(drop))
-        })
+    /// Returns a state machine for dry runs. No rule for statements reads the custodian's identity.
+    fn rules(&self) -> Custody {
+        let place = &self.replica.place;
+        Custody::new(place.custodian.clone(), [0; 32]).serving(place.deployment)
     }
 
-    /// Returns the account's tip if a client's statement would be accepted. Refusals are only counted.
-    ///
-    /// The caller must have verified the signatures. Trusting a home for that is safe, because
-    /// nothing changes.
-    pub(crate) async fn check_unsigned(
-        &self,
-        home: Option<&HomeId>,
-        statement: &Envelope,
-    ) -> RequestResult<Result<SignedTip, StatementRefused>> {
-        self.wait_for_comparison().await?;
-        let chain = position_of(Kind::Account, statement).map_err(invalid)?.chain;
-        let ChainId::Account(account) = &chain else { return Err(invalid("not about an account")) };
-        let checked = self.replica.view(|kv| {
-            let now_ms = quorate_log::Log::load(kv)?.time_for(self.replica.now());
-            let deployment = &self.replica.place.deployment;
-            quorate_custody::check_unsigned_account_statement(
-                kv,
-                deployment,
-                now_ms,
-                (account, home),
-                statement,
-            )
-        })?;
-        if let Err(why) = checked {
-            let refusal = StatementRefused::from(&why);
-            self.count_statement(Kind::Account, Err(&refusal));
-            return Ok(Err(refusal));
-        }
-        Ok(self.sign_present_tip(&chain)?)
+    /// Decides about a statement by this node's applied state, without proposing it.
+    pub(super) fn dry_run(&self, command: &Command) -> Result<Effect, KvError> {
+        let clock_ms = self.replica.likely_time_for(command)?;
+        self.replica.view(|kv| self.rules().dry_run(kv, clock_ms, None, command))
     }
 
     /// Runs the checks that need no state: syntax and signatures.
-    fn verify_statement(
+    pub(super) fn verify_statement(
         &self,
-        kind: Kind,
+        kind: ChainKind,
         statement: &Envelope,
     ) -> Result<ChainPosition, StatementRefused> {
-        let place =
-            position_of(kind, statement).map_err(|e| refused(StatementCode::Malformed, e))?;
-        let signed = statement.signers(kind.label(), &self.replica.place.deployment);
+        let at = ChainPosition::read(kind, statement)
+            .map_err(|e| refused(StatementCode::Malformed, e.to_string()))?;
+        let label = match kind {
+            ChainKind::Account => labels::SIGN_ACCOUNT,
+            ChainKind::Chat => labels::SIGN_MEMBERSHIP,
+        };
+        let signed = statement.signers(label, &self.replica.place.deployment);
         signed.map_err(|e| refused(StatementCode::Envelope, e.to_string()))?;
-        Ok(place)
+        Ok(at)
     }
 
-    fn count_statement(&self, kind: Kind, answer: Result<(), &StatementRefused>) {
-        let code = answer.map_or_else(|r| r.code.to_string(), |()| "stands".into());
-        self.replica.metrics.statement(kind.as_str(), code);
-    }
-
-    fn sign_tip(
+    pub(super) fn counted<T>(
         &self,
-        chain: ChainId,
-        tip: (u64, [u8; 32]),
-        entry: &EntryRef,
-    ) -> Result<SignedTip, KvError> {
-        let (place, key) = (&self.replica.place, &self.signing.keys()?.log);
-        Ok(SignedTip::sign(&place.deployment, place.custodian.clone(), chain, tip, entry, key))
-    }
-
-    fn sign_stored_tip(&self, tip: &ChainTip) -> Result<SignedTip, KvError> {
-        // The signature does not cover the leaf hash.
-        let entry = EntryRef { index: tip.entry, time_ms: tip.time_ms, leaf: [0; 32] };
-        self.sign_tip(tip.chain, (tip.number, tip.hash.0), &entry)
+        kind: ChainKind,
+        answer: Result<T, StatementRefused>,
+    ) -> Result<T, StatementRefused> {
+        let code = answer.as_ref().map_or_else(|r| r.code.to_string(), |_| "stands".into());
+        self.replica.metrics.statement(kind.as_str(), code);
+        answer
     }
 
     /// Returns the status of a device, and of its account in the given chats.
     pub(crate) async fn lookup(&self, r: &LookupRequest) -> RequestResult<LookupReply> {
         self.replica.consensus.read_index().await?;
-        if let Some(statement) = r.reserve {
-            self.reservations.reserve(&r.home, r.account, statement)?;
-        }
-        let now = self.replica.now();
+        let (now, is_time_right) = (self.replica.now(), self.replica.wrong_time()?.is_none());
         let reply = self.replica.view(|kv| {
             let chats = r.chats.iter().map(|chat| {
                 match quorate_custody::is_foreign_chat(kv, &r.home, chat)? {
@@ -374,10 +271,19 @@ impl Chains {
             });
             let account = quorate_custody::account(kv, &r.account)?;
             let record = account.as_ref().and_then(|state| state.devices.get(&r.device));
+            let log = quorate_log::Log::load(kv)?;
+            let entry_ms = log.time_for(now);
+            let announcer = account.as_ref().filter(|s| is_time_right && !s.announced.is_empty());
+            let is_ripe = |chat: &ChatId| {
+                announcer.is_some_and(|s| {
+                    s.is_ripe(&r.device, &Intent::chat(&r.account, chat), entry_ms)
+                })
+            };
             Ok(LookupReply {
-                has_budget: quorate_authz::budget::has_statement_budget(kv, r.account, now)?,
+                ripe: r.chats.iter().map(is_ripe).collect(),
+                veto_key: account.as_ref().and_then(|state| state.veto_key(&r.device)),
                 expires_ms: record.map_or(0, |record| record.expires_ms),
-                position: quorate_log::Log::load(kv)?.size(),
+                position: log.size(),
                 device: account.map_or(DeviceStanding::Unknown, |s| s.device(&r.device, now)),
                 chats: chats.collect::<Result<_, _>>()?,
             })
@@ -397,8 +303,10 @@ impl Chains {
             let Some((history, tip)) = history.zip(quorate_custody::chain_tip(kv, &chain)?) else {
                 return Ok(None);
             };
+            let tip =
+                SignedTip { restrictions: history.restrictions().hash(), ..self.unsigned_tip(tip) };
             Ok(Some(ChainReply {
-                tip: self.sign_stored_tip(&tip)?,
+                tip: tip.signed(&self.replica.place.deployment, &self.signing.keys()?.log),
                 state: Box::new(AccountState::clone(&history)),
                 homes: quorate_custody::homes(kv)?.into_keys().collect(),
                 statements: quorate_custody::account_branch(kv, &history, r.from)?,
@@ -441,24 +349,23 @@ impl Registry {
         &self,
         statement: Envelope,
     ) -> RegistryResult<AccountTip> {
-        let Ok(AccountPayload::Statement(s)) = statement.read("account statement") else {
-            return Err(registry_error(refused(
-                StatementCode::Malformed,
-                "not a later statement of an account",
-            )));
-        };
-        // Anybody can call this, and the check below says something about the account.
-        if let Err(why) = statement.signers(SIGN_ACCOUNT, &self.replica.place.deployment) {
-            return Err(registry_error(StatementRefused::from(&IdentityRefusal::from(why))));
+        let (chains, kind) = (&self.chains, ChainKind::Account);
+        let at = chains.verify_statement(kind, &statement).map_err(registry_error)?;
+        if at.is_genesis() {
+            let reason = "not a later statement of an account";
+            return Err(registry_error(refused(StatementCode::Malformed, reason)));
         }
-        match self.chains.check_unsigned(None, &statement).await? {
-            Err(why) if why.code != StatementCode::AlreadyApplied => Err(registry_error(why)),
-            _ if s.change.restricts() => self.submit_directly(s.account, statement).await,
-            _ => {
-                let reason = "only revocations and vetoes may bypass the home; submit it there";
-                Err(registry_error(refused(StatementCode::ThroughHome, reason)))
-            }
+        // Anybody can call this, so a refusal must not cause a log entry.
+        chains.wait_for_comparison().await?;
+        let command = Command::AccountStatement(Chained::by_client(statement.clone()));
+        if let Err(why) = chains.dry_run(&command).map_err(SubmitError::from)?.into_acceptance() {
+            return chains.counted(kind, Err(why)).map_err(registry_error);
         }
+        if !at.is_restriction() {
+            let reason = "only revocations and vetoes may bypass the home; submit it there";
+            return Err(registry_error(refused(StatementCode::ThroughHome, reason)));
+        }
+        self.submit_directly(at.account, statement).await
     }
 
     async fn submit_directly(
@@ -466,10 +373,8 @@ impl Registry {
         account: AccountId,
         statement: Envelope,
     ) -> RegistryResult<AccountTip> {
-        let answer = self
-            .chains
-            .submit_statement(&self.proposer, Kind::Account, by_client(), statement)
-            .await?;
+        let answer =
+            self.chains.submit(&self.proposer, ChainKind::Account, statement.into()).await?;
         let tip = answer.map_err(registry_error)?;
         Ok(AccountTip { account: account.to_string(), tip: (&tip).into() })
     }
@@ -512,10 +417,10 @@ impl RegistryApi for Registry {
     ) -> BoxFuture<'_, RegistryResult<AccountTip>> {
         Box::pin(async move {
             let no = |code, reason: String| RegistryError::Refused { code, reason };
-            let place = position_of(Kind::Account, &statement)
-                .map_err(|e| no(StatementCode::Malformed, e))?;
+            let place = ChainPosition::read(ChainKind::Account, &statement)
+                .map_err(|e| no(StatementCode::Malformed, e.to_string()))?;
             let tip = match account {
-                None if place.previous.is_some() => {
+                None if !place.is_genesis() => {
                     let what = "this route takes the genesis of an account";
                     return Err(no(StatementCode::WrongKind, what.into()));
                 }

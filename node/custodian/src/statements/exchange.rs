@@ -1,8 +1,8 @@
 //! Synchronises account chains and chat chains between custodians.
 //!
 //! The leader polls each peer custodian for changed tips, then fetches and proposes the statements
-//! that it lacks. It also proposes a conflicting statement of a chat, so that `apply` marks the
-//! fork. `accounts.rs` merges accounts.
+//! that it lacks, as far as [`catch_up`] believes them. `accounts.rs` compares accounts, and
+//! `branches.rs` chats.
 //!
 //! A peer may lie. So the leader stops a chat's releases only while it lacks a statement that a
 //! blocking set of peers has. A peer may also be slow, so `budget.rs` limits the time for each.
@@ -10,25 +10,22 @@
 use super::PAYLOADS_BYTES_MAX;
 use crate::consensus::submit::{Proposer, Replica};
 use crate::statements::budget::PeerBudgets;
-use crate::statements::chains::{Chains, Kind, Senders, position_of};
+use crate::statements::chains::Chains;
 use crate::statements::inherited_freezes::InheritedFreezes;
 use crate::trust::PeerCustodian;
 use crate::trust::approved::Trust;
 use crate::trust::messages::to_peer;
 use parking_lot::Mutex;
-use quorate_authz::chain::{ChainId, Source};
-use quorate_authz::envelope::Envelope;
+use quorate_authz::chain::{ChainId, Names, Source, StatementKind, admit};
 use quorate_authz::identity::ACCOUNT_STATEMENTS_MAX;
-use quorate_authz::membership::ChatPayload;
 use quorate_authz::officers::ChatBranch;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, PolicyId};
-use quorate_custody::ChainTip;
+use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, codec};
+use quorate_custody::{ChainKind, ChainTip, Effect, Shown, catch_up};
 use quorate_net::workers::{Next, Signal, WorkResult, Workers};
 use quorate_platform::join_few;
-use quorate_protocol::code::StatementCode;
-use quorate_protocol::peer::ACCOUNTS_PER_PAGE;
+use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, Vouched};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,9 +42,11 @@ const TIPS_WAIT_MAX: Duration = Duration::from_secs(1);
 const PAGES_MAX: usize = 64;
 /// Statements per chain and round.
 const STATEMENTS_MAX: usize = 2 * ACCOUNT_STATEMENTS_MAX;
-/// The retry delay for a statement that a peer accepted and this custodian refused.
-const DISPUTED_AGAIN: Duration = Duration::from_secs(600);
-const DISPUTED_MAX: usize = 4_096;
+/// A peer's list with this many statements may have been cut off by a limit.
+const LONG_LIST: usize = PAYLOADS_BYTES_MAX / Vouched::BYTES_MAX / 2;
+/// The delay before a chain is compared again doubles from the first to the second.
+const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+const POSTPONED_MAX: usize = 4_096;
 
 /// The tips that each peer reported, by chain.
 pub(crate) type Tips = BTreeMap<ChainId, BTreeMap<CustodianId, ChainTip>>;
@@ -59,10 +58,8 @@ pub(crate) struct Exchange {
     pub trust: Arc<Trust>,
     pub chains: Arc<Chains>,
     pub freezes: Arc<InheritedFreezes>,
-    /// Statements that a peer accepted and this custodian refused, with the time of the next try.
-    pub disputed: Mutex<BTreeMap<ChainId, ([u8; 32], tokio::time::Instant)>>,
-    /// Accounts with statements that only peers have: when to compare again, and the last delay.
-    pub postponed: Mutex<BTreeMap<AccountId, (tokio::time::Instant, Duration)>>,
+    /// Chains with statements that only peers have: when to compare again, and the last delay.
+    pub postponed: Mutex<BTreeMap<ChainId, (Instant, Duration)>>,
     /// Chat statements that only a peer has, with a description of each.
     pub branches: Mutex<BTreeMap<CustodianId, BTreeMap<ChatId, (ChatBranch, Vec<String>)>>>,
     /// For each peer, the next log entry to ask for and its last known leader.
@@ -74,40 +71,46 @@ pub(crate) struct Exchange {
     pub compared_to: watch::Sender<BTreeMap<CustodianId, u64>>,
     /// Starts the next round early.
     pub wanted: Signal,
-    /// The old policies of approved moves. The approvals have only their ids.
-    pub sources: Mutex<BTreeMap<PolicyId, Policy>>,
+}
+
+/// The result of proposing the peers' statements about one chain.
+pub(super) struct Progress {
+    /// Whether releases may continue.
+    pub is_current: bool,
+    pub has_refusals: bool,
 }
 
 impl Exchange {
-    /// Returns whether this statement was refused and is not due for a retry.
-    fn disputes(&self, chain: &ChainId, hash: &[u8; 32]) -> bool {
-        let disputed = self.disputed.lock();
-        let row = disputed.get(chain);
-        row.is_some_and(|(h, retry_at)| h == hash && tokio::time::Instant::now() < *retry_at)
+    /// Notes the old policy of a move. Its custodians may vouch for statements that were refused before.
+    pub(crate) fn add_source(&self, policy: &Policy) {
+        if self.chains.sources.lock().insert(policy.id(), policy.clone()).is_none() {
+            let at_once = (Instant::now(), RETRY_DELAYS.0);
+            self.postponed.lock().values_mut().for_each(|retry| *retry = at_once);
+        }
     }
 
-    fn dispute(&self, chain: ChainId, hash: [u8; 32], retry_after: Duration) {
-        let mut disputed = self.disputed.lock();
-        if disputed.len() >= DISPUTED_MAX {
-            // This is harmless: a forgotten statement is refused and recorded again.
-            disputed.clear();
+    pub(super) fn set_postponed(&self, chain: ChainId, is_postponed: bool) {
+        let mut postponed = self.postponed.lock();
+        let (first, longest) = RETRY_DELAYS;
+        let delay = postponed.remove(&chain).map_or(first, |(_, last)| longest.min(2 * last));
+        if is_postponed {
+            if postponed.len() >= POSTPONED_MAX {
+                // That chain is compared again at its next change, or by the next leader.
+                postponed.pop_last();
+            }
+            postponed.insert(chain, (Instant::now() + delay, delay));
         }
-        disputed.insert(chain, (hash, tokio::time::Instant::now() + retry_after));
     }
 
     /// Returns the chains to check in the next round, even if no peer reports a change.
     pub(crate) fn open(&self) -> BTreeSet<ChainId> {
         let mut open = self.chains.behind.lock().clone();
-        open.extend(self.disputed.lock().keys());
         let (postponed, now) = (self.postponed.lock(), tokio::time::Instant::now());
         let due = postponed.iter().filter(|(_, (at, _))| *at <= now);
-        open.extend(due.map(|(account, _)| ChainId::Account(*account)));
+        open.extend(due.map(|(chain, _)| *chain));
         open
     }
 }
-
-/// Whether a blocking set vouches for a statement, and the peers that have it.
-type Origin = (Source, Senders);
 
 pub(crate) fn start(exchange: &Arc<Exchange>, workers: &Workers) {
     let leadership = exchange.replica.consensus.signals().leadership.wakeup(0);
@@ -169,9 +172,7 @@ impl Exchange {
         // asked have no fixed order, or the same ones would always exceed the budget.
         let mut tips = Vec::from_iter(tips);
         tips.sort_by_cached_key(|(chain, _)| {
-            let is_postponed = |id| self.postponed.lock().contains_key(id);
-            let asks_all =
-                open.contains(chain) || matches!(chain, ChainId::Account(id) if is_postponed(id));
+            let asks_all = open.contains(chain) || self.postponed.lock().contains_key(chain);
             (matches!(chain, ChainId::Chat(_)), asks_all.then(rand::random::<u64>))
         });
         for (chain, mut reported) in tips {
@@ -204,46 +205,28 @@ impl Exchange {
         others: &[PeerCustodian],
     ) -> Result<BTreeSet<CustodianId>, KvError> {
         let began = tokio::time::Instant::now();
-        let (mut tips, was_behind) = (reported.clone(), self.chains.behind.lock().contains(&chain));
-        // One peer is enough to put an account behind whose genesis is missing here.
-        let was_vouched = was_behind
-            && (matches!(chain, ChainId::Chat(_))
-                || self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?.is_some());
-        self.budgets.lock().begin_chain(reported.keys().cloned(), was_vouched);
+        let was_behind = self.chains.behind.lock().contains(&chain);
+        self.budgets.lock().begin_chain(reported.keys().cloned(), was_behind);
         let compared = match chain {
-            ChainId::Account(account) => self.merge_account(account, &tips, others).await,
-            ChainId::Chat(chat) => {
-                // Ask all peers about a chat that was behind or disputed in the last round.
-                let silent = others.iter().filter(|n| is_open && !reported.contains_key(&n.id));
-                let asked = join_few(silent.map(|n| self.tip_of(n, chain))).await;
-                tips.extend(asked.into_iter().flatten());
-                self.compare_chat(chat, tips.clone(), others).await.and_then(|is_current| {
-                    let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
-                    let ahead = tips.iter().filter(|(_, tip)| is_ahead(chain, tip, own));
-                    Ok((is_current, ahead.map(|(id, _)| id.clone()).collect()))
-                })
-            }
+            ChainId::Account(account) => self.merge_account(account, reported, others).await,
+            ChainId::Chat(chat) => self.compare_chat(chat, reported, is_open, others).await,
         };
         let skipped = self.budgets.lock().end_chain(chain, began.elapsed());
         let (is_current, ahead) = compared?;
         // Lack of time must not end a wait for a blocking set: a skipped peer may have the same
         // statements as the peers that are ahead. One slow peer is not such a set.
         let is_unfinished = !skipped.is_empty()
-            && (self.is_ahead_elsewhere(chain, &tips, others)?
-                || (was_behind && self.can_vouch_for(chain, &(&skipped | &ahead))?));
+            && (self.is_ahead_elsewhere(chain, reported)?
+                || (was_behind && self.can_hold(chain, &(&skipped | &ahead))?));
         self.chains.set_behind(chain, !is_current || is_unfinished);
         Ok(skipped)
     }
 
-    /// Returns whether `peers` together can vouch for a statement of `chain`.
-    pub(super) fn can_vouch_for(
-        &self,
-        chain: ChainId,
-        peers: &BTreeSet<CustodianId>,
-    ) -> Result<bool, KvError> {
-        // Peers that can open every key decide an account's access anyway.
-        let opens = |p: &Policy| matches!(chain, ChainId::Account(_)) && p.satisfied_by(peers);
-        self.can_vouch(|p| opens(p) || !p.satisfied_by(&(&p.custodians() - peers)))
+    /// Returns whether `peers` together would be believed about a statement of `chain`.
+    pub(super) fn can_hold(&self, chain: ChainId, peers: &Names) -> Result<bool, KvError> {
+        let is_chat = matches!(chain, ChainId::Chat(_));
+        let kind = if is_chat { StatementKind::Chat } else { StatementKind::Account };
+        Ok(admit(&self.chains.deciders()?, kind, peers, &Names::new()) == Some(Source::Held))
     }
 
     /// Returns whether the tips of a blocking set may include statements that are missing here.
@@ -251,10 +234,22 @@ impl Exchange {
         &self,
         chain: ChainId,
         reported: &BTreeMap<CustodianId, ChainTip>,
-        others: &[PeerCustodian],
     ) -> Result<bool, KvError> {
+        Ok(self.chains.deciders()?.is_blocking(&self.ahead_among(chain, reported)?))
+    }
+
+    /// Returns the peers whose tips may include statements that are missing here.
+    pub(super) fn ahead_among(
+        &self,
+        chain: ChainId,
+        tips: &BTreeMap<CustodianId, ChainTip>,
+    ) -> Result<Names, KvError> {
         let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
-        Ok(self.blocking_set(reported, others, |tip| is_ahead(chain, tip, own))?.is_some())
+        Ok(tips
+            .iter()
+            .filter(|(_, tip)| is_ahead(chain, tip, own))
+            .map(|(id, _)| id.clone())
+            .collect())
     }
 
     /// Fetches the tips that changed at `other` since the last round.
@@ -281,245 +276,87 @@ impl Exchange {
         out
     }
 
-    /// Derives a chain's tip at `other` from the statements that it returns.
-    async fn tip_of(
-        &self,
-        other: &PeerCustodian,
-        chain: ChainId,
-    ) -> Option<(CustodianId, ChainTip)> {
-        let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain)).ok()?;
-        let from = own.map_or(0, |h| h.number);
-        let statements = self.fetch_statements(other, chain, from).await;
-        let last = statements.last()?;
-        let number = position_of(Kind::of(&chain), last).ok()?.number;
-        let hash = quorate_core::types::StatementHash(last.hash());
-        let tip =
-            ChainTip { chain, number, hash, entry: 0, time_ms: 0, forked: false, digest: hash.0 };
-        Some((other.id.clone(), tip))
-    }
-
     pub(super) async fn fetch_statements(
         &self,
         other: &PeerCustodian,
         chain: ChainId,
         from: u64,
-    ) -> Vec<Envelope> {
-        let mut out: Vec<Envelope> = Vec::new();
+    ) -> Vec<Vouched> {
+        let mut out: Vec<Vouched> = Vec::new();
         let mut bytes = 0;
         while out.len() < STATEMENTS_MAX && bytes < PAYLOADS_BYTES_MAX {
             let more = self.fetch_page(other, chain, from + out.len() as u64).await;
             if more.is_empty() || more.last() == out.last() {
                 break;
             }
-            bytes += more.iter().map(|s| s.payload.len()).sum::<usize>();
+            bytes += codec::encode(0, &more).len();
             out.extend(more);
         }
         out
     }
 
-    /// Applies the peers' statements of one chat. Returns whether this custodian is up to date.
-    pub(super) async fn catch_up(
+    /// Proposes those of the peers' statements that this custodian believes and would accept.
+    ///
+    /// Only a numbered statement that enough peers hold stops releases while it is missing. One
+    /// custodian must not be able to lock users out.
+    pub(super) async fn take(
         &self,
         chain: ChainId,
-        reported: &BTreeMap<CustodianId, ChainTip>,
-        others: &[PeerCustodian],
-    ) -> Result<bool, KvError> {
+        mut shown: Vec<Shown>,
+    ) -> Result<Progress, KvError> {
+        let (kind, deciders) = (ChainKind::of(&chain), self.chains.deciders()?);
+        for of_peer in &mut shown {
+            for statement in std::mem::take(&mut of_peer.statements) {
+                tokio::task::consume_budget().await;
+                of_peer.statements.push(self.chains.verify_vouchers(&chain, statement));
+            }
+        }
         let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
-        if own.is_some_and(|h| h.forked) {
-            return Ok(true); // Nobody can read it until officers settle it.
-        }
-        if own.is_some_and(|own| reported.values().all(|tip| tip.hash == own.hash)) {
-            return Ok(true);
-        }
-        // Catch up with the longest chain first. Shorter ones are only checked for conflicts.
-        let mut by_length: Vec<(&CustodianId, &ChainTip)> = reported.iter().collect();
-        by_length.sort_by_key(|(_, h)| std::cmp::Reverse(h.number));
-        let mut current = true;
-        for (id, tip) in by_length {
-            let Some(other) = others.iter().find(|n| n.id == *id) else { continue };
-            let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
-            let have = own.map(|h| h.number);
-            if have.is_none_or(|n| n < tip.number) {
-                let same = |t: &ChainTip| (t.number, t.hash) == (tip.number, tip.hash);
-                let is_vouched = self.blocking_set(reported, others, same)?.is_some();
-                if is_vouched {
-                    self.chains.set_behind(chain, true);
-                }
-                let from = have.map_or(0, |n| n + 1);
-                let shown = self.fetch_statements(other, chain, from).await;
-                match linked(&chain, own.map(|h| (h.number, h.hash.0)), shown.clone()) {
-                    Ok(statements) if statements.is_empty() => {
-                        if !self.budgets.lock().is_skipped(id) {
-                            quorate_net::warn_throttled!(custodian = %id, "peer claims a tip but sends no statements");
-                        }
+        let commands = self.replica.view(|kv| catch_up(kv, &deciders, &chain, &shown))?;
+        // For each missing statement, whether it stops releases.
+        let (mut taken, mut missing) = (BTreeSet::new(), BTreeMap::new());
+        for command in commands {
+            tokio::task::consume_budget().await;
+            let c = &command.statements()[0];
+            let (hash, is_held) = (c.envelope.hash(), c.source == Source::Held);
+            // A chat's later statements depend on the missing one.
+            let must_wait = kind == ChainKind::Chat && missing.keys().any(|other| *other != hash);
+            if taken.contains(&hash) || must_wait {
+                continue;
+            }
+            // An honest holder has a copy with valid signatures.
+            let Ok(at) = self.chains.verify_statement(kind, &c.envelope) else { continue };
+            let mut effect = self.chains.dry_run(&command)?;
+            let marks_fork =
+                effect == Effect::Forked { marked: true } && !own.is_some_and(|tip| tip.forked);
+            if marks_fork || matches!(effect, Effect::Chained { .. } | Effect::Done) {
+                effect = match self.proposer.submit(command).await {
+                    Ok(committed) => committed.into_value().effect,
+                    Err(e) => {
+                        quorate_net::warn_throttled!("a peer's statement was not proposed: {e}");
+                        missing.insert(hash, is_held);
+                        continue;
                     }
-                    Ok(statements) => {
-                        // A long chain takes several rounds.
-                        current &= !is_vouched || statements.iter().any(|s| s.hash() == tip.hash.0);
-                        let statements = self.with_origins(statements, other, reported, others)?;
-                        current &= self.propose_all(&chain, statements).await;
-                    }
-                    Err(Some(_)) => {
-                        current &= self
-                            .propose_conflict(&chain, (from, shown), other, reported, others)
-                            .await?;
-                    }
-                    Err(None) => {
-                        tracing::warn!(custodian = %id, "peer sent statements of another chain");
-                    }
+                };
+                let _ = self.chains.counted(kind, effect.clone().into_acceptance());
+            }
+            match effect {
+                // The mark stops the chat's releases.
+                Effect::Forked { marked: true } => {
+                    return Ok(Progress { is_current: true, has_refusals: true });
                 }
-            } else if self.contradicts(&chain, tip)? {
-                let shown = self.fetch_statements(other, chain, tip.number).await;
-                current &= self
-                    .propose_conflict(&chain, (tip.number, shown), other, reported, others)
-                    .await?;
-            }
-        }
-        Ok(current)
-    }
-
-    /// Proposes statement `from` of another branch. Returns whether releases may continue.
-    ///
-    /// The statements after it only show whether a blocking set has it.
-    async fn propose_conflict(
-        &self,
-        chain: &ChainId,
-        (from, shown): (u64, Vec<Envelope>),
-        sender: &PeerCustodian,
-        reported: &BTreeMap<CustodianId, ChainTip>,
-        others: &[PeerCustodian],
-    ) -> Result<bool, KvError> {
-        let first = shown.first().and_then(|s| position_of(Kind::of(chain), s).ok());
-        let Some(base) = from.checked_sub(1).zip(first.and_then(|first| first.previous)) else {
-            return Ok(true);
-        };
-        let branch = linked(chain, Some(base), shown).unwrap_or_default();
-        let mut branch = self.with_origins(branch, sender, reported, others)?;
-        branch.truncate(1);
-        Ok(self.propose_all(chain, branch).await)
-    }
-
-    /// Returns whether the local statement with the tip's number differs from the tip.
-    fn contradicts(&self, chain: &ChainId, tip: &ChainTip) -> Result<bool, KvError> {
-        let here = self.replica.view(|kv| quorate_custody::statements(kv, chain, tip.number))?;
-        Ok(here.first().is_some_and(|s| s.hash() != tip.hash.0))
-    }
-
-    /// Returns whether the signer's account is behind here, which could explain a refusal.
-    fn waits_for_signer(&self, statement: &Envelope) -> bool {
-        let signer = match statement.read("statement about a chat") {
-            Ok(ChatPayload::Genesis(g)) => g.creator,
-            Ok(ChatPayload::Statement(s)) => s.account,
-            Err(_) => return false,
-        };
-        self.chains.behind.lock().contains(&ChainId::Account(signer))
-    }
-
-    /// Pairs consecutive statements from `sender` with their origins.
-    ///
-    /// A peer has every statement up to its tip. Those that a blocking set has are vouched for, and
-    /// are accepted regardless of their age.
-    fn with_origins(
-        &self,
-        statements: Vec<Envelope>,
-        sender: &PeerCustodian,
-        reported: &BTreeMap<CustodianId, ChainTip>,
-        others: &[PeerCustodian],
-    ) -> Result<Vec<(Envelope, Origin)>, KvError> {
-        let mut origin = (Source::Peer, Senders::from([(sender.id.clone(), sender.identity)]));
-        let (mut tips, mut out) = (BTreeSet::new(), Vec::new());
-        for statement in statements.into_iter().rev() {
-            let hash = statement.hash();
-            if reported.values().any(|tip| tip.hash.0 == hash) {
-                tips.insert(hash);
-                let holders =
-                    self.blocking_set(reported, others, |tip| tips.contains(&tip.hash.0))?;
-                origin = holders.map_or(origin, |holders| (Source::Vouched, holders));
-            }
-            out.push((statement, origin.clone()));
-        }
-        out.reverse();
-        Ok(out)
-    }
-
-    /// Returns the peers whose tip `counts`, if they are a blocking set of every policy.
-    fn blocking_set(
-        &self,
-        reported: &BTreeMap<CustodianId, ChainTip>,
-        others: &[PeerCustodian],
-        counts: impl Fn(&ChainTip) -> bool,
-    ) -> Result<Option<Senders>, KvError> {
-        let same = others.iter().filter(|peer| reported.get(&peer.id).is_some_and(&counts));
-        let same: Senders = same.map(|peer| (peer.id.clone(), peer.identity)).collect();
-        let blocks = |policy: &Policy| {
-            let all = policy.identities().keys();
-            let rest: BTreeSet<_> = all.filter(|c| !same.contains_key(*c)).cloned().collect();
-            !policy.satisfied_by(&rest)
-        };
-        Ok(self.can_vouch(blocks)?.then_some(same))
-    }
-
-    /// Returns whether a set of peers `decides` every policy here, or one whose keys move here.
-    ///
-    /// A superseded policy does not count. Homes no longer wait for its custodians, so a statement
-    /// can take effect without a blocking set of it.
-    pub(super) fn can_vouch(&self, decides: impl Fn(&Policy) -> bool) -> Result<bool, KvError> {
-        let sources = self.sources.lock().clone();
-        for (id, _) in sources.iter().filter(|(_, policy)| decides(policy)) {
-            if self.replica.view(|kv| quorate_custody::is_source(kv, id, self.replica.now()))? {
-                return Ok(true);
-            }
-        }
-        let mut policies = Vec::new();
-        for policy in self.trust.parsed_policies()? {
-            if !self.replica.view(|kv| quorate_custody::is_superseded(kv, &policy.id()))? {
-                policies.push(policy);
-            }
-        }
-        Ok(!policies.is_empty() && policies.iter().all(decides))
-    }
-
-    /// Proposes statements until one is refused. Returns whether releases may continue.
-    ///
-    /// Until a blocking set has accepted a statement, its change is not final. So a refused one
-    /// counts as a mistake or an attack: it is retried later and blocks nothing. Once a blocking
-    /// set has it, it blocks releases until accepted.
-    async fn propose_all(&self, chain: &ChainId, statements: Vec<(Envelope, Origin)>) -> bool {
-        let kind = Kind::of(chain);
-        for (statement, by) in statements {
-            let (hash, vouched) = (statement.hash(), by.0 == Source::Vouched);
-            if !vouched && self.disputes(chain, &hash) {
-                return true;
-            }
-            if !vouched && self.waits_for_signer(&statement) {
-                self.dispute(*chain, hash, Duration::ZERO);
-                return true;
-            }
-            match self.chains.submit_statement(&self.proposer, kind, by, statement).await {
-                Ok(Ok(_)) => _ = self.disputed.lock().remove(chain),
-                Ok(Err(refusal))
-                    if matches!(refusal.code, StatementCode::Fork | StatementCode::Forked) =>
-                {
-                    self.disputed.lock().remove(chain);
-                    return true;
+                Effect::Refused { .. } | Effect::Behind { .. } => {
+                    missing.insert(hash, is_held && !at.is_restriction());
                 }
-                Ok(Err(_)) if vouched => return false,
-                Ok(Err(refusal)) => {
-                    let (code, reason) = (refusal.code, refusal.reason);
-                    tracing::warn!(%code, "refused a statement that a peer accepted: {reason}");
-                    self.dispute(*chain, hash, DISPUTED_AGAIN);
-                    return true;
-                }
-                Err(e) => {
-                    quorate_net::warn_throttled!(
-                        "a statement of another custodian was not proposed: {e}"
-                    );
-                    self.dispute(*chain, hash, Duration::ZERO);
-                    return !vouched;
+                _ => {
+                    missing.remove(&hash);
+                    taken.insert(hash);
                 }
             }
         }
-        true
+        let may_have_more = kind == ChainKind::Chat && taken.len() >= LONG_LIST;
+        let is_current = !may_have_more && !missing.values().any(|stops| *stops);
+        Ok(Progress { is_current, has_refusals: !missing.is_empty() })
     }
 }
 
@@ -530,31 +367,6 @@ fn is_ahead(chain: ChainId, tip: &ChainTip, own: Option<ChainTip>) -> bool {
         (ChainId::Account(_), Some(own)) => tip.digest != own.digest,
         (ChainId::Chat(_), Some(own)) => tip.number >= own.number && tip.hash != own.hash,
     }
-}
-
-/// Returns the longest prefix of `statements` that continues from `tip`.
-///
-/// If the first statement does not fit, the error holds it when it conflicts with `tip`, and is
-/// `None` when it has the wrong chain or number.
-pub(super) fn linked(
-    chain: &ChainId,
-    tip: Option<(u64, [u8; 32])>,
-    statements: Vec<Envelope>,
-) -> Result<Vec<Envelope>, Option<Envelope>> {
-    let (mut number, mut hash) = tip.map_or((0, None), |(n, hash)| (n + 1, Some(hash)));
-    let mut out = Vec::new();
-    for statement in statements {
-        let place = position_of(Kind::of(chain), &statement);
-        let Some(place) = place.ok().filter(|p| p.chain == *chain && p.number == number) else {
-            return if out.is_empty() { Err(None) } else { Ok(out) };
-        };
-        if place.previous != hash {
-            return if out.is_empty() { Err(Some(statement)) } else { Ok(out) };
-        }
-        (number, hash) = (number + 1, Some(statement.hash()));
-        out.push(statement);
-    }
-    Ok(out)
 }
 
 const BUDGET: Duration = Duration::from_secs(2);
@@ -568,7 +380,7 @@ impl Exchange {
         peer: &PeerCustodian,
         chain: ChainId,
         from: u64,
-    ) -> Vec<Envelope> {
+    ) -> Vec<Vouched> {
         let (id, began) = (&peer.id, Instant::now());
         let left = {
             let mut budgets = self.budgets.lock();

@@ -7,7 +7,6 @@ pub(crate) mod chains;
 pub(crate) mod closing;
 pub(crate) mod exchange;
 pub(crate) mod inherited_freezes;
-pub(crate) mod reservations;
 
-/// Bytes of statement payloads per chain and round.
+/// Bytes of statements per peer, chain and round.
 const PAYLOADS_BYTES_MAX: usize = 64 << 20;

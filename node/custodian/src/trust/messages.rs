@@ -1,14 +1,13 @@
 //! The requests that custodians send to each other, and their replies.
 
 use quorate_authz::chain::ChainId;
-use quorate_authz::envelope::Envelope;
 use quorate_core::types::bound::{AtMost, Both, FreeText};
 use quorate_core::types::{AccountId, CustodianId, NodeId, WallMs};
 use quorate_custody::{ChainTip, FreezeReport};
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, WitnessRefusal};
 use quorate_protocol::api::audit::AUDIT_NOTE_BYTES_MAX;
 use quorate_protocol::limits::{APPROVED_MAX, STATEMENTS_PER_REPLY_MAX};
-use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, SealingKeyStatement};
+use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, SealingKeyStatement, Vouched};
 use quorate_protocol::reshare::{Batch, MoveRefusal};
 use quorate_protocol::takeover::SignedTakeover;
 use serde::{Deserialize, Serialize};
@@ -42,7 +41,7 @@ quorate_protocol::requests! {
     ///
     /// An empty page is the end.
     Statements { chain: ChainId, from: u64 }
-        => Statements(#[serde(with = "AtMost::<STATEMENTS_PER_REPLY_MAX>")] Vec<Envelope>),
+        => Statements(#[serde(with = "AtMost::<STATEMENTS_PER_REPLY_MAX>")] Vec<Vouched>),
     /// Asks for a cosignature. Holds the body of an `add-checkpoint` request.
     AddCheckpoint(#[serde(with = "AtMost::<SUBMISSION_BYTES_MAX>")] body: String)
         => Cosigned(#[serde(with = "Both::<AtMost<AUDIT_NOTE_BYTES_MAX>, ()>")] Cosignature),
