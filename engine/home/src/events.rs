@@ -16,7 +16,7 @@ use std::str::FromStr;
 /// Edits and deletions kept per chat. A reader that missed more must read the chat again.
 pub const EDITS_KEPT: u64 = 1_024;
 
-/// The tip of a chat's chain. The hash tells an undone statement from the one that replaced it.
+/// The tip of a chat's chain. After a restore, another statement can have the same number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChainTip {
     pub number: u64,
@@ -179,14 +179,11 @@ pub fn edits_after(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watcher {
     cursor: Cursor,
-    /// Set once this node's chain was as long as the reader's. After that, a shorter chain means an
-    /// undone statement, not a lagging node.
-    caught_up: bool,
 }
 
 impl Watcher {
     pub fn at(cursor: Cursor) -> Self {
-        Self { cursor, caught_up: false }
+        Self { cursor }
     }
 
     pub fn cursor(&self) -> Cursor {
@@ -221,14 +218,11 @@ impl Watcher {
                 out.push((event, *at));
             }
         }
-        let longer = end.chain.number > at.chain.number;
-        let other = end.chain != at.chain;
-        let same_length = end.chain.number == at.chain.number;
-        if (longer || other && (same_length || self.caught_up)) && out.len() < limit {
+        // A shorter chain means that this node lags.
+        if end.chain.number >= at.chain.number && end.chain != at.chain && out.len() < limit {
             at.chain = end.chain;
             out.push((ChatEvent::Members(end.chain.number), *at));
         }
-        self.caught_up |= end.chain.number >= at.chain.number;
         Ok(out)
     }
 }
@@ -357,20 +351,6 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_that_was_taken_back_is_told_where_it_was_seen() {
-        let mut node = Node::default();
-        node.apply(Op::Members);
-        let mut here = Watcher::at(Cursor::default());
-        assert_eq!(here.next_events(&node.kv, &CHAT, 9).unwrap().len(), 1);
-        // A lagging node looks like one that undid the statement, so no event is sent.
-        let mut elsewhere = Watcher::at(here.cursor());
-        let tip = Tip { number: 0, hash: StatementHash([0; 32]), at_ms: 0 };
-        node.set_tip(tip);
-        assert_eq!(here.next_events(&node.kv, &CHAT, 9).unwrap()[0].0, ChatEvent::Members(0));
-        assert!(elsewhere.next_events(&node.kv, &CHAT, 9).unwrap().is_empty());
-    }
-
-    #[test]
     fn a_place_is_read_as_it_was_written_and_nothing_else_is() {
         let cursor = Cursor { messages: 12, edits: 3, chain: ChainTip { number: 4, hash: 0xab } };
         assert_eq!(cursor.to_string(), "12.3.4.000000ab");
@@ -394,6 +374,9 @@ mod tests {
             admins: 0,
             invites: 0,
             timer: None,
+            created_ms: 0,
+            founder: Default::default(),
+            admins_changed_ms: None,
         }
     }
 }

@@ -382,6 +382,7 @@ pub(crate) fn filled(path: &str) -> String {
         .replace("{proposal}", &"0".repeat(64))
         .replace("{order}", &"0".repeat(64))
         .replace("{service}", &"0".repeat(64))
+        .replace("{device}", &"0".repeat(64))
         .replace("{deletion}", &"0".repeat(64))
         .replace("{shard}", "0")
         .replace("{after}", "00")

@@ -104,6 +104,7 @@ fn statement() -> StatementRequest {
     let deployment = DeploymentId([1; 16]);
     let key = SigningKey::from_seed(&Secret::take(&mut [9; 32]));
     StatementRequest {
+        vouchers: Vec::new(),
         home: home(),
         deployment,
         statement: Envelope::sign(SIGN_MEMBERSHIP, &deployment, &"anything", &[&key]),
@@ -183,7 +184,10 @@ pub(crate) fn custodian_request() -> Target {
             account: AccountId([2; 32]),
             device: DeviceId([3; 32]),
             chats: vec![ChatId([1; 32]), ChatId([2; 32])],
-            reserve: None,
+        }),
+        CustodianRequest::Vouch(VouchRequest {
+            chain: ChainId::Chat(key(1).chat),
+            request: statement(),
         }),
     ];
     let corpus = requests.iter().map(|r| encode(PROTOCOL_VERSION, r)).collect();
@@ -250,6 +254,7 @@ pub(crate) fn custodian_reply() -> Target {
             ..Feed::default()
         }),
         CustodianReply::Statement(Ok(SignedTip {
+            restrictions: [0; 32],
             custodian: name("is"),
             chain: ChainId::Chat(ChatId([1; 32])),
             number: 7,
@@ -264,7 +269,8 @@ pub(crate) fn custodian_reply() -> Target {
             have: Some(7),
         })),
         CustodianReply::Lookup(LookupReply {
-            has_budget: true,
+            veto_key: Some(PublicKey([4; 32])),
+            ripe: vec![true],
             expires_ms: u64::MAX,
             position: 12,
             device: DeviceStanding::Live { public: [5; 32] },
@@ -302,6 +308,7 @@ fn chat_statements() -> [ChatStatement; 2] {
         statement: Envelope::sign(SIGN_MEMBERSHIP, &deployment, &payload, &[&key]),
         account,
         device,
+        vouchers: Vec::new(),
     };
     let genesis = signed(ChatPayload::Genesis(ChatGenesis {
         deployment,
@@ -349,7 +356,7 @@ fn deletion(what: DeletionScope, messages: Vec<MessageId>) -> RecordDeletion {
     };
     let statement =
         deletion.sign(&SigningKey::from_seed(&Secret::take(&mut [8; 32]))).expect("well-formed");
-    RecordDeletion { deployment, home, statement, account, device, now: true }
+    RecordDeletion { deployment, home, statement, account, device, now: true, is_announced: true }
 }
 
 /// No change to a proof makes it show a destruction that the custodian did not sign.
@@ -423,8 +430,11 @@ fn script() -> Vec<Command> {
     let policy = policy();
     let [genesis, opened] = chat_statements();
     let key = KeyRef { chat: genesis.chat(), key_id: KeyId([2; 16]) };
-    let undo =
-        UndoStatement { chat: key.chat, number: 1, hash: StatementHash(opened.statement.hash()) };
+    let adopted = Command::AdoptStatements(
+        key.chat,
+        opened.deployment,
+        vec![opened.statement.clone().into()],
+    );
     let service = ServiceKey {
         name: "import".into(),
         public: PublicKey([4; 32]),
@@ -468,7 +478,7 @@ fn script() -> Vec<Command> {
         Command::ChatStatement(opened),
         Command::Moderation(ModerationStep::TakeDown { chat, reason: "r".into(), by: "1".into() }),
         Command::Moderation(ModerationStep::LiftTakedown { chat }),
-        Command::UndoStatement(undo),
+        adopted,
         Command::Moderation(ModerationStep::Block { by, account }),
         Command::Moderation(ModerationStep::Unblock { by: account, account: by }),
         Command::Moderation(ModerationStep::Ban { chat, by, account }),
@@ -552,7 +562,8 @@ fn script() -> Vec<Command> {
         Command::SetTimeBack,
         Command::CloseAccount(AccountId([6; 32])),
         Command::EndIfOrphaned(chat),
-        Command::StatementsRelayed(vec![(chat, quorate_core::types::StatementHash([7; 32]))]),
+        Command::StatementsRelayed(vec![(chat, StatementHash([7; 32]), [name("ch")].into())]),
+        Command::StatementsDelivered(name("ch"), vec![(chat, StatementHash([7; 32]))]),
     ];
     // A replacement must have what its `Pause` has fixed.
     let mut kv = MemKv::default();

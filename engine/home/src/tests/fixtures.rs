@@ -133,6 +133,7 @@ pub fn says(n: u8, payload: &ChatPayload) -> ChatStatement {
         statement: Envelope::sign(SIGN_MEMBERSHIP, &DEPLOYMENT, payload, &[&signer(n)]),
         account: account(n),
         device: public(n),
+        vouchers: Vec::new(),
     }
 }
 

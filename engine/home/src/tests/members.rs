@@ -1,10 +1,9 @@
 //! Chats' chains of statements, as a shard keeps them.
 
 use super::fixtures::*;
-use crate::command::{
-    ChatStatement, Command, EditMessage, NewRecord, Proposal, Reply, UndoStatement,
-};
+use crate::command::{ChatStatement, Command, EditMessage, NewRecord, Proposal, Reply};
 use crate::rows::table;
+use crate::statements::{adoptable, changes_of};
 use crate::{PRECEDENCE_MS, read};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
@@ -15,6 +14,7 @@ use quorate_authz::standing::Role;
 use quorate_core::types::{
     AccountId, ChatId, DeploymentId, Nonce, PROFILE_EPOCH, StatementHash, WallMs,
 };
+use quorate_protocol::peer::{ChainId, SignedTip, Vouched, Voucher};
 
 const NOW: WallMs = 1_000;
 
@@ -106,9 +106,9 @@ fn members_come_and_go_and_their_chats_are_listed() {
     assert_eq!(listed(&shard, 2), []);
 
     let kept = read::statements(&shard.kv, &a, 1).unwrap();
-    assert_eq!(kept, [statement.statement, removal.statement]);
+    assert_eq!(kept, [statement.statement, removal.statement].map(Vouched::from));
     let all = read::statements(&shard.kv, &a, 0).unwrap();
-    assert_eq!(all[0], genesis("a").statement);
+    assert_eq!(all[0].envelope, genesis("a").statement);
     assert_eq!(read::statements(&shard.kv, &a, 3).unwrap(), []);
 }
 
@@ -234,38 +234,44 @@ fn an_invite_is_used_up() {
 }
 
 #[test]
-fn the_newest_statement_alone_is_taken_back() {
+fn a_home_adopts_one_custodians_statement_only_with_the_vouchers_of_a_quorum() {
     let mut shard = Shard::new(MARGINS);
     let chat = shard.chat("a");
-    let first = next(&shard, chat, 1, add(2));
-    take(&mut shard, &first);
-    let before = shard.kv.clone();
-    let removal = next(&shard, chat, 1, remove(2));
-    take(&mut shard, &removal);
-    let undo = |shard: &mut Shard, number, of: &ChatStatement| {
-        let undo = UndoStatement { chat, number, hash: StatementHash(of.statement.hash()) };
-        shard.apply(NOW, Command::UndoStatement(undo))
+    let vouched = |who, by: &[&str]| {
+        let envelope = next(&shard, chat, 1, add(who)).statement;
+        let (chain, place) = (ChainId::Chat(chat), (1, envelope.hash()));
+        let tips = by.iter().map(|name| SignedTip::unsigned(id(name), chain, place, (0, 0)));
+        Vouched { envelope, vouchers: tips.map(|tip| Voucher { tip, is_held: false }).collect() }
     };
-    let refused = |reply: Reply| assert!(matches!(reply, Reply::Invalid { .. }), "{reply:?}");
-    refused(undo(&mut shard, 1, &first));
-    refused(undo(&mut shard, 2, &first));
-    assert_eq!(listed(&shard, 2), []);
-    assert_eq!(undo(&mut shard, 2, &removal), Reply::Done);
-    assert_eq!(listed(&shard, 2), [chat]);
-    let rows_of = |kv: &quorate_core::types::kv::MemKv| {
-        let mut rows = kv.0.clone();
-        rows.remove(&table::UNDO.key(chat));
-        rows.remove(&table::UNRELAYED.key(chat));
-        // The time of the removal stays. It can only make a deletion wait.
-        rows.retain(|key, _| !table::DEPARTED.holds(key) && !table::LAST_REMOVAL.holds(key));
-        rows
+    let (lost, invented) = (vouched(2, &["br", "ch", "is"]), vouched(3, &["br"]));
+    let mut stripped = lost.clone();
+    stripped.envelope.signatures.clear();
+    let adopt = |shown: &[(&str, &Vouched)]| {
+        let shown = shown.iter().map(|(name, s)| (id(name), vec![Vouched::clone(s)])).collect();
+        let mut shard = shard.clone();
+        shard.apply(NOW, Command::AdoptStatements(chat, DEPLOYMENT, adoptable(&policy(), &shown)));
+        let adopted = read::statements(&shard.kv, &chat, 1).unwrap().pop();
+        assert_eq!(table::UNRELAYED.contains(&shard.kv, chat).unwrap(), adopted.is_some());
+        adopted
     };
-    assert_eq!(rows_of(&shard.kv), rows_of(&before), "as if never said");
-    // Repeated, or for the one before it, of which nothing is kept.
-    refused(undo(&mut shard, 2, &removal));
-    refused(undo(&mut shard, 1, &first));
-    let other = next(&shard, chat, 1, add(3));
-    assert!(matches!(take(&mut shard, &other), Reply::Chained { number: 2, .. }));
+    assert_eq!(adopt(&[("br", &invented), ("sg", &invented)]), None);
+    for lie in [&invented, &stripped] {
+        assert_eq!(adopt(&[("br", lie), ("ch", &lost)]), Some(lost.clone()));
+    }
+    let held = [("br", &invented), ("ch", &lost), ("is", &invented), ("sg", &invented)];
+    assert_eq!(adopt(&held), Some(invented.clone()), "the most holders win");
+}
+
+#[test]
+fn a_devices_statements_are_listed_in_pages_also_after_it_has_left() {
+    let (mut shard, chat) = group();
+    for step in (10..80).map(add).chain([ChatChange::Leave]) {
+        assert!(change(&mut shard, chat, 2, step));
+    }
+    let (signer, mut cursor) = ((account(2), device_id(&public(2))), Vec::new());
+    let pages = [(); 3].map(|()| changes_of(&shard.kv, signer, &mut cursor).unwrap().statements);
+    assert_eq!(pages.each_ref().map(Vec::len), [64, 7, 0]);
+    assert!(pages[1][6].payload.contains("leave"));
 }
 
 /// Applies account `by`'s next statement, and returns whether it was accepted.
@@ -283,20 +289,6 @@ fn group() -> (Shard, ChatId) {
         assert!(change(&mut shard, chat, 1, step));
     }
     (shard, chat)
-}
-
-#[test]
-fn undoing_a_removal_restores_the_invites_that_it_ended() {
-    let (mut shard, chat) = group();
-    let invite = Invite { from_epoch: 3, history: true, expires_ms: NOW + 1_000, uses: 1 };
-    for key in [8, 9].map(public) {
-        assert!(change(&mut shard, chat, 2, ChatChange::Invite { key, invite }));
-    }
-    let removal = next(&shard, chat, 1, remove(2));
-    let Reply::Chained { number, hash, .. } = take(&mut shard, &removal) else { panic!() };
-    assert_eq!(read::invites(&shard.kv, &chat).unwrap(), []);
-    shard.apply(NOW, Command::UndoStatement(UndoStatement { chat, number, hash }));
-    assert_eq!(read::invites(&shard.kv, &chat).unwrap().len(), 2);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{AccessToken, Claims, Grant, GrantAction, GrantSecret};
 use quorate_authz::identity::{
-    AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityRecord,
+    AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, Restrict, Restriction,
     account_id, device_id,
 };
 use quorate_authz::membership::{
@@ -80,23 +80,23 @@ impl Person {
             authorities: [authority().id].into(),
             device: PublicKey(self.public()),
             expires_ms: began_ms() + DAY_MS,
-            secret: None,
             code: None,
             created_ms: began_ms(),
             nonce: Nonce([self.0; 16]),
         });
         Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &genesis, &[&self.key(), &CLERK.key()])
     }
-    /// Signs the revocation of the account's device.
+    /// Has the authority revoke the account's device, which keeps its veto.
     pub fn revocation(self) -> Envelope {
-        let statement = AccountPayload::Statement(AccountStatement {
+        self.revoked_by(CLERK, false)
+    }
+    pub fn revoked_by(self, signer: Self, ends_veto: bool) -> Envelope {
+        let statement = AccountPayload::Restriction(Restriction {
             account: self.account(),
-            number: 1,
-            previous: StatementHash(self.account_genesis().hash()),
             at_ms: wall(),
-            change: AccountChange::Revoke { device: self.device() },
+            change: Restrict::Revoke { device: self.device(), keeps: [].into(), ends_veto },
         });
-        Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &statement, &[&CLERK.key()])
+        Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &statement, &[&signer.key()])
     }
 
     /// Builds a chat's genesis, deterministically from `name`.

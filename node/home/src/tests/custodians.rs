@@ -6,6 +6,7 @@ use super::accounts::{PEOPLE, Person, authority};
 use super::fixtures::{DEPLOYMENT, policy, until, wall};
 use quorate_authz::budget::{ACCOUNT_BUDGET, HOME_NODE_BUDGET, ReleaseBudget};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::membership::ChatPayload;
 use quorate_authz::officers::{Action, testkit as officers};
 use quorate_authz::periods::KeyPeriod;
 use quorate_core::crypto::seal::{Place, ReleaseBinding, Sender, ShareBinding, release_info};
@@ -63,8 +64,8 @@ pub struct Faults {
     pub refuses: Option<&'static str>,
     /// Number of upcoming mandate releases that lose their reply.
     pub loses_mandates: u64,
-    /// Reports every statement budget as exhausted.
-    pub lacks_budget: bool,
+    /// Refuses with this code to vouch for a chat statement that its signer pays for.
+    pub refuses_vouchers: Option<&'static str>,
     /// Never answers the next request for its programs. That request resets the flag.
     pub withholds_programs: bool,
     /// Deletion statements to keep arrive only after this is reset.
@@ -177,12 +178,22 @@ impl TestCustodian {
         self.node.submit_officer_statement(operator(), statement).await.unwrap();
     }
     pub async fn submit_account_statement(&self, statement: Envelope) {
-        let request = StatementRequest { home: home(), deployment: DEPLOYMENT, statement };
+        let request = StatementRequest {
+            home: home(),
+            deployment: DEPLOYMENT,
+            statement,
+            vouchers: Vec::new(),
+        };
         let reply = self.answer(1, CustodianRequest::AccountStatement(request)).await;
         assert!(matches!(reply, CustodianReply::Statement(Ok(_))), "{reply:?}");
     }
     pub async fn submit_chat_statement(&self, statement: Envelope) {
-        let request = StatementRequest { home: home(), deployment: DEPLOYMENT, statement };
+        let request = StatementRequest {
+            home: home(),
+            deployment: DEPLOYMENT,
+            statement,
+            vouchers: Vec::new(),
+        };
         let reply = self.answer(1, CustodianRequest::ChatStatement(request)).await;
         assert!(matches!(reply, CustodianReply::Statement(Ok(_))), "{reply:?}");
     }
@@ -191,12 +202,7 @@ impl TestCustodian {
     pub async fn answer(&self, node: NodeId, request: CustodianRequest) -> CustodianReply {
         use {CustodianReply as Reply, CustodianRequest as Request};
         if let (Request::ChatStatement(_), Some(code)) = (&request, self.faults().refuses) {
-            let reason = "the test says so".into();
-            return Reply::Statement(Err(StatementRefused {
-                code: code.into(),
-                reason,
-                have: None,
-            }));
+            return Reply::Statement(Err(refusal(code)));
         }
         match request {
             Request::Lookup(_) => self.lookups.fetch_add(1, Ordering::Relaxed),
@@ -213,7 +219,14 @@ impl TestCustodian {
         let mut faults = self.faults();
         let lies = faults.mode == Mode::Lies;
         match (request, &mut reply) {
-            (_, Reply::Lookup(reply)) if faults.lacks_budget => reply.has_budget = false,
+            (Request::Vouch(VouchRequest { request, .. }), Reply::Vouch(answer)) => {
+                if let Some(code) = faults.refuses_vouchers
+                    && let Ok(ChatPayload::Statement(s)) = request.statement.read("statement")
+                    && s.is_charged(&request.statement)
+                {
+                    *answer = Err(refusal(code));
+                }
+            }
             (Request::Release(request), Reply::Release(reply)) if lies => {
                 self.falsify(&request, reply)
             }
@@ -284,6 +297,10 @@ pub static SPENT_NODE_BUDGET: LazyLock<MemKv> = LazyLock::new(|| {
     let accounts = 0..HOME_NODE_BUDGET.capacity.div_ceil(ACCOUNT_BUDGET.capacity);
     spent_budgets(accounts.map(|_| AccountId(rand::random())))
 });
+
+fn refusal(code: &str) -> StatementRefused {
+    StatementRefused { code: code.into(), reason: "the test says so".into(), have: None }
+}
 
 fn home() -> HomeId {
     HomeId::new("ae").unwrap()

@@ -16,10 +16,14 @@ use quorate_core::types::{
     ChatId, DeploymentId, EpochNo, HomeId, Outcome, PublicKey, RequestId, Secret, StatementHash,
 };
 use quorate_home::command::ChatStatement;
+use quorate_home::rows::table;
 use quorate_home::{Command, read};
-use quorate_http::home_api::{Caller, HomeError, HomeResult};
+use quorate_http::home_api::{Caller, HomeApi, HomeError, HomeResult, Perform};
 use quorate_protocol::api::registry::Statement;
-use quorate_protocol::api::{ChatTip, StatementAcks};
+use quorate_protocol::api::{
+    ChatTip, DeviceChangesQuery, GetAccountChain, ListDeviceChanges, PostStatement, StatementAcks,
+    SubmitAccountStatement,
+};
 use quorate_protocol::peer::ChainId;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -84,6 +88,7 @@ async fn a_statement_reaches_the_custodians_although_its_request_ended_after_the
         statement: next(&w, BORIS, chat, ChatChange::Leave),
         account: BORIS.account(),
         device: PublicKey(BORIS.public()),
+        vouchers: Vec::new(),
     });
     w.home().parts.cx.shard(&chat).propose(leave).await.unwrap();
     w.wait_for_relay(chat).await;
@@ -254,7 +259,7 @@ async fn a_custodian_that_was_away_is_sent_what_it_lacks() {
     assert_eq!(again.acks.len(), 6);
     let shard = w.home().parts.cx.shard(&chat).clone();
     let kept = shard.view(|kv| read::statements(kv, &chat, 2)).unwrap();
-    let previous = StatementHash(kept[0].hash());
+    let previous = StatementHash(kept[0].envelope.hash());
     let fork = ANNA.says(chat, 3, previous, ChatChange::Leave);
     let refused = say(&w, ANNA, chat, fork).await.unwrap_err();
     assert!(
@@ -272,39 +277,89 @@ async fn a_custodian_that_was_away_is_sent_what_it_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_statement_that_every_custodian_refuses_is_taken_back() {
+async fn a_statement_takes_a_number_only_if_a_quorum_vouches_for_it() {
     let (w, chat) = ready().await;
-    let refuses = |to: bool| w.net.all().for_each(|c| c.faults().refuses = to.then_some("device"));
-    refuses(true);
+    // A custodian that vouches, or falsely claims to be behind or ahead, decides nothing.
+    for (name, code) in [("br", "behind"), ("ch", "fork"), ("is", "device"), ("de", "device")] {
+        w.net.get(name).faults().refuses_vouchers = Some(code);
+    }
     let first = next(&w, ANNA, chat, add(BORIS, 0));
     let refused = say(&w, ANNA, chat, first.clone()).await.unwrap_err();
-    assert!(
-        matches!(&refused, HomeError::Statement { code, .. } if code.to_string() == "device"),
-        "{refused:?}"
-    );
-    let members = w.home().members(caller(), chat, None, 9).await.unwrap();
-    assert_eq!((members.value.number, members.value.members.len()), (0, 1));
-    // Another statement reuses the number.
-    refuses(false);
-    let other = next(&w, ANNA, chat, add(Person(3), 0));
-    assert_eq!(say(&w, ANNA, chat, other).await.unwrap().acks.len(), 6);
-    let late = say(&w, ANNA, chat, first).await.unwrap_err();
-    assert!(
-        matches!(&late, HomeError::Statement { code, .. } if code.to_string() == "fork"),
-        "{late:?}"
-    );
-    // While one custodian is unreachable, the statement stays pending and blocks later ones.
-    refuses(true);
+    assert!(matches!(refused, HomeError::Statement { .. }), "{refused:?}");
+    assert_eq!(w.home().tip(caller(), chat, None).await.unwrap().value.number, 0);
+    assert!(w.net.all().all(|custodian| custodian.tip(&chat) == Some(0)));
+
+    w.net.get("is").faults().refuses_vouchers = None;
+    say(&w, ANNA, chat, first).await.unwrap();
+    let kept = w.home().parts.cx.shard(&chat).view(|kv| read::statements(kv, &chat, 0)).unwrap();
+    assert!(kept.iter().all(|statement| policy().satisfied_by(&statement.vouched_by())));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_custodian_that_did_not_sign_gets_the_statements_without_a_further_request() {
+    let (w, chat) = ready().await;
     w.net.set(&["sg"], Mode::Down);
-    let undecided_statement = next(&w, ANNA, chat, add(BORIS, 0));
-    assert_eq!(undecided(say(&w, ANNA, chat, undecided_statement).await), [0, 5, 1]);
-    let upon = next(&w, ANNA, chat, add(Person(4), 0));
-    let refused = say(&w, ANNA, chat, upon.clone()).await.unwrap_err();
-    assert!(matches!(refused, HomeError::Quorum { .. }), "{refused:?}");
-    // The custodian returns and accepts the statement, so the chain continues from it.
-    refuses(false);
+    for change in [add(BORIS, 0), ChatChange::Remove { account: BORIS.account() }] {
+        say(&w, ANNA, chat, next(&w, ANNA, chat, change)).await.unwrap();
+    }
+    w.wait_for_relay(chat).await;
     w.net.set(&["sg"], Mode::Honest);
-    assert_eq!(say(&w, ANNA, chat, upon).await.unwrap().acks.len(), 6);
+    let shard = w.home().parts.cx.shard(&chat);
+    let is_empty = || !shard.view(|kv| table::UNDELIVERED.all().any(kv)).unwrap();
+    until("the queue is empty", 60_000, is_empty).await;
+    assert_eq!(w.net.get("sg").tip(&chat), Some(2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_home_that_has_lost_a_statement_adopts_it_and_goes_on() {
+    let (w, chat) = ready().await;
+    w.wait_for_shares().await;
+    let lost = next(&w, ANNA, chat, add(BORIS, 0));
+    for name in ["br", "ch", "is"] {
+        w.net.get(name).submit_chat_statement(lost.clone()).await;
+    }
+    let refused = say(&w, ANNA, chat, next(&w, ANNA, chat, add(Person(3), 0))).await.unwrap_err();
+    assert!(matches!(&refused, HomeError::Statement { code, .. } if code.to_string() == "fork"));
+    let removal = next(&w, ANNA, chat, ChatChange::Remove { account: BORIS.account() });
+    say(&w, ANNA, chat, removal).await.unwrap();
+    until("all have both", 60_000, || w.net.all().all(|c| c.tip(&chat) == Some(2))).await;
+
+    let (account, device) = (ANNA.account(), ANNA.device());
+    let list = |after| ListDeviceChanges { account, device, query: DeviceChangesQuery { after } };
+    let page = w.homes[1].perform(caller(), list(None)).await.unwrap().value;
+    assert_eq!((page.statements.len(), &page.statements[0]), (2, &Statement::from(&lost)));
+    let end = w.homes[1].perform(caller(), list(page.next)).await.unwrap().value;
+    assert_eq!((end.statements.len(), end.next), (0, None));
+    assert_eq!(
+        why(w.home().perform(BORIS.calls(&[]), list(None)).await),
+        GrantRefusal::DeviceUnknown
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revoked_device_reads_only_its_accounts_chain_and_only_while_it_may_veto() {
+    let (w, chat) = ready().await;
+    for (who, revocation) in [(ANNA, ANNA.revocation()), (BORIS, BORIS.revoked_by(BORIS, true))] {
+        let body = PostStatement { statement: Statement::from(&revocation) };
+        let submit = SubmitAccountStatement { account: who.account(), body };
+        w.homes[1].perform(caller(), submit).await.unwrap();
+    }
+    let chain = |caller: Caller, of: Person| {
+        w.home()
+            .perform(caller, GetAccountChain { account: of.account(), query: Default::default() })
+    };
+    w.home().identify(&caller(), None).await.unwrap();
+    assert_eq!(chain(caller(), ANNA).await.unwrap().value.number, 0);
+    assert_eq!(why(chain(caller(), BORIS).await), GrantRefusal::DeviceUnknown);
+    let forged = Grant::sign(ANNA.device(), &BORIS.key(), ANNA.claims(&[])).unwrap();
+    for refusal in [
+        why(chain(super::accounts::with_secret(&forged), ANNA).await),
+        why(chain(BORIS.calls(&[]), BORIS).await),
+        why(w.home().message(caller(), chat, 1).await),
+        why(w.home().list_chats(caller(), None, 9, false).await),
+    ] {
+        assert_eq!(refusal, GrantRefusal::DeviceRevoked);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -312,7 +367,7 @@ async fn a_statement_succeeds_only_when_enough_custodians_have_acknowledged_it()
     let (w, chat) = ready().await;
     let added = next(&w, ANNA, chat, add(BORIS, 0));
     let accept = |names: &[&str]| {
-        w.net.all().for_each(|c| c.faults().refuses = Some("unconfirmed"));
+        w.net.all().for_each(|c| c.faults().refuses = Some("refused"));
         names.iter().for_each(|name| w.net.get(name).faults().refuses = None);
         say(&w, ANNA, chat, added.clone())
     };
@@ -322,26 +377,18 @@ async fn a_statement_succeeds_only_when_enough_custodians_have_acknowledged_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_statement_that_is_repeated_in_a_forked_chat_is_not_undone() {
+async fn a_numbered_statement_stays_although_every_custodian_refuses_it() {
     let (w, chat) = ready().await;
-    let accepted = next(&w, ANNA, chat, add(BORIS, 0));
-    say(&w, ANNA, chat, accepted.clone()).await.unwrap();
     w.net.all().for_each(|c| c.faults().refuses = Some("forked"));
-    let number = async || w.home().tip(caller(), chat, None).await.unwrap().value.number;
-    let _ = say(&w, ANNA, chat, accepted).await;
-    assert_eq!(number().await, 1);
-    // One new statement waits for the officers, and later ones are refused.
-    let waiting = next(&w, ANNA, chat, add(Person(3), 0));
-    let refused = say(&w, ANNA, chat, waiting).await.unwrap_err();
-    let is_open = |outcome| outcome == Outcome::Unknown;
-    assert!(
-        matches!(refused, HomeError::Quorum { outcome, .. } if is_open(outcome)),
-        "{refused:?}"
+    assert_eq!(
+        undecided(say(&w, ANNA, chat, next(&w, ANNA, chat, add(BORIS, 0))).await),
+        [0, 6, 0]
     );
+    // It waits for the officers, and later ones are refused.
     let later = next(&w, ANNA, chat, add(Person(4), 0));
     let refused = say(&w, ANNA, chat, later.clone()).await.unwrap_err();
     assert!(matches!(&refused, HomeError::Statement { code, .. } if code.to_string() == "forked"));
-    assert_eq!(number().await, 2);
+    assert_eq!(w.home().tip(caller(), chat, None).await.unwrap().value.number, 1);
     w.net.all().for_each(|c| c.faults().refuses = None);
     assert_eq!(say(&w, ANNA, chat, later).await.unwrap().acks.len(), 6);
 }
@@ -365,7 +412,6 @@ async fn a_statement_tells_a_non_member_nothing_about_the_tip() {
             assert_eq!(answer(guess).await, expected);
         }
     }
-    // Custodians acknowledge a repetition with their present tip.
     assert!(answer(left).await.contains("code: NotAMember"));
 }
 

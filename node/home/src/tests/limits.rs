@@ -1,6 +1,6 @@
 //! One account cannot make others wait: each test holds a lock, or counts work.
 
-use super::accounts::{ANNA, BORIS};
+use super::accounts::{ANNA, BORIS, Person};
 use super::fixtures::{content, until, wall};
 use super::grants::{add, next, ready, say};
 use super::world::{World, append, caller};
@@ -128,6 +128,7 @@ async fn refused_statements_take_no_lock_and_reach_neither_log_nor_custodians() 
     refuse().await;
     let parts = &w.home().parts;
     let _chain = parts.data_keys.chains.get(chat).lock_owned().await;
+    let _turn = parts.locks.chats.get(chat).lock_owned().await;
     let _edits = parts.data_keys.deleters.chats.get(chat).lock_owned().await;
     let work = || w.proposals() + w.net.get("ch").lookups();
     let before = work();
@@ -139,14 +140,15 @@ async fn refused_statements_take_no_lock_and_reach_neither_log_nor_custodians() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removal_waits_for_one_statement_of_each_account() {
+async fn each_account_has_one_place_in_a_chats_queue_and_a_removal_passes_it() {
     let (w, chat) = ready().await;
     let (w, added) = (Arc::new(w), add(BORIS, 0));
     say(&w, ANNA, chat, next(&w, ANNA, chat, added)).await.unwrap();
+    say(&w, ANNA, chat, next(&w, ANNA, chat, add(Person(3), 0))).await.unwrap();
     w.wait_for_relay(chat).await;
     let parts = &w.home().parts;
     let (chain, place) =
-        (parts.data_keys.chains.get(chat), parts.locks.signers.get((chat, BORIS.account())));
+        (parts.locks.chats.get(chat), parts.locks.signers.get((chat, BORIS.account())));
     let held = chain.lock().await;
     // These can be checked only under the chat's lock.
     let ahead = BORIS.says(chat, 9, StatementHash([0; 32]), ChatChange::Leave);
@@ -157,6 +159,8 @@ async fn a_removal_waits_for_one_statement_of_each_account() {
     // The map and this test have one reference each.
     let queued = || [Arc::strong_count(&place) - 2, Arc::strong_count(&chain) - 2];
     until("one of them waits for the chat", 60_000, || queued() == [20, 1]).await;
+    let removal = ChatChange::Remove { account: Person(3).account() };
+    say(&w, ANNA, chat, next(&w, ANNA, chat, removal)).await.unwrap();
     drop(held);
     for refused in flood {
         assert_eq!(code(refused.await.unwrap()), "behind");
@@ -192,9 +196,9 @@ async fn a_read_ends_the_overdue_timers_of_its_own_chat_only() {
 async fn a_statement_beyond_the_budget_takes_no_number_and_delays_no_removal() {
     let (w, chat) = ready().await;
     let sign = |change| say(&w, ANNA, chat, next(&w, ANNA, chat, change));
-    w.net.get("ch").faults().lacks_budget = true;
+    w.net.get("ch").faults().refuses_vouchers = Some("budget");
     sign(add(BORIS, 0)).await.unwrap();
-    w.net.all().for_each(|custodian| custodian.faults().lacks_budget = true);
+    w.net.all().for_each(|custodian| custodian.faults().refuses_vouchers = Some("budget"));
     assert_eq!(code(sign(ChatChange::SetPublic { public: true }).await), "budget");
     sign(ChatChange::Remove { account: BORIS.account() }).await.unwrap();
     assert!(w.net.all().any(|custodian| custodian.tip(&chat) == Some(2)));

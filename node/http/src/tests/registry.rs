@@ -43,6 +43,7 @@ impl RegistryApi for FakeRegistry {
             custodian: "ch".into(),
             number: 3,
             hash: "h".into(),
+            restrictions: "r".into(),
             entry: 4,
             time_ms: 5,
             signature: "s".into(),
@@ -66,9 +67,10 @@ impl RegistryApi for FakeRegistry {
             fork: Vec::new(),
             authorities: vec![by.authority.to_string()],
             devices: Vec::new(),
-            secret: false,
+            restrictions: Default::default(),
+            code_only: false,
             code: None,
-            announced_code: None,
+            announced: Vec::new(),
             recovery: None,
         };
         self.run(format!("{} shows", by.authority), shown)

@@ -93,6 +93,35 @@ fn a_stolen_phone_ends_no_chat_even_if_the_home_is_lost_twice() {
 }
 
 #[test]
+fn an_only_admin_deletes_much_only_with_the_recovery_code_or_after_two_weeks() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let (first, second) = (world.chat("diary"), world.chat("notes"));
+    let ([with_code, ..], [waiting, ..]) = (users(&world, &first), users(&world, &second));
+    let batch = Vec::from_iter((1..=102).map(|id| message(&id.to_string())));
+    world.wait(world.client().append(&first, batch)).unwrap();
+    waiting.send("a");
+    skip(25 * HOUR);
+    let is_refused = |user: User<'_>, line: &str| user.exits(7, line).err.contains("announce");
+
+    with_code.exits(0, "message delete CHAT 1-99");
+    with_code.exits(0, "message edit CHAT 100 changed");
+    let lines =
+        ["message edit CHAT 101 changed", "message delete CHAT 102", "chat clear CHAT --yes"];
+    assert!(lines.iter().all(|line| is_refused(with_code, line)));
+    with_code.exits(0, "chat announce CHAT");
+    for line in lines {
+        with_code.exits(0, line);
+    }
+
+    waiting.exits(0, "chat announce CHAT --without-code");
+    skip(13 * 24 * HOUR);
+    assert!(is_refused(waiting, "chat delete CHAT --yes"));
+    assert_eq!(waiting.history(9), "a");
+    skip(25 * HOUR);
+    waiting.exits(0, "chat delete CHAT --yes --wait unreadable");
+}
+
+#[test]
 fn each_custodian_destroys_its_share_a_day_after_it_got_the_statement() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (cleared, ended) = (group(&world), group(&world));

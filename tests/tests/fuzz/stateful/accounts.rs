@@ -58,7 +58,13 @@ impl World {
 
     fn chat_statement(&mut self, by: u64, statement: Envelope) -> ChatStatement {
         self.append(quorate_custody::Command::ChatStatement, &statement);
-        ChatStatement { deployment: D, statement, account: self.account(by), device: public(by) }
+        ChatStatement {
+            deployment: D,
+            statement,
+            account: self.account(by),
+            device: public(by),
+            vouchers: Vec::new(),
+        }
     }
 
     pub fn new_chat(&mut self, kind: ChatKind) -> ChatId {
@@ -150,7 +156,15 @@ impl World {
 
     fn submitted(&self, by: u64, statement: Envelope) -> RecordDeletion {
         let (account, device) = (self.account(by), public(by));
-        RecordDeletion { deployment: D, home: home(), statement, account, device, now: true }
+        RecordDeletion {
+            deployment: D,
+            home: home(),
+            statement,
+            account,
+            device,
+            now: true,
+            is_announced: true,
+        }
     }
 
     /// Signs a deletion of what `select` names, with the epochs that the home plans.

@@ -84,7 +84,7 @@ fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
         ));
     }
     match check(cx, c)? {
-        Ok(checked) => pending::admit(cx, checked, c.now),
+        Ok(checked) => pending::admit(cx, checked, c),
         Err(reply) => Ok(reply),
     }
 }
@@ -105,7 +105,7 @@ fn edit_and_delete(
             return Ok(None);
         }
         cx.pay(&former.account, price::unpaid_bytes(&checked.mandate, &checked.plan))?;
-        count_old(cx, &checked)?;
+        count_old(cx, &checked, former)?;
         carry_out(cx, checked, former.now).map(|_| None)
     })
 }
@@ -238,9 +238,13 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
 }
 
 /// Counts the content that [`must_announce`] limits.
-fn count_old(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<()> {
+fn count_old(
+    cx: &mut Context<'_>,
+    Checked { mandate, plan }: &Checked,
+    c: &RecordDeletion,
+) -> KvResult<()> {
     let d = mandate.deletion();
-    if plan.old > 0 && is_guarded_admin(cx.kv, (&d.chat, &d.account), cx.now)? {
+    if plan.old > 0 && !c.is_announced && is_guarded_admin(cx.kv, (&d.chat, &d.account), cx.now)? {
         table::DELETED_COUNT.put(cx.kv, (d.chat, OLD, cx.now, mandate.id()), &plan.old)?;
     }
     Ok(())

@@ -34,7 +34,7 @@ use quorate_protocol::code::StatementCode;
 const MEMBERS_READ_MAX: usize = 1024;
 
 /// Carries a new deletion out, or makes it pending.
-pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResult<Reply> {
+pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, c: &RecordDeletion) -> KvResult<Reply> {
     let (d, plan) = (checked.mandate.deletion(), &checked.plan);
     // A pending deletion that is not required would only hide content from court orders.
     let is_required = must_wait(cx.kv, &d.into(), plan, cx.now)?;
@@ -57,9 +57,9 @@ pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResu
         let key = (d.chat, FOREIGN, cx.now, checked.mandate.id());
         table::DELETED_COUNT.put(cx.kv, key, &plan.foreign)?;
     }
-    count_old(cx, &checked)?;
+    count_old(cx, &checked, c)?;
     if !d.pending {
-        return carry_out(cx, checked, now);
+        return carry_out(cx, checked, c.now);
     }
     begin(cx, &checked.mandate, checked.plan)?;
     Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })

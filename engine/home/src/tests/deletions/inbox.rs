@@ -178,8 +178,8 @@ fn rows_agree_with_pages_and_each_of_their_changes_is_reported() {
         let (mut rng, mut s) = (ChaCha20Rng::seed_from_u64(seed), Scene::new(ChatKind::Group));
         add(&mut s, 2, 0);
         // The admin's deletions are pending from now on.
-        let spent = (s.chat, s.now, StatementHash::default());
-        table::FOREIGN_DELETED.put(&mut s.shard.kv, spent, &FOREIGN_PER_DAY_MAX).unwrap();
+        let spent = (s.chat, crate::deletion::pending::FOREIGN, s.now, StatementHash::default());
+        table::DELETED_COUNT.put(&mut s.shard.kv, spent, &FOREIGN_PER_DAY_MAX).unwrap();
         for step in 0..70 {
             let (before, next) = (s.clone(), s.row().next);
             let id = next.saturating_sub(1 + rng.next_u64() % 6).max(1);

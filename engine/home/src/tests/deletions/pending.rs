@@ -5,7 +5,7 @@ use super::scene::Scene;
 use super::statements::{change_members, rows_of};
 use crate::command::{Command, DeletionStep, RecordDeletion, Reply};
 use crate::deletion::hand_over::{recent_deletions, with_keys};
-use crate::deletion::pending::{PENDING_MAX, WHOLE_CHAT_MAX, announced, next_due_ms};
+use crate::deletion::pending::{FOREIGN, PENDING_MAX, WHOLE_CHAT_MAX, announced, next_due_ms};
 use crate::deletion::read::deletion;
 use crate::deletion::rows::DeletionId;
 use crate::deletion::withheld::deleted_count;
@@ -37,10 +37,10 @@ fn group(messages: u64) -> Scene {
 
 /// Runs `act` as if the admins had used up their deletions for the day.
 pub(super) fn over_the_limit<T>(s: &mut Scene, act: impl FnOnce(&mut Scene) -> T) -> T {
-    let key = (s.chat, s.now, quorate_core::types::StatementHash::default());
-    table::FOREIGN_DELETED.put(&mut s.shard.kv, key, &FOREIGN_PER_DAY_MAX).unwrap();
+    let key = (s.chat, FOREIGN, s.now, quorate_core::types::StatementHash::default());
+    table::DELETED_COUNT.put(&mut s.shard.kv, key, &FOREIGN_PER_DAY_MAX).unwrap();
     let result = act(s);
-    table::FOREIGN_DELETED.delete(&mut s.shard.kv, key).unwrap();
+    table::DELETED_COUNT.delete(&mut s.shard.kv, key).unwrap();
     result
 }
 
@@ -68,7 +68,15 @@ fn cancel_with(s: &mut Scene, (by, key): (u8, u8), id: DeletionId) -> Result<(),
         at_ms: s.now,
     };
     let (statement, device) = (statement.sign(&signer(key)), public(by));
-    let command = RecordDeletion { deployment, home, statement, account, device, now: false };
+    let command = RecordDeletion {
+        deployment,
+        home,
+        statement,
+        account,
+        device,
+        now: false,
+        is_announced: false,
+    };
     match s.step(DeletionStep::Cancel(command)) {
         Reply::Done => Ok(()),
         Reply::Refused(why) => Err(why.code.to_string()),

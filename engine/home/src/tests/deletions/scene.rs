@@ -398,6 +398,7 @@ pub fn signed(d: &Deletion, by: u8, now: bool) -> RecordDeletion {
         account: account(by),
         device: public(by),
         now,
+        is_announced: true,
     }
 }
 

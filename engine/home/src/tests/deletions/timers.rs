@@ -1,7 +1,7 @@
 //! Timers, and how long a shard keeps metadata.
 
 use super::scene::Scene;
-use crate::command::{Command, Reply, UndoStatement};
+use crate::command::{Command, Reply};
 use crate::rows::table;
 use crate::tests::fixtures::account;
 use quorate_authz::deletion::DeletionScope;
@@ -31,7 +31,7 @@ fn tables_with(s: &Scene, id: [u8; 32]) -> BTreeSet<u8> {
 }
 
 #[test]
-fn a_timer_begins_with_the_next_epoch_and_ends_if_its_statement_is_undone() {
+fn a_timer_begins_with_the_next_epoch() {
     let mut s = Scene::dialogue();
     for from_epoch in [0, 2] {
         let reply = s.sign_timer(Some(60), from_epoch);
@@ -39,9 +39,6 @@ fn a_timer_begins_with_the_next_epoch_and_ends_if_its_statement_is_undone() {
     }
     s.set_timer(Some(60));
     assert_eq!((s.row().summary.ttl_s(), s.row().next_epoch()), (Some(60), 1));
-    let (chat, tip) = (s.chat, s.row().summary.tip);
-    s.apply(Command::UndoStatement(UndoStatement { chat, number: tip.number, hash: tip.hash }));
-    assert_eq!(s.row().summary.timer, None);
 }
 
 #[test]
