@@ -104,10 +104,10 @@ fn statement() -> StatementRequest {
     let deployment = DeploymentId([1; 16]);
     let key = SigningKey::from_seed(&Secret::take(&mut [9; 32]));
     StatementRequest {
-        vouchers: Vec::new(),
         home: home(),
         deployment,
         statement: Envelope::sign(SIGN_MEMBERSHIP, &deployment, &"anything", &[&key]),
+        vouchers: Vec::new(),
     }
 }
 
@@ -254,11 +254,11 @@ pub(crate) fn custodian_reply() -> Target {
             ..Feed::default()
         }),
         CustodianReply::Statement(Ok(SignedTip {
-            restrictions: [0; 32],
             custodian: name("is"),
             chain: ChainId::Chat(ChatId([1; 32])),
             number: 7,
             hash: [4; 32],
+            restrictions: [0; 32],
             entry: 300,
             time_ms: 1_800_000_000_000,
             signature: rng.bytes(64),
