@@ -47,7 +47,8 @@ pub fn deliver_many_vouched_statements(w: &mut World) {
     let all = Vec::from_iter((0..80).map(|n| sign_next(w, account, renew(n), &[300, AUTHORITY])));
     for (n, envelope) in all.into_iter().enumerate() {
         let vouched = Chained { source: Source::Vouched, ..Chained::by_client(envelope) };
-        let effect = w.at_custodian(custody::Command::AccountStatement(vouched));
+        let effect =
+            w.try_at_custodian(vec![custody::Command::AccountStatement(vouched)]).remove(0);
         assert_eq!(matches!(effect, Effect::Chained { .. }), n <= FORKED_STATEMENTS_MAX);
     }
     w.allowance = 80 * 4_096;
