@@ -80,7 +80,10 @@ class Device:
         url, query = self.call_service({"start": start})["url"].split("?")
         form = urlencode({"state": parse_qs(query)["state"][0], "name": name})
         headers, _ = send("POST", url, form, {"content-type": "application/x-www-form-urlencoded"})
-        ticket = parse_qs(urlsplit(headers["location"]).query)["ticket"][0]
+        redirect = parse_qs(urlsplit(headers["location"]).query)
+        if redirect.get("iss") != self.authority["sign_in_urls"][:1] or redirect.get("device") != [self.id]:
+            sys.exit("the login was for another service or device")
+        ticket = redirect["ticket"][0]
         return self.call_service({"redeem": {"ticket": ticket}})["proof"]
 
     def sign_up(self, name):
@@ -91,7 +94,6 @@ class Device:
             "authorities": [self.authority["name"]],
             "device": self.public.hex(),
             "expires_ms": now_ms() + 24 * 3600 * 1000,
-            "secret": None,
             "created_ms": now_ms(),
             "nonce": secrets.token_hex(16),
         }

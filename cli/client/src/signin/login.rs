@@ -6,6 +6,7 @@ use crate::exit::{Exit, Failure};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hyper::header::LOCATION;
+use quorate_authz::identity::device_id;
 use quorate_platform::{TcpListener, TcpStream};
 use quorate_signin::SignInCode;
 use quorate_signin::api::{Call, Redeemed, Started};
@@ -71,7 +72,10 @@ impl SignIn {
                 (started, TicketSource::Redirect { listener, state })
             }
             LoginMethod::Code => {
-                let started = start(None, None).await?;
+                // Another page could lead to a login that the service began elsewhere.
+                let query = serde_urlencoded::to_string([("provider", provider)]);
+                let url = format!("{}/code?{}", self.url, query.map_err(Failure::internal)?);
+                let started = Started { url, ..start(None, None).await? };
                 let ticket =
                     started.ticket.clone().ok_or_else(|| bad_answer("it has no ticket"))?;
                 (started, TicketSource::Known(ticket))
@@ -89,12 +93,12 @@ impl SignIn {
 
     async fn post_trial_form(&self, page: &str, name: &str) -> Result<String, Failure> {
         let state = parameter(page, "state").ok_or_else(|| bad_answer("its URL has no state"))?;
-        let name: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        let form = format!("state={state}&name={name}").into_bytes();
+        let form = serde_urlencoded::to_string([("state", state.as_str()), ("name", name)]);
+        let form = form.map_err(Failure::internal)?.into_bytes();
         let url = Url::parse(&format!("{}/trial", self.url))?;
         let reply = url.send(Some(("application/x-www-form-urlencoded", form))).await?;
         match reply.headers().get(LOCATION).and_then(|value| value.to_str().ok()) {
-            Some(location) => ticket_of(location),
+            Some(location) => ticket_of(self, location),
             None => Err(bad_answer(format!("the trial login has the status {}", reply.status()))),
         }
     }
@@ -118,7 +122,9 @@ impl PendingLogin {
     pub async fn redeem(self, service: &SignIn) -> Result<Redeemed, Failure> {
         let redeemed = async {
             let ticket = match self.ticket {
-                TicketSource::Redirect { listener, state } => receive(&listener, &state).await?,
+                TicketSource::Redirect { listener, state } => {
+                    ticket_of(service, &receive(&listener, &state).await?)?
+                }
                 TicketSource::Known(ticket) => ticket,
             };
             loop {
@@ -139,15 +145,26 @@ fn login_failed(why: &str) -> Failure {
     Failure::new(Exit::Denied, "login_failed", what, "run the command again")
 }
 
-/// Returns a parameter of a URL's query. The service's values need no decoding.
-fn parameter<'a>(url: &'a str, name: &str) -> Option<&'a str> {
-    let mut pairs = url.split_once('?')?.1.split('&');
-    pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+/// Returns a parameter that a URL's query has exactly once.
+fn parameter(url: &str, name: &str) -> Option<String> {
+    let mut pairs: Vec<(String, String)> =
+        serde_urlencoded::from_str(url.split_once('?')?.1).ok()?;
+    pairs.retain(|(key, _)| key == name);
+    let (_, value) = pairs.pop()?;
+    pairs.is_empty().then_some(value)
 }
 
-fn ticket_of(redirect: &str) -> Result<String, Failure> {
-    parameter(redirect, "ticket").map(str::to_owned).ok_or_else(|| {
-        login_failed(match parameter(redirect, "error") {
+/// Returns the ticket of a redirect that names this service and this device (RFC 9207).
+fn ticket_of(service: &SignIn, redirect: &str) -> Result<String, Failure> {
+    let own = [service.url.clone(), device_id(&service.public()).to_string()];
+    if ["iss", "device"].map(|name| parameter(redirect, name)) != own.map(Some) {
+        let what = format!("{} sent you to a login for another service or device", service.url);
+        let next = "that login was not used; report it, because this identity authority may be attacking your account";
+        return Err(Failure::new(Exit::Denied, "login_mix_up", what, next));
+    }
+    parameter(redirect, "ticket").ok_or_else(|| {
+        login_failed(match parameter(redirect, "error").as_deref() {
+            Some("not_allowed") => "the identity authority does not admit this login",
             Some("denied") => "you or the provider cancelled it",
             Some("token") => "the provider's token is invalid",
             Some("stale") => "the provider did not ask you to log in again",
@@ -158,7 +175,7 @@ fn ticket_of(redirect: &str) -> Result<String, Failure> {
     })
 }
 
-/// Answers requests until one has `state`. Any page or program on this machine can send others.
+/// Returns the first request with `state`. Any page or program on this machine can send others.
 async fn receive(listener: &TcpListener, state: &str) -> Result<String, Failure> {
     let mut open = FuturesUnordered::new();
     loop {
@@ -169,7 +186,7 @@ async fn receive(listener: &TcpListener, state: &str) -> Result<String, Failure>
             }
             Some(answered) = open.next() => {
                 if let Ok(Some(target)) = answered {
-                    return ticket_of(&target);
+                    return Ok(target);
                 }
             }
         }
@@ -180,7 +197,10 @@ async fn receive(listener: &TcpListener, state: &str) -> Result<String, Failure>
 async fn answer(stream: TcpStream, state: &str) -> Option<String> {
     let (mut reader, mut head) = (BufReader::new(stream.take(HEAD_BYTES_MAX)), String::new());
     while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head).await.ok()? > 0 {}
-    let target = head.split(' ').nth(1).filter(|target| parameter(target, "state") == Some(state));
+    let target = head
+        .split(' ')
+        .nth(1)
+        .filter(|target| parameter(target, "state").as_deref() == Some(state));
     let (status, text) = match target {
         Some(_) => ("200 OK", "Go back to your terminal. You can close this page.\n"),
         None => ("404 Not Found", "This request belongs to no login.\n"),
@@ -211,7 +231,29 @@ mod tests {
             }
             statuses
         };
-        let (ticket, statuses) = tokio::join!(receive(&listener, "abc"), browser);
-        assert_eq!((ticket.unwrap().as_str(), statuses), ("real", vec![404, 404, 200]));
+        let (target, statuses) = tokio::join!(receive(&listener, "abc"), browser);
+        assert_eq!(target.unwrap(), "/?ticket=real&state=abc");
+        assert_eq!(statuses, [404, 404, 200]);
+    }
+
+    #[test]
+    fn a_redirect_must_name_this_service_and_this_device_once() {
+        let key = quorate_core::crypto::sign::SigningKey::generate(&mut rand::rng());
+        let service = SignIn::new("https://a.example/", Default::default(), key).unwrap();
+        let device = device_id(&service.public());
+        let good = format!("/?ticket=t&iss=https%3A%2F%2Fa.example&device={device}");
+        assert_eq!(ticket_of(&service, &good).unwrap(), "t");
+        for bad in [
+            good.replace("a.example", "b.example"),
+            good.replace("iss=", "x="),
+            good.replace("device=", "x="),
+            good.replace("device=", "device=0"),
+            good.replace('?', "?iss=b&"),
+            format!("{good}&%69ss=b"),
+            "/?error=denied".to_owned(),
+        ] {
+            let refusal = ticket_of(&service, &bad).unwrap_err();
+            assert_eq!(refusal.code.to_string(), "login_mix_up", "{bad}");
+        }
     }
 }

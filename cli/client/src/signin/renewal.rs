@@ -68,7 +68,7 @@ impl SignInRecord {
 /// Renews the device if it signed in online and has under 15 days left. Returns whether it did.
 ///
 /// # Errors
-/// `login_required` if a person's device has expired. A bot needs no login.
+/// `login_required` if a person's device has expired, or the service wants a new login.
 pub async fn renew_if_due(deployment: &Deployment, keystore: &Keystore) -> Result<bool, Failure> {
     let record = SignInRecord::load(&keystore.dir).filter(|record| record.is_due(now_ms()));
     let Some(mut record) = record.filter(|_| keystore.enrolled && !keystore.closed) else {

@@ -71,7 +71,7 @@ impl LoginOptions {
             }
             (_, code, _) => tell(context, &event, || {
                 let code = code.as_deref().unwrap_or_default();
-                format!("To log in with {title}, open {url} on any machine and enter {code}")
+                format!("Open {url} on any machine, log in with {title}, and enter {code}")
             }),
         }
         Ok(login)
@@ -167,12 +167,16 @@ pub(crate) async fn while_renewing(
     let keystore = context.keystore(&deployment)?;
     let report = |e: Failure| {
         let event = json!({"event": "not_renewed", "code": e.code, "detail": e.what});
-        tell(context, &event, || format!("Could not renew this device: {}", e.what));
+        tell(context, &event, || {
+            format!("Could not renew this device: {}. Try `quorate login`.", e.what)
+        });
     };
     let renewal = Box::pin(renew_if_due(&deployment, &keystore));
     let wait = if now_ms() < record.expires_ms { RENEWAL_WAIT } else { 12 * RENEWAL_WAIT };
     match tokio::time::timeout(wait, renewal).await {
-        Ok(Err(e)) if is_refused(&e, &SignInCode::LoginRequired) => {
+        Ok(Err(e))
+            if is_refused(&e, &SignInCode::LoginRequired) && record.expires_ms <= now_ms() =>
+        {
             let (what, next) = ("this device has expired", "run `quorate login` to renew it");
             return Err(Failure { what: what.into(), next: next.into(), ..e });
         }
