@@ -129,7 +129,12 @@ impl CustodianBench {
             authorities.registry.register_at(&self.custodian, &genesis).await?;
             let signer = Signer::new(account_id(&genesis), key, deployment, home.clone());
             let (chat, statement) = signer.sign_chat_genesis(false);
-            let request = StatementRequest { home: home.clone(), deployment, statement };
+            let request = StatementRequest {
+                home: home.clone(),
+                deployment,
+                statement,
+                vouchers: Vec::new(),
+            };
             let reply = self.ask(to_custodian::ChatStatement(request.clone())).await?;
             if reply.is_err() {
                 return Err(failed("the custodian did not accept a new chat"));

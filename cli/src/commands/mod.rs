@@ -146,7 +146,7 @@ pub enum ChattingCommand {
     /// Recover an account whose devices are lost
     ///
     /// Two identity authorities of different legal entities must sign. During a waiting period, usually seven days, any
-    /// device of the account can stop it. If the account has a secret, that must sign, too.
+    /// device of the account can stop it. With the recovery code, `quorate login --recover` needs no wait.
     #[command(subcommand)]
     Recover(recover::RecoverCommand),
     /// Show your chats with their unread messages, the latest first; mark them as read
@@ -189,13 +189,19 @@ pub enum ChattingCommand {
 
 impl ChattingCommand {
     async fn run(self, context: &Context) -> CommandResult {
+        let shows_notices = matches!(self, Self::Inbox(_) | Self::Watch);
         // A revocation must not wait for a renewal, and the others change the account themselves.
-        match self {
+        let result = match self {
             Self::Login(_) | Self::Account(_) | Self::Device(_) | Self::Recover(_) => {
                 Box::pin(self.dispatch(context)).await
             }
             _ => accounts::online::while_renewing(context, Box::pin(self.dispatch(context))).await,
+        };
+        // An expired or revoked device may still have its veto.
+        if shows_notices && result.as_ref().is_err_and(|e| e.exit == Exit::Denied) {
+            accounts::notices::remark_new(context).await;
         }
+        result
     }
 
     async fn dispatch(self, context: &Context) -> CommandResult {

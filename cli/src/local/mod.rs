@@ -52,7 +52,7 @@ async fn log_in(layout: &Layout, name: &str) -> Result<(Arc<Signer>, Vec<String>
     let deployment = Deployment::find(Some(&layout.dir))?;
     let dir = location::of_name(&KeystoreChoice::default(), Some(&deployment), name)?;
     let (keystore, acceptance) = enrolment::log_in(layout, &dir, name, None).await?;
-    Ok((deployment.signer(&keystore)?, acceptance.confirmed))
+    Ok((deployment.signer(&keystore)?, acceptance.signed))
 }
 
 /// Restarts all nodes of the home, which wipes the keys in their memory.

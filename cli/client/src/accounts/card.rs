@@ -3,9 +3,10 @@
 //! A device of the account or one of its identity authorities writes the card. It needs no signature: custodians
 //! refuse statements that were signed on a wrong tip.
 
+use super::known_devices::KnownDevices;
 use crate::exit::Failure;
 use crate::small_file::{self, FORMAT};
-use quorate_core::types::{AccountId, AuthorityId, DeploymentId, StatementHash};
+use quorate_core::types::{AccountId, AuthorityId, DeploymentId, DeviceId, StatementHash};
 use quorate_protocol::api::registry::Account;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -29,8 +30,10 @@ pub struct AccountCard {
     pub hash: StatementHash,
     /// The account's identity authorities.
     pub authorities: BTreeSet<AuthorityId>,
-    /// Whether an account secret must sign a recovery.
-    pub secret: bool,
+    /// The device that wrote the card. Only it can approve a request that is made from it.
+    pub writer: Option<DeviceId>,
+    /// What it knows of the other devices.
+    pub known: KnownDevices,
 }
 
 impl AccountCard {
@@ -40,11 +43,20 @@ impl AccountCard {
         deployment: DeploymentId,
         record: &Account,
     ) -> Result<Self, Failure> {
-        let Account { number, secret, .. } = *record;
+        let (number, known) = (record.number, KnownDevices::default());
         let hash = record.hash.parse().map_err(Failure::bad_answer)?;
         let ids = record.authorities.iter().map(|a| AuthorityId::new(a));
         let authorities = ids.collect::<Result<_, _>>().map_err(Failure::bad_answer)?;
-        Ok(Self { format: FORMAT, deployment, account, number, hash, authorities, secret })
+        Ok(Self {
+            format: FORMAT,
+            deployment,
+            account,
+            number,
+            hash,
+            authorities,
+            writer: None,
+            known,
+        })
     }
 
     /// The tip that the next statement must follow.
@@ -77,7 +89,8 @@ mod tests {
             number: 7,
             hash: StatementHash([3; 32]),
             authorities: [AuthorityId::new("id-ee").unwrap()].into(),
-            secret: true,
+            writer: Some(DeviceId([4; 32])),
+            known: KnownDevices::default(),
         };
         small_file::save(&path, &card).unwrap();
         assert_eq!(AccountCard::load(&path).unwrap(), card);

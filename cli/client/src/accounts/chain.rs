@@ -8,14 +8,15 @@ use super::trust::{Acceptance, TrustedCustodians};
 use crate::client::Client;
 use crate::exit::Failure;
 use crate::small_file;
-use quorate_authz::chain::ChainId;
+use quorate_authz::chain::{Assurance, ChainId, Names};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
     AccountChange, AccountPayload, AccountStatement, account_id, device_id,
 };
 use quorate_core::types::{DeviceId, PublicKey, StatementHash};
 use quorate_protocol::api::{ChainQuery, GetAccountChain, StatementAcks};
-use quorate_protocol::code::ErrorCode;
+use quorate_protocol::code::{ErrorCode, StatementCode};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The file in the keystore that has the newest statement that the user was told of.
 const SHOWN_FILE: &str = "notices.json";
@@ -30,6 +31,10 @@ pub struct VerifiedChain {
     pub acceptance: Acceptance,
     /// The account at each custodian. It is not signed.
     pub views: AccountViews,
+    /// The devices that a blocking set of custodians has revoked.
+    pub revoked: BTreeSet<DeviceId>,
+    /// The devices that any custodian has revoked.
+    distrusted: BTreeSet<DeviceId>,
 }
 
 impl VerifiedChain {
@@ -67,34 +72,65 @@ impl VerifiedChain {
                 }
             }
         };
-        let acks =
-            StatementAcks { acks: page.acks, refused: Vec::new(), unreachable: page.unreachable };
-        let acceptance = trusted.judge_updated(ChainId::Account(account), tip, &acks).await;
+        let (views, chain) = (page.custodians, ChainId::Account(account));
+        let mut shown =
+            StatementAcks { acks: Vec::new(), refused: Vec::new(), unreachable: page.unreachable };
+        for ack in page.acks {
+            let hash = views.get(&ack.custodian).map(|view| hex::encode(view.restrictions.hash()));
+            if hash.as_ref() == Some(&ack.restrictions) {
+                shown.acks.push(ack);
+            } else {
+                let why = "it signed other revocations and vetoes than the home shows";
+                shown.refused.push((ack.custodian, StatementCode::Signature, why.to_owned()));
+            }
+        }
+        let trusted = trusted.updated(chain, &shown.acks).await;
+        let acceptance = trusted.judge(chain, tip, &shown);
         acceptance.require_done("the account's newest statement", false)?;
-        Ok(Self { statements, tip, acceptance, views: page.custodians })
+        let mut revoked_at = BTreeMap::<DeviceId, Names>::new();
+        for custodian in trusted.signers(chain, &shown.acks) {
+            let view = views.get(custodian.as_str());
+            for device in view.iter().flat_map(|view| view.restrictions.revoked.keys()) {
+                revoked_at.entry(*device).or_default().insert(custodian.clone());
+            }
+        }
+        let distrusted = revoked_at.keys().chain(&keystore.known.revoked).copied().collect();
+        revoked_at.retain(|_, names| trusted.assurance(names) >= Assurance::InForce);
+        let revoked = revoked_at.into_keys().collect();
+        Ok(Self { statements, tip, acceptance, views, revoked, distrusted })
     }
 
-    /// Whether these statements add `device`, and do not revoke it. It may have expired.
+    /// Whether these statements add `device`, and no custodian has revoked it. It may have expired.
     pub fn has_device(&self, device: DeviceId) -> bool {
-        let mut is_added = false;
-        for statement in &self.statements {
-            let added = match statement.read("account statement") {
-                Ok(AccountPayload::Genesis(genesis)) => Some(genesis.device),
-                Ok(AccountPayload::Statement(s)) if !s.change.revoked().contains(&device) => {
-                    s.change.added().map(|(key, _)| key)
-                }
-                _ => return false,
-            };
-            is_added |= added.is_some_and(|key| device_id(&key) == device);
-        }
-        is_added
+        let added = |statement: &Envelope| match statement.read("account statement") {
+            Ok(AccountPayload::Genesis(genesis)) => Some(genesis.device),
+            Ok(AccountPayload::Statement(s)) => s.change.added().map(|(key, _)| key),
+            _ => None,
+        };
+        let mut keys = self.statements.iter().filter_map(added);
+        !self.distrusted.contains(&device) && keys.any(|key| device_id(&key) == device)
+    }
+
+    /// Returns the statements after the genesis, with their hashes.
+    pub fn changes(&self) -> Vec<(StatementHash, AccountStatement)> {
+        let later = |statement: &Envelope| match statement.read("account statement") {
+            Ok(AccountPayload::Statement(s)) => Some((StatementHash(statement.hash()), s)),
+            _ => None,
+        };
+        self.statements.iter().filter_map(later).collect()
+    }
+
+    /// Adds the devices to [`Keystore::known`]. Call it with the whole chain before a revocation.
+    pub fn record_devices(&self, keystore: &mut Keystore) {
+        self.statements.iter().for_each(|statement| keystore.known.learn(statement));
+        keystore.known.revoked.extend(&self.revoked);
     }
 }
 
 /// Changes of who can get into the account, which this device has not shown yet.
 pub struct Notices {
-    /// New devices, recoveries, and changes of the code, the secret or the authorities.
-    pub statements: Vec<AccountStatement>,
+    /// New devices, recoveries, announcements, and changes of the code or the authorities.
+    pub statements: Vec<(StatementHash, AccountStatement)>,
     /// The statement up to which the chain was read.
     pub tip: Tip,
 }
@@ -115,16 +151,12 @@ impl Notices {
             }
             chain => chain?,
         };
-        let later = |statement: &Envelope| match statement.read("account statement") {
-            Ok(AccountPayload::Statement(s)) => Some(s),
-            _ => None,
-        };
-        let mut statements = Vec::from_iter(chain.statements.iter().filter_map(later));
+        let mut statements = chain.changes();
         let own = PublicKey(keystore.key()?.public());
         let adds_own = |s: &AccountStatement| s.change.added().is_some_and(|(key, _)| key == own);
-        let first = statements.iter().position(adds_own).map_or(0, |n| n + 1);
+        let first = statements.iter().position(|(_, s)| adds_own(s)).map_or(0, |n| n + 1);
         statements.drain(..first);
-        statements.retain(|s| is_notice(&s.change));
+        statements.retain(|(_, s)| is_notice(&s.change));
         Ok(Self { statements, tip: chain.tip })
     }
 
@@ -139,9 +171,6 @@ impl Notices {
 }
 
 fn is_notice(change: &AccountChange) -> bool {
-    use AccountChange::{Close, Renew, Revoke, SetInactivity, SetRestricted, Veto};
-    !matches!(
-        change,
-        Renew { .. } | Revoke { .. } | Veto | Close | SetInactivity { .. } | SetRestricted { .. }
-    )
+    use AccountChange::{Close, Renew, SetInactivity, SetRestricted};
+    !matches!(change, Renew { .. } | Close | SetInactivity { .. } | SetRestricted { .. })
 }

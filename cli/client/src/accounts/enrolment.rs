@@ -6,12 +6,13 @@ use super::registry::RegistryClient;
 use super::signer::now_ms;
 use super::trust::{Acceptance, TrustedCustodians};
 use crate::exit::{Exit, Failure};
+use crate::private_file;
 use crate::small_file::{self, FORMAT};
 use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
     AUTHORITIES_MAX, AccountChange, AccountGenesis, AccountPayload, AccountStatement,
-    DEVICE_LIFE_MS_MAX,
+    DEVICE_LIFE_MS_MAX, Restrict, Restriction,
 };
 use quorate_authz::unlock::Passphrase;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
@@ -21,12 +22,12 @@ use quorate_core::types::{
     AccountId, AuthorityId, DeploymentId, HomeId, Nonce, PublicKey, Secret, StatementHash,
 };
 use quorate_deployment::layout::Layout;
-use quorate_deployment::pki::Entity;
+use quorate_deployment::pki::{Entity, files};
 use quorate_protocol::api::StatementAck;
 use quorate_protocol::code::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Age in milliseconds at which an interrupted login signs a new genesis.
 const GENESIS_AGE_MS_MAX: u64 = STATEMENT_AGE_MS_MAX / 2;
@@ -74,7 +75,6 @@ pub fn sign_genesis_with_code(
         authorities,
         device: PublicKey(key.public()),
         expires_ms: created_ms + DEVICE_LIFE_MS_MAX,
-        secret: None,
         code: code.map(RecoveryCode::public),
         created_ms,
         nonce: Nonce(rand::random()),
@@ -106,6 +106,17 @@ pub fn sign_statement_at(
     Envelope::sign(SIGN_ACCOUNT, &deployment, &AccountPayload::Statement(next), keys)
 }
 
+/// Signs a revocation or veto.
+pub fn sign_restriction(
+    (deployment, account): (DeploymentId, AccountId),
+    at_ms: u64,
+    change: Restrict,
+    keys: &[&SigningKey],
+) -> Envelope {
+    let payload = AccountPayload::Restriction(Restriction { account, at_ms, change });
+    Envelope::sign(SIGN_ACCOUNT, &deployment, &payload, keys)
+}
+
 /// Makes the error for statements from the home that do not follow those in the keystore.
 pub fn not_linked(why: impl std::fmt::Display) -> Failure {
     let what = format!("the account's statements do not link: {why}");
@@ -116,7 +127,7 @@ pub fn not_linked(why: impl std::fmt::Display) -> Failure {
 /// Checks that `statement` follows `tip` and has valid signatures. Returns the new tip.
 pub fn follows(keystore: &Keystore, tip: Tip, statement: &Envelope) -> Result<Tip, Failure> {
     let payload = statement.read("account statement").map_err(not_linked)?;
-    let AccountPayload::Statement(s) = payload else { return Err(not_linked("a second genesis")) };
+    let AccountPayload::Statement(s) = payload else { return Err(not_linked("one has no number")) };
     if (s.account, s.number, s.previous) != (keystore.account, tip.0 + 1, tip.1) {
         return Err(not_linked(format!("statement {} after {}", s.number, tip.0)));
     }
@@ -139,6 +150,8 @@ fn sign_once(statement: &mut Envelope, deployment: &DeploymentId, key: &SigningK
 /// The identity authorities and custodians of a local deployment.
 pub struct LocalAuthorities {
     authorities: Vec<(AuthorityId, Entity)>,
+    /// The directory with the recovery codes of local logins, each named by its public key.
+    codes: PathBuf,
     /// The custodians' registry planes.
     pub registry: RegistryClient,
     /// The custodians' keys and policies.
@@ -161,7 +174,30 @@ impl LocalAuthorities {
         }
         let registry = RegistryClient::of_layout(layout, &first.dir)?;
         let home = HomeId::new(&layout.home().name).map_err(wrong)?;
-        Ok(Self { authorities, registry, trusted: TrustedCustodians::of_layout(layout)?, home })
+        let trusted = TrustedCustodians::of_layout(layout)?;
+        Ok(Self { authorities, codes: layout.dir.join("recovery-codes"), registry, trusted, home })
+    }
+
+    /// Returns the recovery code that [`log_in`] made for the keystore's account.
+    pub fn code_of(&self, keystore: &Keystore) -> Option<RecoveryCode> {
+        match keystore.genesis()?.read("account statement") {
+            Ok(AccountPayload::Genesis(g)) => self.code(g.code?),
+            _ => None,
+        }
+    }
+
+    /// Returns the recovery code with this key, if [`log_in`] made it.
+    pub fn code(&self, public: PublicKey) -> Option<RecoveryCode> {
+        let text = private_file::read(&self.codes.join(public.to_string()), "read").ok()?;
+        RecoveryCode::parse(&String::from_utf8_lossy(&text)).ok()
+    }
+
+    fn new_code(&self) -> Result<RecoveryCode, Failure> {
+        let code = RecoveryCode::generate(&mut rand::rng());
+        files::make_dir(&self.codes)?;
+        let path = self.codes.join(code.public().to_string());
+        private_file::create(&path, code.expose_text().as_bytes(), "write")?;
+        Ok(code)
     }
 
     /// Their ids, at most as many as an account may have.
@@ -214,10 +250,17 @@ pub async fn log_in_with(
     passphrase: Option<&Passphrase>,
 ) -> Result<(Keystore, Acceptance), Failure> {
     let mut keystore = match Keystore::exists(dir) {
-        true => unfinished(dir, passphrase)?,
+        true => {
+            let mut keystore = unfinished(dir, passphrase)?;
+            let code = local.code_of(&keystore);
+            refresh(&mut keystore, code.as_ref())?;
+            keystore
+        }
         false => {
             let key = SigningKey::generate(&mut rand::rng());
-            let genesis = sign_genesis(local.trusted.deployment(), &local.home, local.ids(), &key)?;
+            let (id, code) = (local.trusted.deployment(), local.new_code()?);
+            let genesis =
+                sign_genesis_with_code(id, &local.home, local.ids(), &key, Some(&code), now_ms())?;
             Keystore::new(dir, name, genesis, key)?
         }
     };
@@ -252,12 +295,11 @@ fn unfinished(dir: &Path, passphrase: Option<&Passphrase>) -> Result<Keystore, F
     if let Some(passphrase) = passphrase {
         keystore.open(passphrase)?;
     }
-    refresh(&mut keystore)?;
     Ok(keystore)
 }
 
 /// Replaces a genesis that custodians would refuse as too old. The account gets a new id.
-fn refresh(keystore: &mut Keystore) -> Result<(), Failure> {
+fn refresh(keystore: &mut Keystore, code: Option<&RecoveryCode>) -> Result<(), Failure> {
     let Ok(AccountPayload::Genesis(g)) = genesis_of(keystore)?.read("account statement") else {
         return Err(wrong("the keystore's account has no genesis"));
     };
@@ -265,7 +307,8 @@ fn refresh(keystore: &mut Keystore) -> Result<(), Failure> {
         return Ok(());
     }
     let key = keystore.key()?;
-    let genesis = sign_genesis(&keystore.deployment, &g.home, keystore.authorities.clone(), &key)?;
+    let genesis =
+        sign_genesis_with_code(&g.deployment, &g.home, g.authorities, &key, code, now_ms())?;
     *keystore = Keystore::new(&keystore.dir, &keystore.name, genesis, key)?;
     Ok(())
 }
@@ -319,6 +362,7 @@ impl SigningRequest {
         let (account, deployment) = match &payload {
             AccountPayload::Genesis(g) => (None, g.deployment),
             AccountPayload::Statement(s) => (Some(s.account), self.deployment),
+            AccountPayload::Restriction(r) => (Some(r.account), self.deployment),
         };
         if account != self.account || deployment != self.deployment {
             return Err(wrong("the request and the statement in it name different accounts"));
@@ -372,7 +416,7 @@ mod tests {
         let genesis = sign_genesis(&D, &home(), authorities(), &key(1)).unwrap();
         let keystore = Keystore::new(tmp.path(), "anna", genesis, key(1)).unwrap();
         let next = |at, by: &[&SigningKey]| {
-            sign_statement((D, keystore.account), at, AccountChange::Veto, by)
+            sign_statement((D, keystore.account), at, AccountChange::Close, by)
         };
         let one = next(keystore.tip, &[&key(1)]);
         let tip = follows(&keystore, keystore.tip, &one).unwrap();
@@ -382,7 +426,7 @@ mod tests {
         assert!(follows(&keystore, keystore.tip, &two).is_err(), "one is missing");
         assert!(follows(&keystore, tip, &one).is_err(), "again");
         let mut bent = two.clone();
-        bent.payload = bent.payload.replace("veto", "veto ");
+        bent.payload = bent.payload.replace("close", "close ");
         assert!(follows(&keystore, tip, &bent).is_err());
         let mut forged = two.clone();
         forged.signatures[0].signature = one.signatures[0].signature.clone();
@@ -402,11 +446,11 @@ mod tests {
         let old = Envelope::sign(SIGN_ACCOUNT, &D, &AccountPayload::Genesis(g), &[&key(1)]);
         let mut keystore = Keystore::new(tmp.path(), "anna", old, key(1)).unwrap();
         let before = keystore.account;
-        refresh(&mut keystore).unwrap();
+        refresh(&mut keystore, None).unwrap();
         assert_ne!(keystore.account, before);
         assert_eq!(keystore.key().unwrap().public(), key(1).public());
         let fresh = keystore.account;
-        refresh(&mut keystore).unwrap();
+        refresh(&mut keystore, None).unwrap();
         assert_eq!(keystore.account, fresh);
         keystore.enrolled = true;
         keystore.save().unwrap();

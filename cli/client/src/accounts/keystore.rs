@@ -4,13 +4,14 @@
 //! for the account until the device is revoked. A passphrase encrypts the key; the rest is not secret.
 
 use super::card::{AccountCard, Tip};
+use super::known_devices::KnownDevices;
 use super::signer::Signer;
 use crate::exit::{Exit, Failure};
 use crate::private_file::parse_seed;
 use crate::small_file::{self, FORMAT};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
-    AUTHORITIES_MAX, AccountChange, AccountPayload, account_id, device_id,
+    AUTHORITIES_MAX, AccountChange, AccountPayload, Restrict, account_id, device_id,
 };
 use quorate_authz::unlock::{Passphrase, PassphraseParams};
 use quorate_core::crypto::sign::SigningKey;
@@ -30,6 +31,8 @@ use zeroize::Zeroizing;
 pub const DEVICE_FILE: &str = "device.json";
 /// The file with the account's home, in a keystore that lacks the genesis.
 pub(crate) const HOME_FILE: &str = "home.json";
+/// The file with [`Keystore::known`], which can outgrow a key file.
+const KNOWN_FILE: &str = "known-devices.json";
 /// Most statements that are stored. The oldest one after the genesis is dropped first.
 const STATEMENTS_MAX: usize = 64;
 
@@ -73,6 +76,9 @@ pub struct Keystore {
     pub tip: Tip,
     /// A statement that an identity authority has not returned yet.
     pub awaited: Option<Tip>,
+    /// What this device has learned of the others.
+    #[serde(skip)]
+    pub known: KnownDevices,
     /// Empty if the device joined with a card: then the genesis is not known.
     statements: Vec<Envelope>,
     /// `None` until the passphrase is given.
@@ -110,6 +116,11 @@ pub(crate) fn home_in_genesis(account: AccountId, genesis: &Envelope) -> Option<
     }
 }
 
+fn known_in(dir: &Path) -> KnownDevices {
+    let text = small_file::read_limited(&dir.join(KNOWN_FILE)).unwrap_or_default();
+    serde_json::from_slice(&text).unwrap_or_default()
+}
+
 /// Binds the encrypted key to its account.
 fn label(account: &AccountId) -> String {
     format!("keystore-device/1/{account}")
@@ -133,7 +144,8 @@ impl Keystore {
             number: 0,
             hash: StatementHash(genesis.hash()),
             authorities: g.authorities,
-            secret: g.secret.is_some(),
+            writer: None,
+            known: KnownDevices::default(),
         };
         Ok(Self { statements: vec![genesis], ..Self::from_card(dir, name, &card, key) })
     }
@@ -156,6 +168,7 @@ impl Keystore {
             authorities: card.authorities.clone(),
             tip: card.tip(),
             awaited: None,
+            known: card.known.clone(),
             statements: Vec::new(),
             key: Some(key),
             sealed: None,
@@ -166,11 +179,22 @@ impl Keystore {
     pub fn card(&self) -> AccountCard {
         let Self { deployment, account, tip: (number, hash), .. } = *self;
         let authorities = self.authorities.clone();
-        let secret = self.changes().fold(false, |set, change| match change {
-            AccountChange::SetSecret { public } => public.is_some(),
-            _ => set,
-        });
-        AccountCard { format: FORMAT, deployment, account, number, hash, authorities, secret }
+        let (writer, known) = (self.device().ok(), self.known.clone());
+        AccountCard {
+            format: FORMAT,
+            deployment,
+            account,
+            number,
+            hash,
+            authorities,
+            writer,
+            known,
+        }
+    }
+
+    /// Returns this device's revocation of `device`, which spares all others that it knows.
+    pub fn revocation(&self, device: DeviceId) -> Restrict {
+        self.known.revocation(device, self.device().ok(), true)
     }
 
     /// Whether `dir` is a keystore.
@@ -203,7 +227,7 @@ impl Keystore {
             StoredKey::Seed(seed) => (Some(SigningKey::from_seed(&parse_seed(&seed.0)?)), None),
             sealed => (None, Some(sealed)),
         };
-        Ok(Self { dir: dir.to_owned(), key, sealed, ..keystore })
+        Ok(Self { dir: dir.to_owned(), known: known_in(dir), key, sealed, ..keystore })
     }
 
     /// Writes the keystore to its directory, atomically.
@@ -218,6 +242,12 @@ impl Keystore {
         let content = DeviceFile { format: FORMAT, device, keystore: self };
         serde_json::to_writer(&mut *text, &content).map_err(Failure::internal)?;
         files::make_dir(&self.dir).map_err(|e| file(&e))?;
+        // Another process may have learned more meanwhile.
+        let mut known = known_in(&self.dir);
+        if known != self.known {
+            known.merge(&self.known);
+            small_file::save(&self.dir.join(KNOWN_FILE), &known)?;
+        }
         files::replace(&self.dir.join(DEVICE_FILE), &text, Access::Secret).map_err(|e| file(&e))
     }
 
@@ -302,23 +332,30 @@ impl Keystore {
 
     /// Keeps a statement that the custodians have accepted, if it is newer.
     pub fn keep(&mut self, number: u64, statement: &Envelope) {
+        self.known.learn(statement);
         if number <= self.tip.0 {
             return;
         }
         self.tip = (number, StatementHash(statement.hash()));
-        self.closed |= matches!(statement.read("account statement"), Ok(AccountPayload::Statement(s))
-            if s.change == AccountChange::Close);
+        if let Ok(AccountPayload::Statement(s)) = statement.read("account statement") {
+            match s.change {
+                AccountChange::Close => self.closed = true,
+                AccountChange::SetAuthorities { authorities } => self.authorities = authorities,
+                // This device may not know the authority that remains, and needs at least one.
+                AccountChange::RecoverWithCode { drop, .. }
+                    if !drop.is_superset(&self.authorities) =>
+                {
+                    self.authorities = &self.authorities - &drop;
+                }
+                _ => {}
+            }
+        }
         if self.statements.is_empty() {
             return;
         }
         self.statements.push(statement.clone());
         if self.statements.len() > STATEMENTS_MAX {
             self.statements.remove(1);
-        }
-        if let Ok(AccountPayload::Statement(s)) = statement.read("account statement")
-            && let AccountChange::SetAuthorities { authorities } = s.change
-        {
-            self.authorities = authorities;
         }
     }
 
@@ -338,32 +375,18 @@ impl Keystore {
         self.statements.first()
     }
 
-    /// The changes in the stored statements. The genesis adds a device and sets the secret.
-    fn changes(&self) -> impl Iterator<Item = AccountChange> {
-        self.statements.iter().flat_map(|statement| match statement.read("account statement") {
-            Ok(AccountPayload::Genesis(g)) => vec![
-                AccountChange::AddDevice { public: g.device, expires_ms: g.expires_ms },
-                AccountChange::SetSecret { public: g.secret },
-            ],
-            Ok(AccountPayload::Statement(s)) => vec![s.change],
-            Err(_) => Vec::new(),
-        })
-    }
-
-    /// The known devices, each with its expiry in Unix milliseconds and whether it is revoked.
-    pub fn devices(&self) -> BTreeMap<DeviceId, (u64, bool)> {
+    /// The devices in the stored statements, each with its expiry in Unix milliseconds.
+    pub fn devices(&self) -> BTreeMap<DeviceId, u64> {
+        let expiry = |statement: &Envelope| match statement.read("account statement") {
+            Ok(AccountPayload::Genesis(g)) => Some((device_id(&g.device), g.expires_ms)),
+            Ok(AccountPayload::Statement(s)) => match s.change {
+                AccountChange::Renew { device, expires_ms } => Some((device, expires_ms)),
+                change => change.added().map(|(key, expires_ms)| (device_id(&key), expires_ms)),
+            },
+            _ => None,
+        };
         let mut all = BTreeMap::new();
-        for change in self.changes() {
-            if let Some((public, expires_ms)) = change.added() {
-                all.insert(device_id(&public), (expires_ms, false));
-            }
-            if let AccountChange::Renew { device, expires_ms } = change {
-                all.entry(device).and_modify(|(expiry, _)| *expiry = expires_ms);
-            }
-            for device in change.revoked() {
-                all.entry(device).and_modify(|(_, revoked)| *revoked = true);
-            }
-        }
+        all.extend(self.statements.iter().filter_map(expiry));
         all
     }
 }

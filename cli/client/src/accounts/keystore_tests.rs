@@ -19,7 +19,6 @@ fn keystore(dir: &Path) -> Keystore {
         authorities: [AuthorityId::new("id-ee").unwrap()].into(),
         device: PublicKey(key().public()),
         expires_ms: 1000,
-        secret: None,
         code: None,
         created_ms: 1,
         nonce: Nonce([5; 16]),

@@ -184,14 +184,9 @@ impl RegistryClient {
         until: Option<Instant>,
         enough: impl Fn(&StatementAcks) -> bool,
     ) -> StatementAcks {
-        let ask = |id: CustodianId, pause| async move {
-            tokio::time::sleep(pause).await;
-            let answer = submit_to(&self.custodians[&id], operation).await;
-            (id, answer)
-        };
         let mut asked = FuturesUnordered::new();
-        for id in self.custodians.keys() {
-            asked.push(ask(id.clone(), Duration::ZERO));
+        for (id, client) in &self.custodians {
+            asked.push(async move { (id, submit_to(client, operation).await) });
         }
         let unreachable = self.custodians.keys().map(ToString::to_string).collect();
         let mut out = StatementAcks { acks: Vec::new(), refused: Vec::new(), unreachable };
@@ -199,16 +194,10 @@ impl RegistryClient {
             && let Some((id, answer)) = next_before(until, &mut asked).await
         {
             let custodian = id.to_string();
-            out.refused.retain(|(other, ..)| *other != custodian);
             out.unreachable.retain(|other| *other != custodian);
             match answer {
                 Ok(AccountTip { tip, .. }) => out.acks.push(StatementAck { custodian, ..tip }),
-                Err(ClientError::Problem(p))
-                    if p.status < 500 || statement_code(&p) == StatementCode::Unconfirmed =>
-                {
-                    if statement_code(&p) == StatementCode::Unconfirmed && until.is_some() {
-                        asked.push(ask(id, RETRY_PAUSE));
-                    }
+                Err(ClientError::Problem(p)) if p.status < 500 => {
                     out.refused.push((custodian, statement_code(&p), p.detail));
                 }
                 Err(e) => {

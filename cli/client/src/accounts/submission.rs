@@ -1,7 +1,8 @@
 //! Submits account statements so that retries and concurrent changes cause no fork.
 //!
 //! The home gives each number to one statement. A statement is saved before it is sent, so a
-//! repeated command sends the same one. Revocations and vetoes can bypass the home.
+//! repeated command sends the same one. Revocations and vetoes have no number, so they can be
+//! signed again, and can bypass the home.
 
 use super::card::Tip;
 use super::registry::RegistryClient;
@@ -11,7 +12,7 @@ use crate::client::{Client, ClientError};
 use crate::exit::{Exit, Failure};
 use crate::homes::{Homes, MissingHomes};
 use crate::small_file;
-use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
+use quorate_authz::chain::{Assurance, ChainId, STATEMENT_AGE_MS_MAX};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement};
 use quorate_core::types::{AccountId, StatementHash};
@@ -20,10 +21,14 @@ use quorate_protocol::api::{PostStatement, StatementAcks, SubmitAccountStatement
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long the home has to get a revocation or veto confirmed, before the client bypasses it.
 pub const HOME_WAIT: Duration = Duration::from_secs(10);
+
+/// How long the other custodians have to confirm a revocation or veto that is in force.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(2);
 
 /// Longest wait for each home to confirm a statement that the custodians have already.
 const ALL_HOMES_WAIT: Duration = Duration::from_secs(15);
@@ -42,17 +47,43 @@ pub struct Submitter {
 pub struct Submitted {
     /// The answers.
     pub acks: StatementAcks,
-    /// Whether they came straight from the custodians.
+    /// Whether the home's answer alone did not show it in force.
     pub bypassed_home: bool,
     /// The keys and policies, updated for `acks`.
     trusted: Option<TrustedCustodians>,
 }
 
-/// Parses a statement that is not a genesis.
+/// Parses a numbered statement.
 pub fn payload_of(statement: &Envelope) -> Result<AccountStatement, Failure> {
     match statement.read("account statement").map_err(Failure::internal)? {
         AccountPayload::Statement(s) => Ok(s),
-        AccountPayload::Genesis(_) => Err(Failure::internal("a genesis changes no account")),
+        _ => Err(Failure::internal("the statement has no number")),
+    }
+}
+
+/// What the submission of a numbered statement or a restriction depends on.
+struct Summary {
+    account: AccountId,
+    /// What custodians acknowledge.
+    tip: Tip,
+    name: &'static str,
+    /// `None` for a restriction.
+    change: Option<AccountChange>,
+}
+
+impl Summary {
+    fn of(statement: &Envelope) -> Result<Self, Failure> {
+        let hash = StatementHash(statement.hash());
+        if let Ok(AccountPayload::Restriction(r)) = statement.read("account statement") {
+            return Ok(Self {
+                account: r.account,
+                tip: (0, hash),
+                name: r.change.name(),
+                change: None,
+            });
+        }
+        let AccountStatement { account, number, change, .. } = payload_of(statement)?;
+        Ok(Self { account, tip: (number, hash), name: change.name(), change: Some(change) })
     }
 }
 
@@ -68,13 +99,11 @@ async fn post(
 impl Submitter {
     /// Fails unless enough custodians have signed for the statement.
     pub fn confirm(&self, statement: &Envelope, answer: &Submitted) -> Result<Acceptance, Failure> {
-        let s = payload_of(statement)?;
+        let Summary { account, tip, name, change } = Summary::of(statement)?;
         let trusted = answer.trusted.as_ref().or(self.trusted.as_ref());
-        let trusted =
-            trusted.ok_or_else(|| unverified(&format!("the sent {}", s.change.name())))?;
-        let tip = (s.number, StatementHash(statement.hash()));
-        let acceptance = trusted.judge(ChainId::Account(s.account), tip, &answer.acks);
-        acceptance.require_done(s.change.name(), !s.change.restricts())?;
+        let trusted = trusted.ok_or_else(|| unverified(&format!("the sent {name}")))?;
+        let acceptance = trusted.judge(ChainId::Account(account), tip, &answer.acks);
+        acceptance.require_done(name, change.is_some())?;
         Ok(acceptance)
     }
 
@@ -82,10 +111,10 @@ impl Submitter {
     ///
     /// Returns the homes that did not confirm it. They get it from the custodians later.
     pub async fn tell_all_homes(&self, statement: &Envelope) -> MissingHomes {
-        let (Ok(homes), Ok(s)) = (&self.homes, payload_of(statement)) else {
+        let (Ok(homes), Ok(s)) = (&self.homes, Summary::of(statement)) else {
             return MissingHomes::new();
         };
-        if !homes.has_several() || !s.change.removes_rights() {
+        if !homes.has_several() || s.change.is_some_and(|change| !change.removes_rights()) {
             return MissingHomes::new();
         }
         let account = s.account;
@@ -119,15 +148,16 @@ impl Submitter {
         statement: &Envelope,
         started: Instant,
     ) -> Result<Submitted, Failure> {
-        let AccountStatement { account, number, change, .. } = payload_of(statement)?;
-        let (chain, tip) = (ChainId::Account(account), (number, StatementHash(statement.hash())));
+        let Summary { account, tip, name, change } = Summary::of(statement)?;
+        let chain = ChainId::Account(account);
+        let needs_own_home = change.as_ref().is_some_and(AccountChange::needs_own_home);
         // A home's refusal is not signed, so the next home gets a change that every home takes.
         let is_final = |answer: &Result<StatementAcks, Failure>| match (&self.trusted, answer) {
-            (Some(trusted), Ok(acks)) if !change.needs_own_home() => {
+            (Some(trusted), Ok(acks)) if !needs_own_home => {
                 let acceptance = trusted.judge(chain, tip, acks);
-                acceptance.require_done(change.name(), !change.restricts()).is_ok()
+                acceptance.require_done(name, change.is_some()).is_ok()
             }
-            (trusted, _) => trusted.is_none() || change.needs_own_home(),
+            (trusted, _) => trusted.is_none() || needs_own_home,
         };
         let through_home = async {
             let homes = self.homes.clone()?;
@@ -141,27 +171,45 @@ impl Submitter {
             })?;
             Ok(self.submitted(chain, acks, false).await)
         };
-        if !change.restricts() {
+        if change.is_some() {
             return through_home.await;
         }
         let answer = timeout_at(started + HOME_WAIT, through_home).await.unwrap_or_else(|_| {
-            let what = format!("neither the home nor a custodian confirmed the {}", change.name());
+            let what = format!("neither the home nor a custodian confirmed the {name}");
             let next = "run the command again; to bypass the home, client.toml must name the custodians under [audit]";
             Err(Failure::new(Exit::Unavailable, "outcome_unknown", what, next))
         });
-        let is_done = |acks: &StatementAcks| {
-            self.trusted
-                .as_ref()
-                .is_some_and(|t| t.at(crate::now_ms()).judge(chain, tip, acks).done)
-        };
-        if answer.as_ref().is_ok_and(|answer| is_done(&answer.acks)) {
-            return answer;
-        }
         // A refusal from the home is not signed, so it counts as little as silence.
-        let acks = self.direct.submit_restriction(&account, statement, is_done).await;
-        match acks.acks.is_empty() && acks.refused.is_empty() {
+        let relayed = answer.as_ref().map(|answer| answer.acks.acks.clone()).unwrap_or_default();
+        let with_relayed = |direct: &StatementAcks| {
+            let mut all = direct.clone();
+            all.acks.extend_from_slice(&relayed);
+            all
+        };
+        let trusted = self.trusted.as_ref().map(|trusted| trusted.at(now_ms())).unwrap_or_default();
+        let assurance =
+            |direct: &StatementAcks| trusted.judge(chain, tip, &with_relayed(direct)).assurance;
+        let none = StatementAcks { acks: Vec::new(), refused: Vec::new(), unreachable: Vec::new() };
+        let bypassed_home = assurance(&none) == Assurance::Unknown;
+        let (progress, mut seen) = watch::channel(none);
+        let is_confirmed = |direct: &StatementAcks| {
+            progress.send_replace(direct.clone());
+            assurance(direct) == Assurance::Confirmed
+        };
+        let late = async {
+            let _ = seen.wait_for(|direct| assurance(direct) >= Assurance::InForce).await;
+            tokio::time::sleep(CONFIRMATION_WAIT).await;
+        };
+        // This sends nothing if the home's answer has confirmed it.
+        tokio::select! {
+            biased;
+            _ = self.direct.submit_restriction(&account, statement, is_confirmed) => {}
+            () = late => {}
+        }
+        let direct = progress.borrow().clone();
+        match direct.acks.is_empty() && direct.refused.is_empty() {
             true => answer,
-            false => Ok(self.submitted(chain, acks, true).await),
+            false => Ok(self.submitted(chain, with_relayed(&direct), bypassed_home).await),
         }
     }
 }
@@ -174,7 +222,7 @@ pub struct PendingStatement {
 }
 
 impl PendingStatement {
-    /// Names the file in the directory of a keystore or an identity authority.
+    /// Names the file in the directory of a keystore.
     pub fn new(dir: &Path, account: &AccountId, change: &AccountChange) -> Self {
         let device = change.device().map_or_else(String::new, |device| format!("-{device}"));
         let dir = dir.join("submitted");
@@ -192,9 +240,7 @@ impl PendingStatement {
         let saved = serde_json::from_slice(&small_file::read_limited(&self.path).ok()?).ok()?;
         let s = payload_of(&saved).ok()?;
         let applies = match s.change {
-            AccountChange::AddDevice { .. }
-            | AccountChange::RecoverFinish { .. }
-            | AccountChange::Revoke { .. } => true,
+            AccountChange::AddDevice { .. } | AccountChange::RecoverFinish { .. } => true,
             AccountChange::Renew { .. } => now_ms().saturating_sub(s.at_ms) < STATEMENT_AGE_MS_MAX,
             // A later statement may have undone it.
             _ => s.change == self.change && tip.0 <= s.number,
@@ -204,18 +250,14 @@ impl PendingStatement {
 
     /// Saves the statement. Call it before the statement is sent.
     pub fn save(&self, statement: &Envelope) -> Result<(), Failure> {
-        let made = files::make_dir(&self.dir).map_err(Failure::from);
-        let saved = made.and_then(|()| small_file::save(&self.path, statement));
-        // A full disk must not stop a revocation, and signing that twice does no harm.
-        if self.change.restricts() { Ok(()) } else { saved }
+        files::make_dir(&self.dir)?;
+        small_file::save(&self.path, statement)
     }
 
-    /// Deletes a confirmed statement. A revocation stays, so that repeating it succeeds.
+    /// Deletes a statement that is in force.
     pub fn finish(&self) {
-        if !matches!(self.change, AccountChange::Revoke { .. }) {
-            // At worst, a file that stays is submitted again.
-            let _ = std::fs::remove_file(&self.path);
-        }
+        // At worst, a file that stays is submitted again.
+        let _ = std::fs::remove_file(&self.path);
     }
 }
 
@@ -227,7 +269,5 @@ pub fn refusal_code(result: &Result<Submitted, Failure>) -> Option<&StatementCod
         Err(_) => return None,
     };
     let mut codes = acks.refused.iter().map(|(_, code, _)| code);
-    let stored =
-        !acks.acks.is_empty() || codes.clone().any(|code| *code == StatementCode::Unconfirmed);
-    codes.find(|code| **code != StatementCode::Behind).filter(|_| !stored)
+    codes.find(|code| **code != StatementCode::Behind).filter(|_| acks.acks.is_empty())
 }

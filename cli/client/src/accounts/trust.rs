@@ -2,14 +2,15 @@
 //!
 //! A statement is in force once a blocking set of custodians has signed that it knows the statement: then no
 //! set that a policy allows is left without it. A statement that gives access must also be known to a set
-//! that can open keys, or the new member or device cannot read anything.
+//! that can open keys, or the new member or device cannot read anything. It is confirmed once it would
+//! also hold if one of the signers lied.
 
 use super::card::Tip;
 use super::news::{Connect, TrustUpdater};
 use super::signer::now_ms;
 use crate::client::{Client, ClientOptions};
 use crate::exit::{Exit, Failure};
-use quorate_authz::chain::ChainId;
+use quorate_authz::chain::{Assurance, ChainId, Names, assurance};
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::periods::{CustodianKeys, KeyPeriod, KeyStanding};
@@ -58,12 +59,14 @@ pub struct TrustedCustodians {
 /// What the custodians replied to a statement.
 #[derive(Clone, Debug)]
 pub struct Acceptance {
-    /// A blocking set of custodians knows it: it is in force.
-    pub done: bool,
+    /// What their acknowledgements prove.
+    pub assurance: Assurance,
     /// Custodians who satisfy one of the charter's policies know it.
     pub sufficient: bool,
     /// Custodians whose signed acknowledgement is valid.
-    pub confirmed: Vec<String>,
+    pub signed: Vec<String>,
+    /// The other custodians of the policies, unless they are lost.
+    pub unsigned: Vec<String>,
     /// Custodians that refused it, with code and reason.
     pub refused: Vec<(String, StatementCode, String)>,
     /// Custodians that did not answer.
@@ -266,36 +269,45 @@ impl TrustedCustodians {
     /// Counts the acknowledgements of the statement that `chain` should end with. Invalid signatures, and those
     /// of another statement, count as refusals.
     pub fn judge(&self, chain: ChainId, (number, hash): Tip, acks: &StatementAcks) -> Acceptance {
-        let mut confirmed = BTreeSet::new();
+        let mut signed = BTreeSet::new();
         let mut refused = acks.refused.clone();
         for ack in &acks.acks {
             let mut refuse = |code, why| refused.push((ack.custodian.clone(), code, why));
             match self.verify(chain, ack) {
                 None => refuse(StatementCode::Signature, NO_PRESENT_KEY.to_owned()),
                 Some(by) if ack.number == number && ack.hash == hash.to_string() => {
-                    confirmed.insert(by);
+                    signed.insert(by);
                 }
                 Some(_) => {
                     refuse(StatementCode::OtherTip, format!("its chain ends at {}", ack.number))
                 }
             }
         }
-        let has_policy = !self.policies.is_empty();
-        let unblocked = self.unblocked(&confirmed);
+        let all = Names::from_iter(self.policies.iter().flat_map(Policy::custodians));
+        let unblocked = self.unblocked(&signed);
         Acceptance {
-            done: has_policy && unblocked.is_none(),
-            sufficient: self.policies.iter().any(|p| p.satisfied_by(&confirmed)),
-            confirmed: confirmed.iter().map(ToString::to_string).collect(),
+            assurance: self.assurance(&signed),
+            unsigned: (&all - &self.lost).difference(&signed).map(ToString::to_string).collect(),
+            sufficient: self.policies.iter().any(|p| p.satisfied_by(&signed)),
+            signed: signed.iter().map(ToString::to_string).collect(),
             refused,
             unreachable: acks.unreachable.clone(),
             missing: unblocked
-                .map_or_else(Vec::new, |policy| missing_sets(policy, &(&confirmed | &self.lost))),
+                .map_or_else(Vec::new, |policy| missing_sets(policy, &(&signed | &self.lost))),
         }
+    }
+
+    pub(super) fn assurance(&self, signed: &Names) -> Assurance {
+        assurance(&self.policies, &self.lost, signed)
+    }
+
+    pub(super) fn signers(&self, chain: ChainId, acks: &[StatementAck]) -> Names {
+        acks.iter().filter_map(|ack| self.verify(chain, ack)).collect()
     }
 
     /// Whether a blocking set or a quorum of custodians has signed any tip of `chain`.
     pub fn confirms_existence(&self, chain: ChainId, acks: &[StatementAck]) -> bool {
-        let signers = BTreeSet::from_iter(acks.iter().filter_map(|ack| self.verify(chain, ack)));
+        let signers = self.signers(chain, acks);
         let is_enough =
             |policy: &Policy| policy.satisfied_by(&signers) || self.unblocked(&signers).is_none();
         !signers.is_empty() && self.policies.first().is_some_and(is_enough)
@@ -365,7 +377,9 @@ impl TrustedCustodians {
         let StatementAck { number, entry, time_ms, .. } = *ack;
         let hash = hex::FromHex::from_hex(&ack.hash).ok()?;
         let signature = hex::decode(&ack.signature).ok()?;
-        let tip = SignedTip { custodian, chain, number, hash, entry, time_ms, signature };
+        let restrictions = hex::FromHex::from_hex(&ack.restrictions).ok()?;
+        let tip =
+            SignedTip { custodian, chain, number, hash, restrictions, entry, time_ms, signature };
         tip.verify(&self.deployment, &tip.custodian, &chain, key).is_ok().then_some(tip.custodian)
     }
 
@@ -382,35 +396,47 @@ impl TrustedCustodians {
     }
 }
 
-/// The smallest sets of custodians that would block `policy` together with `confirmed`.
-fn missing_sets(policy: &Policy, confirmed: &BTreeSet<CustodianId>) -> Vec<Vec<String>> {
-    let mut sets: Vec<_> = policy.minimal_blocking_sets().iter().map(|s| s - confirmed).collect();
+/// The smallest sets of custodians that would block `policy` together with `signed`.
+fn missing_sets(policy: &Policy, signed: &BTreeSet<CustodianId>) -> Vec<Vec<String>> {
+    let mut sets: Vec<_> = policy.minimal_blocking_sets().iter().map(|s| s - signed).collect();
     sets.sort_by_key(BTreeSet::len);
     let minimal = (0..sets.len()).filter(|&i| !sets[..i].iter().any(|s| s.is_subset(&sets[i])));
     let names = |i: usize| sets[i].iter().map(ToString::to_string).collect();
     minimal.take(SETS_SHOWN_MAX).map(names).collect()
 }
 
+impl std::fmt::Display for Acceptance {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (signed, unsigned) = (self.signed.join(", "), self.unsigned.join(", "));
+        match (self.assurance, self.unsigned.len()) {
+            (Assurance::Confirmed, _) => write!(f, "Confirmed by {signed}"),
+            (Assurance::Unknown, _) => write!(f, "Signed by too few custodians"),
+            (_, 0) => write!(f, "In force at {signed}"),
+            (_, count) => {
+                let verb = if count == 1 { "has" } else { "have" };
+                write!(f, "In force at {signed}. Not confirmed: {unsigned} {verb} not signed.")
+            }
+        }
+    }
+}
+
 impl Acceptance {
+    /// Whether a blocking set of custodians has signed.
+    pub fn is_in_force(&self) -> bool {
+        self.assurance >= Assurance::InForce
+    }
+
     /// Fails unless the statement is in force, and also `sufficient` if it grants access.
     pub fn require_done(&self, name: &str, gives_access: bool) -> Result<(), Failure> {
-        if self.done && (self.sufficient || !gives_access) {
+        if self.is_in_force() && (self.sufficient || !gives_access) {
             return Ok(());
         }
-        let state =
-            match self.refused.iter().any(|(_, code, _)| *code == StatementCode::Unconfirmed) {
-                true => "may be in force already",
-                false => "is not done",
-            };
-        let mut what = match self.confirmed.join(", ").as_str() {
-            "" => format!("{name} {state}: no custodian has confirmed it"),
-            some => format!("{name} {state}: only {some} confirmed it"),
+        let mut what = match self.signed.join(", ").as_str() {
+            "" => format!("{name} is not done: no custodian has signed it"),
+            some => format!("{name} is not done: only {some} signed it"),
         };
         for (custodian, code, reason) in &self.refused {
-            what += &match *code == StatementCode::Unconfirmed {
-                true => format!("\n  {custodian} accepted it: {reason}"),
-                false => format!("\n  {custodian} refused ({code}): {reason}"),
-            };
+            what += &format!("\n  {custodian} refused ({code}): {reason}");
         }
         if !self.unreachable.is_empty() {
             what += &format!("\n  no answer: {}", self.unreachable.join(", "));
@@ -428,7 +454,7 @@ impl Acceptance {
         Err(if self.refused.iter().any(|(_, code, _)| conflicts.contains(code)) {
             let next = "another change was made concurrently; check it and try again";
             Failure::new(Exit::Conflict, "statement_conflict", what, next)
-        } else if self.refused.iter().all(|(_, code, _)| *code == StatementCode::Unconfirmed) {
+        } else if self.refused.is_empty() {
             let next = "run the command again when the unavailable custodians are back";
             Failure::new(Exit::Unavailable, "statement_not_done", what, next)
         } else {
@@ -490,14 +516,7 @@ mod tests {
         let entry = EntryRef { index: 7, leaf: [0; 32], time_ms: 9 };
         let d = DeploymentId([1; 16]);
         let tip = SignedTip::sign(&d, id(NAMES[n]), chain, tip, &entry, &key(n as u8));
-        StatementAck {
-            custodian: NAMES[n].to_owned(),
-            number: tip.number,
-            hash: hex::encode(tip.hash),
-            entry: tip.entry,
-            time_ms: tip.time_ms,
-            signature: hex::encode(&tip.signature),
-        }
+        StatementAck::from(&tip)
     }
 
     fn said(acks: Vec<StatementAck>) -> StatementAcks {
@@ -513,9 +532,9 @@ mod tests {
         let former = Policy::new(Structure::Gate { threshold: 2, children }, identities);
         known.policies.push(former.unwrap());
         let acks = said([0, 1].map(|n| ack(n, chain, (3, [8; 32]))).into());
-        assert!(!known.judge(chain, (3, StatementHash([8; 32])), &acks).done);
+        assert!(!known.judge(chain, (3, StatementHash([8; 32])), &acks).is_in_force());
         known.lost.insert(id("nz"));
-        assert!(known.judge(chain, (3, StatementHash([8; 32])), &acks).done);
+        assert!(known.judge(chain, (3, StatementHash([8; 32])), &acks).is_in_force());
     }
 
     #[test]
@@ -525,11 +544,11 @@ mod tests {
         let wanted = (3, StatementHash([8; 32]));
         let of = |n: &[usize]| n.iter().map(|n| ack(*n, chain, tip)).collect();
         let one = known.judge(chain, wanted, &said(of(&[1])));
-        assert!(!one.done && !one.sufficient);
+        assert!(!one.is_in_force() && !one.sufficient);
         assert_eq!(one.missing.len(), 3);
         assert!(one.missing.iter().all(|s| s.len() == 1));
         let two = known.judge(chain, wanted, &said(of(&[1, 2])));
-        assert!(two.done && !two.sufficient && two.missing.is_empty());
+        assert!(two.is_in_force() && !two.sufficient && two.missing.is_empty());
         assert!(two.require_done("it", false).is_ok());
         let e = two.require_done("it", true).unwrap_err();
         assert_eq!(
@@ -537,10 +556,12 @@ mod tests {
             (Exit::Unavailable, "statement_not_done")
         );
         let three = known.judge(chain, wanted, &said(of(&[0, 1, 2])));
-        assert!(three.done && three.sufficient);
+        assert!(three.is_in_force() && three.sufficient);
+        assert_eq!(two.to_string(), "In force at ch, is. Not confirmed: br, sg have not signed.");
+        assert_eq!(three.to_string(), "Confirmed by br, ch, is");
         // Repeated answers from one custodian count once.
         let twice = known.judge(chain, wanted, &said(of(&[1, 1, 1])));
-        assert!(!twice.done);
+        assert!(!twice.is_in_force());
     }
 
     #[test]
@@ -556,14 +577,14 @@ mod tests {
         stranger.custodian = "xx".into();
         let all = vec![good, other_chain, other_tip, forged, stranger];
         let acceptance = known.judge(chain, wanted, &said(all));
-        assert_eq!(acceptance.confirmed, ["br"]);
-        assert!(!acceptance.done && acceptance.refused.len() == 4, "{acceptance:?}");
+        assert_eq!(acceptance.signed, ["br"]);
+        assert!(!acceptance.is_in_force() && acceptance.refused.len() == 4, "{acceptance:?}");
         let e = acceptance.require_done("it", false).unwrap_err();
         assert_eq!(e.exit, Exit::Conflict, "{e}");
         assert!(e.what.contains("is refused (other_head)"), "{e}");
         // Without a known policy, no answer is trusted.
         let blind = TrustedCustodians { policies: Vec::new(), ..known };
         let acceptance = blind.judge(chain, wanted, &said(vec![ack(0, chain, (3, [8; 32]))]));
-        assert!(!acceptance.done && !acceptance.sufficient);
+        assert!(!acceptance.is_in_force() && !acceptance.sufficient);
     }
 }

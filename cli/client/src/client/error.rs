@@ -6,7 +6,7 @@ use crate::exit::{Exit, Failure};
 use quorate_core::types::Outcome;
 use quorate_deployment::pki::verify::CLAIMS_LOCKED;
 use quorate_protocol::api::Problem;
-use quorate_protocol::code::ErrorCode;
+use quorate_protocol::code::{ErrorCode, StatementCode};
 use std::fmt::Write as _;
 
 /// Why a call failed.
@@ -172,7 +172,13 @@ fn problem_failure(p: &Problem) -> Failure {
         }
     }
     let quorum = p.quorum.clone().map(Box::new);
-    Failure { quorum, ..Failure::new(exit, p.code.clone(), what, p.next_step.clone()) }
+    let next = match p.code {
+        ErrorCode::Statement(StatementCode::Unannounced) => {
+            "for a chat, first run `quorate chat announce CHAT`; `quorate account waiting` shows what is announced"
+        }
+        _ => p.next_step.as_str(),
+    };
+    Failure { quorum, ..Failure::new(exit, p.code.clone(), what, next) }
 }
 
 #[cfg(test)]

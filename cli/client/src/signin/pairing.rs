@@ -5,6 +5,7 @@
 
 use super::http::bad_answer;
 use super::service::SignIn;
+use crate::accounts::Keystore;
 use crate::accounts::enrolment::device_expiry_ms;
 use crate::accounts::submission::payload_of;
 use crate::exit::{Exit, Failure};
@@ -162,10 +163,15 @@ impl<'a> Approval<'a> {
     }
 
     /// Signs for the new device, which then submits the statement.
-    pub async fn approve(self) -> Result<(), Failure> {
+    ///
+    /// `keystore` is this device's. It records the addition, so that signing out spares it.
+    pub async fn approve(self, keystore: &mut Keystore) -> Result<(), Failure> {
+        let by = device_id(&self.service.public());
         let change =
-            AccountChange::AddDevice { public: self.public, expires_ms: device_expiry_ms() };
+            AccountChange::AddDevice { public: self.public, expires_ms: device_expiry_ms(), by };
         let (device, statement) = (self.device(), self.service.sign_next(change, &[]).await?);
+        keystore.known.learn(&statement);
+        keystore.save()?;
         self.service.call::<Pairing>(Call::PairApprove { device, statement }).await.map(drop)
     }
 

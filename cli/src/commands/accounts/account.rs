@@ -1,12 +1,13 @@
 //! `quorate account`: close, export or restrict the account, and choose when it closes by itself.
 
+use super::announce::{self, CodeArgs};
 use super::blocks::{self, BlocksCommand};
 use super::online::logins::{self, LoginsCommand};
 use super::session::Session;
 use super::{estimate, export};
 use crate::commands::Context;
-use quorate_authz::identity::{AccountChange, INACTIVITY_MONTHS, IdentityRefusal};
-use quorate_client::exit::{CommandResult, Failure};
+use quorate_authz::identity::{AccountChange, INACTIVITY_MONTHS, IdentityRefusal, Intent};
+use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::HomeLimits;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,17 +21,15 @@ pub enum AccountCommand {
         /// Confirm that it cannot be undone
         #[arg(long)]
         yes: bool,
-        /// Read the account secret from this file descriptor instead of the terminal
-        #[arg(long, value_name = "FD")]
-        secret_fd: Option<u32>,
+        #[command(flatten)]
+        code: CodeArgs,
     },
+    /// List the recovery and the announcements that `quorate recover veto` can stop
+    Waiting,
     /// Choose after how many months of absence the account closes
     Inactivity {
         /// 6, 12 or 18; a new account has 18
         months: u8,
-        /// Read the account secret from this file descriptor instead of the terminal
-        #[arg(long, value_name = "FD")]
-        secret_fd: Option<u32>,
     },
     /// Have custodians refuse the account's grants for searches; reading and writing go on
     Restrict {
@@ -63,7 +62,7 @@ pub enum AccountCommand {
 }
 
 pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
-    let (change, secret_fd, text) = match command {
+    let (change, text) = match command {
         AccountCommand::Logins(command) => return logins::run(command, context).await,
         AccountCommand::Blocks(command) => return blocks::run(command, context).await,
         AccountCommand::Export {
@@ -88,18 +87,29 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
             let next = "save your data with `quorate account export DIR`, then confirm with --yes";
             return Err(Failure::usage("closing an account cannot be undone", next));
         }
-        AccountCommand::Close { secret_fd, .. } => {
-            return Session::open(context)?.close(secret_fd).await;
-        }
-        AccountCommand::Inactivity { months, .. } if !INACTIVITY_MONTHS.contains(&months) => {
+        AccountCommand::Close { code, .. } => return Box::pin(close(code, context)).await,
+        AccountCommand::Waiting => return announce::list(context).await,
+        AccountCommand::Inactivity { months } if !INACTIVITY_MONTHS.contains(&months) => {
             return Err(Failure::usage(IdentityRefusal::Inactivity(months), "choose one of them"));
         }
-        AccountCommand::Inactivity { months, secret_fd } => {
+        AccountCommand::Inactivity { months } => {
             let text = format!("Set the account to close after {months} months of absence");
-            (AccountChange::SetInactivity { months }, secret_fd, text)
+            (AccountChange::SetInactivity { months }, text)
         }
     };
+    Session::open(context)?.change(change, &[], &text).await
+}
+
+async fn close(args: CodeArgs, context: &Context) -> CommandResult {
     let mut session = Session::open(context)?;
-    let secret = session.present_secret(secret_fd).await?;
-    session.change(change, secret.as_slice(), &text).await
+    let code = if session.keystore.closed {
+        None
+    } else if !args.without_code {
+        Some(session.read_code(args.code_fd).await?.key())
+    } else if announce::find_or_begin(&mut session, &Intent::Close).await?.is_some() {
+        None
+    } else {
+        return Ok(Exit::Ok);
+    };
+    session.close(code).await
 }

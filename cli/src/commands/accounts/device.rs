@@ -1,8 +1,9 @@
 //! `quorate device`: the devices of an account.
 
 use super::online::pairing::{self, ApproveArgs};
+use super::restrict::{self, ConfirmArgs};
 use super::session::{self, Sent, Session, request};
-use super::{NewDevice, forks, recover, show_request};
+use super::{NewDevice, announce, changes, forks, show_request};
 use crate::commands::Context;
 use crate::output::{table, time};
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
@@ -15,7 +16,6 @@ use quorate_client::small_file;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{DeviceId, PublicKey};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
@@ -64,6 +64,13 @@ pub enum DeviceCommand {
         /// Confirm that this device revokes itself
         #[arg(long)]
         yes: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+    /// List what a device changed in chats, and how to undo it
+    Changes {
+        /// The device
+        device: DeviceId,
     },
 }
 
@@ -84,17 +91,20 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
             let mut session = open()?;
             let (new, acceptance) = session.fetch().await?;
             let (number, account) = (session.keystore.tip.0, session.keystore.account);
-            let value = json!({"account": account, "number": number, "new": new, "fork": forks::reports(&session.views), "recovery_begun_ms": session::pending_since_ms(&session.views), "custodians": acceptance.confirmed});
+            let value = json!({"account": account, "number": number, "new": new, "fork": forks::reports(&session.views), "recovery_begun_ms": session::pending_since_ms(&session.views), "custodians": acceptance.signed});
             context.done(&value, || {
-                let by = acceptance.confirmed.join(", ");
-                format!("Fetched {new} new statements of account {account}, which is at statement {number}\nConfirmed by {by}{}{}", forks::describe(&session.views), recover::describe(&session.views))
+                format!("Fetched {new} new statements of account {account}, which is at statement {number}\n{acceptance}{}{}", forks::describe(&session.views), announce::describe(&session.views))
             })
         }
         DeviceCommand::Card { out } => {
             let file = out.display();
             let next =
                 format!("On the new device: `quorate device request --card {file} --name NAME`");
-            save_card(&open()?.card().await?, &out, &next, context)
+            let session = open()?;
+            let mut card = session.card().await?;
+            card.writer = Some(session.keystore.device()?);
+            card.known = session.keystore.known;
+            save_card(&card, &out, &next, context)
         }
         DeviceCommand::Renew => {
             let mut session = open()?;
@@ -102,16 +112,14 @@ pub async fn run(command: DeviceCommand, context: &Context) -> CommandResult {
             let text = format!("Renewed device {device} for 30 days");
             session.change(AccountChange::Renew { device, expires_ms }, &[], &text).await
         }
-        DeviceCommand::Revoke { device, yes } => {
+        DeviceCommand::Changes { device } => changes::show(&open()?, device).await,
+        DeviceCommand::Revoke { device, yes, confirm } => {
             let mut session = open()?;
             if !yes && session.keystore.device()? == device {
-                let what = "that is this device; without another one, you would have to recover the account";
+                let what = "that is this device, which would also lose its veto and its announcements; without another one, you would have to recover the account";
                 return Err(Failure::usage(what, "check `quorate device list`, or add --yes"));
             }
-            let text = format!(
-                "Revoked device {device}. Its invites have ended, but members that it added remain; check `quorate chat members`"
-            );
-            session.change(AccountChange::Revoke { device }, &[], &text).await
+            Box::pin(restrict::revoke(&mut session, device, confirm)).await
         }
     }
 }
@@ -128,16 +136,19 @@ pub fn save_card(card: &AccountCard, out: &Path, next: &str, context: &Context) 
 
 fn ask(card: &Path, name: &str, new: &NewDevice, context: &Context) -> CommandResult {
     let card = AccountCard::load(card)?;
+    let by = card.writer.ok_or_else(|| {
+        Failure::usage("no device wrote this card", "use one from `quorate device card`")
+    })?;
     let deployment = context.deployment().ok();
     let make = |dir: &Path, key| Ok(Keystore::from_card(dir, name, &card, key));
     let mut keystore = new.keystore(name, deployment.as_ref(), context, make)?;
     let public = PublicKey(keystore.key()?.public());
-    let change = AccountChange::AddDevice { public, expires_ms: device_expiry_ms() };
+    let change = AccountChange::AddDevice { public, expires_ms: device_expiry_ms(), by };
     let path = new.request_path(&keystore);
     request(&mut keystore, change, &[], &path)?;
     let device = keystore.device()?;
     let next = format!(
-        "Within the hour, on a device of the account: `quorate device add --request FILE --device {device}`.\n\
+        "Within the hour, on the device that wrote the card: `quorate device add --request FILE --device {device}`.\n\
          Then run `quorate login --complete FILE` here, with the file that comes back."
     );
     show_request(&keystore, &path, &next, context)
@@ -150,9 +161,9 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
     let payload = request.payload()?;
     let AccountPayload::Statement(s) = &payload else {
         let next = "an identity authority signs it (`quorate identity enrol`)";
-        return refuse("the request is for a new account".into(), next);
+        return refuse("the request is for a new account or a revocation".into(), next);
     };
-    let AccountChange::AddDevice { public, .. } = &s.change else {
+    let AccountChange::AddDevice { public, by, .. } = &s.change else {
         let next = "ask for the file that `quorate device request` wrote";
         return refuse(format!("the request asks for {}", s.change.name()), next);
     };
@@ -160,6 +171,9 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
     if (request.deployment, s.account) != (keystore.deployment, keystore.account) {
         let next = "make it from this account's own card (`quorate device card`)";
         return refuse(format!("the request is about account {}", s.account), next);
+    }
+    if *by != keystore.device()? {
+        return refuse(format!("device {by} wrote the request's card"), "run the command there");
     }
     if device_id(public) != device {
         let next = "do not sign it; compare the id with the one that the new device shows";
@@ -176,11 +190,13 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
         return refuse(what, "make it again from a fresh card (`quorate device card`)");
     }
     request.sign(&keystore.key()?);
+    session.keystore.known.learn(&request.statement);
+    session.keystore.save()?;
     let Some(local) = &session.authorities else {
         session::save_request(&mut session.keystore, &request, s.number, file)?;
         return session::show(&Sent::Requested(file.to_owned()), "", session.context);
     };
-    local.sign(&mut request.statement, &keystore.authorities, 1)?;
+    local.sign(&mut request.statement, &session.keystore.authorities, 1)?;
     let answer =
         session.submitter()?.submit(&request.statement, tokio::time::Instant::now()).await?;
     let sent = session.accept(&request.statement, &answer)?;
@@ -195,21 +211,28 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
 async fn list(session: &mut Session<'_>) -> CommandResult {
     session.refresh().await?;
     let Session { keystore, views, .. } = &*session;
-    let own = keystore.device()?.to_string();
+    let own = keystore.device()?;
     // The keystore has one branch only, but a home cannot hide the devices in it.
-    let stored = keystore.devices().into_iter();
-    let mut devices: BTreeMap<_, _> = stored.map(|(id, state)| (id.to_string(), state)).collect();
-    for device in agreed_view(views).into_iter().flat_map(|view| &view.devices) {
-        let everywhere = views.values().flat_map(|view| &view.devices);
-        let revoked = everywhere.filter(|d| d.id == device.id && d.revoked_ms.is_some()).count();
-        devices.insert(device.id.clone(), (device.expires_ms, 2 * revoked >= views.len()));
-    }
+    let mut devices = keystore.devices();
+    let listed = agreed_view(views).into_iter().flat_map(|view| &view.devices);
+    devices.extend(listed.filter_map(|d| Some((d.id.parse::<DeviceId>().ok()?, d.expires_ms))));
     let (mut values, mut rows) = (Vec::new(), Vec::new());
-    for (id, (expires_ms, revoked)) in devices {
-        let this = id == own;
-        values.push(json!({"this": this, "id": id, "expires_ms": expires_ms, "revoked": revoked}));
-        let active = if this { "this device" } else { "" };
-        rows.push([id, time(expires_ms), if revoked { "revoked" } else { active }.to_owned()]);
+    for (id, expires_ms) in devices {
+        let at = views.iter().filter(|(_, view)| {
+            view.restrictions.revoked.contains_key(&id) || view.closed_ms.is_some()
+        });
+        let at = Vec::from_iter(at.map(|(custodian, _)| custodian.as_str()));
+        let revoked = keystore.known.revoked.contains(&id) || 2 * at.len() > views.len();
+        let (this, may_veto) = (id == own, restrict::may_veto(views, &id));
+        values.push(json!({"this": this, "id": id, "expires_ms": expires_ms, "revoked": revoked, "revoked_at": at, "may_veto": may_veto}));
+        let note = match revoked {
+            true if may_veto => "revoked, but it may veto".to_owned(),
+            true => "revoked".to_owned(),
+            false if !at.is_empty() => format!("warning: revoked only at {}", at.join(", ")),
+            false if this => "this device".to_owned(),
+            false => String::new(),
+        };
+        rows.push([id.to_string(), time(expires_ms), note]);
     }
     session.context.done(
         &json!({"account": keystore.account, "devices": values, "fork": forks::reports(views), "recovery_begun_ms": session::pending_since_ms(views)}),
@@ -218,7 +241,7 @@ async fn list(session: &mut Session<'_>) -> CommandResult {
                 "account {}\n{}{}{}",
                 keystore.account,
                 table(["device", "expires", ""], rows),
-                forks::describe(views), recover::describe(views)
+                forks::describe(views), announce::describe(views)
             )
         },
     )
@@ -235,8 +258,8 @@ async fn add(session: &mut Session<'_>, to: PathBuf) -> CommandResult {
         true => Keystore::load(&to)?,
         false => session.keystore.for_device(&to, SigningKey::generate(&mut rand::rng())),
     };
-    let public = PublicKey(other.key()?.public());
-    let change = AccountChange::AddDevice { public, expires_ms: device_expiry_ms() };
+    let (public, by) = (PublicKey(other.key()?.public()), session.keystore.device()?);
+    let change = AccountChange::AddDevice { public, expires_ms: device_expiry_ms(), by };
     let pending = PendingStatement::new(&session.keystore.dir, &session.keystore.account, &change);
     // Only an attempt of this keystore is continued.
     if exists && (other.enrolled || !pending.exists()) {
@@ -245,6 +268,8 @@ async fn add(session: &mut Session<'_>, to: PathBuf) -> CommandResult {
     }
     // Save the key first: a registered device whose key was lost would only take up room.
     other.save()?;
+    session.keystore.known.added_by.insert(device_id(&public), by);
+    session.keystore.save()?;
     let sent = session.send(change, &[other.key()?]).await?;
     let mut other = session.keystore.for_device(&to, other.key()?);
     match sent {

@@ -1,8 +1,7 @@
 //! Tells the owner of an account about its forks.
 
 use quorate_client::accounts::registry::AccountViews;
-use quorate_log::LoggedName;
-use quorate_protocol::api::registry::{AccountFork, ForkStatusName};
+use quorate_protocol::api::registry::AccountFork;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -32,10 +31,6 @@ pub(crate) fn is_disputed(views: &AccountViews) -> bool {
 pub(crate) fn describe(views: &AccountViews) -> String {
     let mut lines = String::new();
     for ForkReport { statement, custodians } in reports(views) {
-        // The list of devices shows all that such a statement did, and a thief can leave many.
-        if statement.change == LoggedName::Revoke && statement.status == ForkStatusName::Merged {
-            continue;
-        }
         lines += &format!("\n  {} at {}: {statement}", statement.status, custodians.join(", "));
     }
     if lines.is_empty() {
@@ -43,7 +38,7 @@ pub(crate) fn describe(views: &AccountViews) -> String {
     }
     let next = match is_disputed(views) {
         true => {
-            "Until it is settled, disputed revocations apply and disputed new devices have no access.\n\
+            "Until it is settled, disputed new devices have no access.\n\
              Revoke a disputed device, or ask the officers of these custodians to run `quorate officer propose … settle-fork`."
         }
         false => "The fork is settled. Revoke every device that you do not know.",

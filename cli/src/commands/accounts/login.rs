@@ -1,15 +1,16 @@
 //! `quorate login`: a keystore, an account, and its enrolment.
 
 use super::online::join::{self, OnlineArgs};
-use super::{NewDevice, secrets, show_request};
+use super::{NewDevice, describe_request, secrets};
 use crate::commands::Context;
 use quorate_authz::chain::ChainId;
 use quorate_client::accounts::enrolment::{self, LocalAuthorities, SigningRequest};
 use quorate_client::accounts::submission::{PendingStatement, payload_of};
-use quorate_client::accounts::{Acceptance, Keystore, location};
+use quorate_client::accounts::{Acceptance, Keystore, location, now_ms};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
+use quorate_core::crypto::recovery_code::RecoveryCode;
 use quorate_core::types::{AuthorityId, DeploymentId, StatementHash};
 use quorate_protocol::api::StatementAcks;
 use serde_json::json;
@@ -72,19 +73,25 @@ pub async fn run(args: LoginArgs, context: &Context) -> CommandResult {
     }
     let (keystore, acceptance) =
         enrolment::log_in_with(&local, &dir, &name, passphrase.as_ref()).await?;
-    done(&keystore, Some(&acceptance), context)
+    done(&keystore, Some(&acceptance), local.code_of(&keystore), context)
 }
 
-fn done(keystore: &Keystore, acceptance: Option<&Acceptance>, context: &Context) -> CommandResult {
+fn done(
+    keystore: &Keystore,
+    acceptance: Option<&Acceptance>,
+    code: Option<RecoveryCode>,
+    context: &Context,
+) -> CommandResult {
+    let code = code.map(|code| code.expose_text());
     let (name, account, device) = (&keystore.name, keystore.account, keystore.device().ok());
     let value = json!({
         "name": name, "account": account, "device": device, "deployment": keystore.deployment,
-        "home": keystore.home(),
-        "keystore": keystore.dir, "enrolled": keystore.enrolled, "custodians": acceptance.map(|j| &j.confirmed),
+        "home": keystore.home(), "recovery_code": code.as_deref(),
+        "keystore": keystore.dir, "enrolled": keystore.enrolled, "custodians": acceptance.map(|j| &j.signed),
     });
     context.done(&value, || {
         let by = match acceptance {
-            Some(j) => format!("Confirmed by {}", j.confirmed.join(", ")),
+            Some(acceptance) => acceptance.to_string(),
             None => "Not verified: no --trust directory was given".to_owned(),
         };
         if !keystore.enrolled {
@@ -115,9 +122,17 @@ fn request(
         let next = "give --home NAME, or a deployment directory whose client.toml names it";
         Failure::usage("the account's home is not known here", next)
     })?;
+    let code = RecoveryCode::generate(&mut rand::rng());
     let keystore = args.new.keystore(name, deployment, context, |dir, key| {
-        let genesis =
-            enrolment::sign_genesis(&id, &home, args.authority.iter().cloned().collect(), &key)?;
+        let authorities = args.authority.iter().cloned().collect();
+        let genesis = enrolment::sign_genesis_with_code(
+            &id,
+            &home,
+            authorities,
+            &key,
+            Some(&code),
+            now_ms(),
+        )?;
         Keystore::new(dir, name, genesis, key)
     })?;
     let path = args.new.request_path(&keystore);
@@ -125,7 +140,12 @@ fn request(
     small_file::save(&path, &SigningRequest::new(name, id, None, genesis))?;
     let next = "Within the hour, send it to an identity authority, and tell its staff the device's id over another channel, such as a phone call.\n\
                 They run `quorate identity enrol`. Then run `quorate login --complete FILE` with the file that they send back.";
-    show_request(&keystore, &path, next, context)
+    let (mut value, text) = describe_request(&keystore, &path, next)?;
+    let code = code.expose_text();
+    value["recovery_code"] = json!(code.as_str());
+    context.done(&value, || {
+        format!("{text}\nWrite down your recovery code, and keep it apart from your devices. It is shown only once: {}", code.as_str())
+    })
 }
 
 async fn complete(
@@ -170,5 +190,5 @@ async fn complete(
     if let Ok(s) = payload_of(&statement) {
         PendingStatement::new(&dir, &s.account, &s.change).finish();
     }
-    done(&keystore, acceptance.as_ref(), context)
+    done(&keystore, acceptance.as_ref(), None, context)
 }

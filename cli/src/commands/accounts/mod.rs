@@ -1,7 +1,9 @@
 //! Log in, manage devices, and recover, export or close an account.
 
 pub(crate) mod account;
+pub(crate) mod announce;
 pub(crate) mod blocks;
+mod changes;
 pub(crate) mod device;
 mod estimate;
 mod export;
@@ -10,6 +12,7 @@ pub(crate) mod login;
 pub(crate) mod notices;
 pub(crate) mod online;
 pub(crate) mod recover;
+pub(crate) mod restrict;
 pub(crate) mod secrets;
 pub(crate) mod session;
 
@@ -18,7 +21,7 @@ use quorate_client::accounts::{Keystore, location};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 /// How the keystore of a new device is made, and where its request goes.
@@ -63,12 +66,19 @@ impl NewDevice {
 
 /// Prints where the request of a new device is, and what to do with it.
 fn show_request(keystore: &Keystore, path: &Path, next: &str, context: &Context) -> CommandResult {
+    let (value, text) = describe_request(keystore, path, next)?;
+    context.done(&value, || text)
+}
+
+fn describe_request(
+    keystore: &Keystore,
+    path: &Path,
+    next: &str,
+) -> Result<(Value, String), Failure> {
     let (account, device, path) = (keystore.account, keystore.device()?, path.display());
     let value = json!({
         "name": keystore.name, "account": account, "device": device, "keystore": keystore.dir,
         "request": path.to_string(), "enrolled": false, "done": false,
     });
-    context.done(&value, || {
-        format!("Wrote request {path}\naccount {account}\ndevice  {device}\n{next}")
-    })
+    Ok((value, format!("Wrote request {path}\naccount {account}\ndevice  {device}\n{next}")))
 }

@@ -2,10 +2,11 @@
 
 use crate::commands::Context;
 use crate::output::{remark, time};
-use quorate_authz::identity::{AccountChange, AccountStatement};
+use quorate_authz::identity::{AccountChange, AccountStatement, Intent};
 use quorate_client::Client;
 use quorate_client::accounts::Notices;
 use quorate_client::exit::Failure;
+use quorate_core::types::StatementHash;
 use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -17,25 +18,37 @@ const READ_WAIT: Duration = Duration::from_secs(5);
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-fn describe(s: &AccountStatement) -> String {
+fn describe(hash: &StatementHash, s: &AccountStatement) -> String {
     let device = s.change.device().map(|device| device.to_string()).unwrap_or_default();
     let revoke = format!("run `quorate device revoke {device}`");
+    let veto = format!("run `quorate recover veto {hash}`");
     let check = "check `quorate device list`, and revoke devices that you do not have".to_owned();
     let (what, remedy) = match &s.change {
         AccountChange::AddDevice { .. } => (format!("device {device} was added"), revoke),
         AccountChange::RecoverBegin { .. } => {
-            (format!("a recovery began for device {device}"), "run `quorate recover veto`".into())
+            (format!("a recovery began for device {device}"), veto)
         }
         AccountChange::RecoverFinish { .. } => (format!("device {device} recovered it"), revoke),
         AccountChange::RecoverWithCode { .. } => (
             format!("device {device} used and replaced the recovery code"),
             format!("{revoke}, secure your login, and run `quorate recover new-code --lost`"),
         ),
-        AccountChange::AnnounceCode { .. } => {
-            (format!("device {device} announced a new recovery code"), revoke)
+        AccountChange::Announce { intent, code, .. } => {
+            let action = match intent {
+                Intent::Close => "close the account",
+                Intent::Code { .. } => "replace the recovery code",
+                Intent::Authorities { .. } => "remove an identity authority",
+                Intent::Unlink { .. } => "remove a login",
+                Intent::Chat { .. } => "clear, delete or hand over a chat",
+            };
+            let how = if code.is_some() { "used the recovery code" } else { "waits 14 days" };
+            (format!("device {device} {how} to {action}"), format!("{veto}, and {revoke}"))
         }
         AccountChange::SetCode { .. } => ("the recovery code was replaced".into(), check),
-        AccountChange::SetSecret { .. } => ("the account secret was changed".into(), check),
+        AccountChange::SetRecovery { code_only } => {
+            let state = if *code_only { "off" } else { "on" };
+            (format!("recoveries without the code were switched {state}"), check)
+        }
         _ => ("the identity authorities were changed".into(), check),
     };
     format!("Your account, {}: {what}. If that was not you, {remedy}.", time(s.at_ms))
@@ -52,12 +65,12 @@ async fn show_new(
     let (trusted, keystore) = (&trusted, &keystore);
     let read = |client: Client| async move { Notices::read(&client, trusted, keystore).await };
     let notices = context.homes()?.ask_any(read).await?;
-    for s in &notices.statements {
+    for (hash, s) in &notices.statements {
         let value = json!({
             "event": "notice", "change": s.change.name(), "device": s.change.device(),
-            "number": s.number, "at_ms": s.at_ms,
+            "number": s.number, "at_ms": s.at_ms, "statement": hash,
         });
-        show(value, describe(s))?;
+        show(value, describe(hash, s))?;
     }
     notices.mark_shown(keystore);
     Ok(notices.tip.0)

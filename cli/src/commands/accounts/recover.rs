@@ -1,18 +1,16 @@
 //! `quorate recover`: regain an account whose devices are lost.
 
 use super::online::recovery::{self, BeginOnline, NewCodeArgs};
-use super::secrets::secret_key;
-use super::session::{Sent, Session, pending_since_ms, request, show};
+use super::restrict::{self, ConfirmArgs};
+use super::session::{Sent, Session, request, show};
 use super::{NewDevice, secrets, show_request};
 use crate::commands::Context;
-use crate::output::time;
 use quorate_authz::identity::AccountChange;
 use quorate_client::accounts::enrolment::{LocalAuthorities, device_expiry_ms};
-use quorate_client::accounts::registry::AccountViews;
 use quorate_client::accounts::submission::PendingStatement;
 use quorate_client::accounts::{AccountCard, Keystore, location};
 use quorate_client::exit::{CommandResult, Failure};
-use quorate_core::types::{AccountId, PublicKey};
+use quorate_core::types::{AccountId, PublicKey, StatementHash};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
@@ -21,25 +19,27 @@ pub enum RecoverCommand {
     NewCode(NewCodeArgs),
     /// Without the recovery code: make a keystore for a new device and begin the waiting period
     Begin(Box<Begin>),
-    /// Stop a recovery that you did not begin, from a device that you still have
-    Veto,
+    /// Stop a recovery or an announcement; an expired device, or one that an authority revoked, can do so too
+    Veto {
+        /// Its hash, from a notice or `quorate account waiting` [default: the latest recovery]
+        hash: Option<StatementHash>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
     /// Finish after the waiting period, with the keystore that `begin` made
     Finish {
         /// The account's newest card from an identity authority (`quorate identity card`), if the account changed
         #[arg(long, value_name = "FILE")]
         card: Option<PathBuf>,
     },
-    /// Set, change or remove the account secret, which must also sign a recovery of this account
-    SetSecret {
-        /// Remove it
-        #[arg(long, conflicts_with = "secret_fd")]
-        remove: bool,
-        /// Read the new secret from this file descriptor instead of the terminal
+    /// Allow only recoveries with the code, so that even all identity authorities together cannot get in
+    CodeOnly {
+        /// With `on`, losing the code and all devices loses the account
+        #[arg(value_parser = ["on", "off"])]
+        state: String,
+        /// Read the recovery code from this file descriptor instead of the terminal
         #[arg(long, value_name = "FD")]
-        secret_fd: Option<u32>,
-        /// Read the old secret from this file descriptor
-        #[arg(long, value_name = "FD")]
-        old_secret_fd: Option<u32>,
+        code_fd: Option<u32>,
     },
 }
 
@@ -54,9 +54,6 @@ pub struct Begin {
     /// The account's card from an identity authority (`quorate identity card`); writes a request for two authorities
     #[arg(long, value_name = "FILE", conflicts_with = "account")]
     card: Option<PathBuf>,
-    /// Read the account secret from this file descriptor instead of the terminal
-    #[arg(long, value_name = "FD")]
-    secret_fd: Option<u32>,
     #[command(flatten)]
     new: NewDevice,
     #[command(flatten)]
@@ -67,11 +64,11 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
     match command {
         RecoverCommand::NewCode(args) => recovery::new_code(args, context).await,
         RecoverCommand::Begin(args) if !args.online.service.is_empty() => {
-            recovery::begin(&args.online, (&args.name, &args.new, args.secret_fd), context).await
+            recovery::begin(&args.online, (&args.name, &args.new), context).await
         }
         RecoverCommand::Begin(args) => begin(&args, context).await,
-        RecoverCommand::Veto => {
-            Session::open(context)?.change(AccountChange::Veto, &[], "Stopped the recovery").await
+        RecoverCommand::Veto { hash, confirm } => {
+            Box::pin(restrict::veto(&mut Session::open(context)?, hash, confirm)).await
         }
         RecoverCommand::Finish { card } => {
             let mut session = Session::open(context)?;
@@ -94,19 +91,21 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
                         Lost devices keep theirs until you revoke them; see `quorate device list`.";
             show(&sent, text, context)
         }
-        RecoverCommand::SetSecret { remove, secret_fd, old_secret_fd } => {
-            let mut session = Session::open(context)?;
-            let account = session.keystore.account;
-            let old = session.present_secret(old_secret_fd).await?;
-            let new = (!remove).then(|| secret_key(&account, secret_fd, true)).transpose()?;
-            let public = new.as_ref().map(|key| PublicKey(key.public()));
-            let mut keys: Vec<_> = old.into_iter().chain(new).collect();
-            keys.dedup_by_key(|key| key.public());
-            let text = match remove {
-                true => "Removed the account secret: a recovery does not need it any more",
-                false => "Set the account secret: the account cannot be recovered without it",
+        RecoverCommand::CodeOnly { state, code_fd } => {
+            let (mut session, code_only) = (Session::open(context)?, state == "on");
+            if code_only && !session.is_online() {
+                let what =
+                    "a recovery with the code needs a login, so this would end all recoveries";
+                return Err(Failure::usage(what, "use a keystore from `quorate login --online`"));
+            }
+            let code = session.read_code(code_fd).await?;
+            let text = match code_only {
+                true => {
+                    "Switched off recoveries without the code. If you lose it and all devices, the account is lost"
+                }
+                false => "Allowed recoveries without the code",
             };
-            session.change(AccountChange::SetSecret { public }, &keys, text).await
+            session.change(AccountChange::SetRecovery { code_only }, &[code.key()], text).await
         }
     }
 }
@@ -150,8 +149,6 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
             ));
         }
     };
-    let secret =
-        card.secret.then(|| secret_key(&card.account, args.secret_fd, false)).transpose()?;
     let make = |dir: &Path, key| Ok(Keystore::from_card(dir, &args.name, &card, key));
     let dir = location::of_name(&context.choice(), deployment.as_ref(), &args.name)?;
     let mut keystore = match interrupted(&dir, &card, context)? {
@@ -162,40 +159,15 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
         public: PublicKey(keystore.key()?.public()),
         providers: [].into(),
     };
-    let keys = secret.as_slice();
     if let (None, Some(deployment)) = (&args.card, deployment) {
         let text = "Began the recovery. Seven days from now, unless the custodians' officers set another waiting period\n\
                     (`quorate officer list`), finish it with `quorate recover finish`.";
-        return Session::of(context, deployment, keystore)?.change(change, keys, text).await;
+        return Session::of(context, deployment, keystore)?.change(change, &[], text).await;
     }
     let path = args.new.request_path(&keystore);
-    request(&mut keystore, change, keys, &path)?;
+    request(&mut keystore, change, &[], &path)?;
     let next = "Within the hour, have one identity authority of the account sign it (`quorate identity attest`), and another one, of another\n\
                 legal entity, sign it and send it to the custodians (`quorate identity enrol`). Tell both the device's id over another channel.\n\
                 Then run `quorate login --complete FILE` with the file that comes back, wait, and run `quorate recover finish`.";
     show_request(&keystore, &path, next, context)
-}
-
-/// Returns lines to append to a command's output. Empty unless a recovery or a code is pending.
-pub(crate) fn describe(views: &AccountViews) -> String {
-    let announced = views.values().find_map(|view| view.announced_code.as_ref());
-    let announced = announced.map_or_else(String::new, |code| {
-        format!(
-            "\nDevice {} has announced a new recovery code, which it can set from {}.\n\
-             If the owner did not do that, revoke the device now.",
-            code.device,
-            time(code.ready_ms)
-        )
-    });
-    announced + &describe_recovery(views)
-}
-
-fn describe_recovery(views: &AccountViews) -> String {
-    pending_since_ms(views).map_or_else(String::new, |since_ms| {
-        format!(
-            "\nA recovery of this account began at {}. After its wait, a new device can get access.\n\
-             If the owner did not begin it, run `quorate recover veto` on a device of the account now.",
-            time(since_ms)
-        )
-    })
 }

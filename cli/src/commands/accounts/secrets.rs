@@ -1,12 +1,10 @@
 //! Reads passphrases and share files. Secrets never come from the command line.
 
-use crate::output::remark;
 use quorate_authz::unlock::{HeldShare, PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::private_file;
-use quorate_core::crypto::account_secret::derive;
-use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::AccountId;
+use quorate_core::crypto::recovery_code::RecoveryCode;
+use quorate_protocol::api::registry::Account;
 use std::io::Read;
 use std::path::Path;
 use zeroize::Zeroizing;
@@ -79,36 +77,26 @@ pub(crate) fn keystore_passphrase(fd: Option<u32>, new: bool) -> Result<Passphra
     passphrase(PassphraseSource { passphrase_stdin: false, passphrase_fd: fd }, new)
 }
 
-/// Reads an account secret, twice if it is a new one that is typed.
-fn account_secret(fd: Option<u32>, new: bool) -> Result<Passphrase, Failure> {
-    if fd.is_none() {
-        remark(match new {
-            true => "New account secret. Write it down and keep it apart from your devices.",
-            false => "Account secret",
-        });
-    }
-    keystore_passphrase(fd, new)
-}
-
-/// Asks for the account secret, and derives its key.
-pub(crate) fn secret_key(
-    account: &AccountId,
+/// Asks for the account's recovery code, and compares it with the key in `state`.
+pub(crate) fn recovery_code(
     fd: Option<u32>,
-    new: bool,
-) -> Result<SigningKey, Failure> {
-    let passphrase = account_secret(fd, new)?;
-    derive(account, &passphrase.0).map_err(|e| {
-        let next = "it takes 64 MiB of memory; free some and run the command again";
-        Failure::new(Exit::Failed, "account_secret", e, next)
-    })
-}
-
-/// Reads the text of a recovery code.
-pub(crate) fn recovery_code(fd: Option<u32>) -> Result<Zeroizing<Vec<u8>>, Failure> {
-    match fd {
-        Some(fd) => read_passphrase(&format!("/dev/fd/{fd}")),
-        None => prompt("Recovery code: ")
-            .map_err(|e| Failure { next: "give the recovery code with --code-fd FD".into(), ..e }),
+    state: Option<&Account>,
+) -> Result<RecoveryCode, Failure> {
+    let without = "without it, see the command's --help, or use `quorate recover new-code --lost` on a device, or `quorate recover begin`";
+    let wrong = |what: &str| Failure::new(Exit::Denied, "recovery_code", what, without);
+    if state.is_some_and(|state| state.code.is_none()) {
+        return Err(wrong("the account has no recovery code"));
+    }
+    let next = format!("give the recovery code with --code-fd FD; {without}");
+    let text = match fd {
+        Some(fd) => read_passphrase(&format!("/dev/fd/{fd}"))?,
+        None => prompt("Recovery code: ").map_err(|e| Failure { next, ..e })?,
+    };
+    let code = RecoveryCode::parse(&String::from_utf8_lossy(&text))
+        .map_err(|e| Failure::usage(e, "check it, and run the command again"))?;
+    match state.is_none_or(|state| state.code == Some(code.public().to_string())) {
+        true => Ok(code),
+        false => Err(wrong("this is not the account's recovery code; a recovery replaces it")),
     }
 }
 

@@ -13,20 +13,22 @@ use quorate_client::accounts::registry::{AccountViews, agreed_view};
 use quorate_client::accounts::submission::{
     PendingStatement, Submitted, Submitter, payload_of, refusal_code,
 };
-use quorate_client::accounts::{Acceptance, AccountCard, Keystore, Tip, VerifiedChain, now_ms};
+use quorate_client::accounts::{
+    Acceptance, AccountCard, Keystore, KnownDevices, Tip, VerifiedChain, now_ms,
+};
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::signin::{SignIn, SignInRecord};
 use quorate_client::{Homes, MissingHomes, names, small_file};
+use quorate_core::crypto::recovery_code::RecoveryCode;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{PublicKey, StatementHash};
 use quorate_protocol::api::registry::Account;
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 pub(crate) use quorate_client::accounts::trust::unverified;
 
@@ -34,11 +36,9 @@ pub(crate) use quorate_client::accounts::trust::unverified;
 const ANNOUNCED_FILE: &str = "announced-code.json";
 /// How often a change is signed again because another one got its number.
 const RACES_MAX: usize = 8;
-/// How long a revocation or veto waits for the account's tip. It then follows the keystore's.
-const TIP_WAIT: Duration = Duration::from_secs(7);
 
 /// Appended to the result of a revocation or veto that went straight to the custodians.
-pub(crate) const BYPASSED: &str = "\nThe home did not confirm it, so it went straight to the custodians. An honest home follows within 35 s.";
+const BYPASSED: &str = "\nThe home did not confirm it, so it went straight to the custodians. An honest home follows within 35 s.";
 
 const CLOSED: &str = "Closed the account. Chats that nobody else can read are being destroyed; other people keep their copies.";
 
@@ -66,19 +66,13 @@ pub(crate) enum Sent {
 /// Signs the statement after `tip` with the device's key and with `keys`.
 fn sign(
     keystore: &Keystore,
-    (tip, at_ms): (Tip, u64),
+    tip: Tip,
     change: AccountChange,
     keys: &[SigningKey],
 ) -> Result<Envelope, Failure> {
     let own = keystore.key()?;
     let keys: Vec<_> = std::iter::once(&own).chain(keys).collect();
-    Ok(enrolment::sign_statement_at(
-        (keystore.deployment, keystore.account),
-        tip,
-        at_ms,
-        change,
-        &keys,
-    ))
+    Ok(enrolment::sign_statement((keystore.deployment, keystore.account), tip, change, &keys))
 }
 
 /// Signs `change` and writes it to `path`, as a request for an identity authority.
@@ -97,9 +91,9 @@ pub fn request(
         })
     };
     let statement = match pending.load(tip).filter(usable) {
-        // A mistyped account secret gives another key.
+        // A corrected recovery code gives another key.
         Some(saved) if keys.is_empty() => saved,
-        _ => sign(keystore, (tip, now_ms()), change, keys)?,
+        _ => sign(keystore, tip, change, keys)?,
     };
     pending.save(&statement)?;
     let request = SigningRequest::new(&keystore.name, deployment, Some(account), &statement);
@@ -148,7 +142,7 @@ impl<'a> Session<'a> {
         SignInRecord::load(&self.keystore.dir).is_some()
     }
 
-    fn homes(&self) -> Result<Homes, Failure> {
+    pub fn homes(&self) -> Result<Homes, Failure> {
         self.deployment.homes(&self.keystore, self.context.global.trust.as_deref())
     }
 
@@ -161,7 +155,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn online(&self) -> Result<Online<'a>, Failure> {
+    pub fn online(&self) -> Result<Online<'a>, Failure> {
         Online::of(self.context, &self.deployment, &self.keystore)
     }
 
@@ -175,12 +169,16 @@ impl<'a> Session<'a> {
         state.ok_or_else(|| Failure::bad_answer("no custodian has shown the account"))
     }
 
-    /// Asks for the account secret, if one is set.
-    pub async fn present_secret(&self, fd: Option<u32>) -> Result<Option<SigningKey>, Failure> {
-        let AccountCard { account, secret, .. } = self.card().await?;
-        // A keystore may not know of a secret that another device has set.
-        let is_set = secret || (self.authorities.is_none() && fd.is_some());
-        is_set.then(|| secrets::secret_key(&account, fd, false)).transpose()
+    /// Asks for the recovery code, unless a local deployment has it.
+    pub async fn read_code(&mut self, fd: Option<u32>) -> Result<RecoveryCode, Failure> {
+        // The account cannot be read after a closing whose answer was lost.
+        let state = self.state().await.ok();
+        let local = self.authorities.as_ref().filter(|_| fd.is_none());
+        let stored = local.and_then(|local| match &state {
+            Some(state) => local.code(state.code.as_ref()?.parse().ok()?),
+            None => local.code_of(&self.keystore),
+        });
+        stored.map_or_else(|| secrets::recovery_code(fd, state.as_ref()), Ok)
     }
 
     /// Returns the key of the last recovery code that this keystore announced.
@@ -193,29 +191,41 @@ impl<'a> Session<'a> {
         small_file::save(&self.keystore.dir.join(ANNOUNCED_FILE), &public)
     }
 
+    /// Reads the statements after `tip`, or all, through a home. It also sets [`Self::views`].
+    pub async fn read_chain(&mut self, tip: Option<Tip>) -> Result<VerifiedChain, Failure> {
+        let trusted = self.context.trusted(Some(&self.deployment))?;
+        let trusted = &trusted.ok_or_else(|| unverified("the account's statements"))?;
+        let (homes, keystore) = (self.homes()?, &self.keystore);
+        let read = move |client: Client| async move {
+            VerifiedChain::read(&client, trusted, keystore, tip).await
+        };
+        let chain = Box::pin(homes.ask_in_turn(read, |chain| chain.is_ok())).await?;
+        chain.record_devices(&mut self.keystore);
+        self.views.clone_from(&chain.views);
+        Ok(chain)
+    }
+
+    /// Brings the keystore's known devices up to date, without saving them.
+    pub async fn read_devices(&mut self) -> Result<(), Failure> {
+        match self.authorities {
+            Some(_) => self.refresh().await.map(drop),
+            None => self.read_chain(None).await.map(drop),
+        }
+    }
+
     /// Fetches other devices' statements through the home, and returns how many were new.
     /// Fails unless a blocking set of custodians has signed the newest one.
     pub async fn fetch(&mut self) -> Result<(usize, Acceptance), Failure> {
-        let trusted = self.context.trusted(Some(&self.deployment))?;
-        let trusted = trusted.ok_or_else(|| unverified("the account's statements"))?;
-        let (homes, keystore, known) = (self.homes()?, &self.keystore, self.keystore.tip);
-        let trusted = &trusted;
-        let read = |tip: Option<Tip>| {
-            let at_home = move |client: Client| async move {
-                VerifiedChain::read(&client, trusted, keystore, tip).await
-            };
-            homes.ask_in_turn(at_home, |chain| chain.is_ok())
-        };
-        let (chain, restart) = match read(Some(known)).await {
+        let known = self.keystore.tip;
+        let (chain, restart) = match self.read_chain(Some(known)).await {
             // After a fork, the custodians may continue another branch than this keystore.
-            Err(e) if e.code == ErrorCode::Chain => match read(None).await? {
-                chain if keystore.has_statement(&chain.tip.1) => return Err(e),
+            Err(e) if e.code == ErrorCode::Chain => match self.read_chain(None).await? {
+                chain if self.keystore.has_statement(&chain.tip.1) => return Err(e),
                 chain => (chain, true),
             },
             chain => (chain?, false),
         };
-        let VerifiedChain { statements: found, acceptance, views, .. } = chain;
-        self.views = views;
+        let VerifiedChain { statements: found, acceptance, .. } = chain;
         if restart {
             self.keystore.restart_at(&found[0]);
         }
@@ -231,6 +241,7 @@ impl<'a> Session<'a> {
         let account = self.keystore.account;
         if let Some(local) = &self.authorities {
             self.views = local.registry.views(&account).await?;
+            self.keystore.known.merge(&KnownDevices::reported(&self.views));
             return Ok(local.registry.card_of(account, &self.views)?.tip());
         }
         // Another device may have changed the account. If none did, a failure here does no harm.
@@ -258,40 +269,29 @@ impl<'a> Session<'a> {
     ) -> Result<Sent, Failure> {
         let pending = PendingStatement::new(&self.keystore.dir, &self.keystore.account, &change);
         let (submitter, started) = (self.submitter()?, Instant::now());
-        if self.is_online() && !change.restricts() {
+        if self.is_online() {
             let sent = Box::pin(self.send_online(&change, keys, &pending, &submitter)).await?;
             pending.finish();
             return Ok(sent);
         }
-        let (mut races, mut home_ms) = (0, None);
+        let mut races = 0;
         loop {
-            let tip = match change.restricts() {
-                true => timeout(TIP_WAIT, self.refresh()).await.ok().and_then(Result::ok),
-                false => Some(self.refresh().await?),
-            };
-            let tip = tip.unwrap_or(self.keystore.tip);
-            // A revocation may be about to settle the fork.
-            let stays_disputed = !change.restricts() && forks::is_disputed(&self.views);
-            if races == 0 && !self.context.global.json && stays_disputed {
+            let tip = self.refresh().await?;
+            let warns = races == 0 && !self.context.global.json;
+            if warns && forks::is_disputed(&self.views) {
                 remark("This account has a fork that is not settled; see `quorate device list`.");
             }
-            let can_veto = self.keystore.enrolled && change != AccountChange::Veto;
-            if races == 0
-                && !self.context.global.json
-                && can_veto
-                && pending_since_ms(&self.views).is_some()
-            {
+            if warns && self.keystore.enrolled && pending_since_ms(&self.views).is_some() {
                 remark("A recovery of this account has begun; see `quorate device list`.");
             }
-            if self.authorities.is_none() && !change.restricts() {
+            if self.authorities.is_none() {
                 let path = self.keystore.dir.join("request.json");
                 request(&mut self.keystore, change, keys, &path)?;
                 return Ok(Sent::Requested(path));
             }
             let earlier = pending.load(tip).filter(|_| races == 0);
             let is_retry = earlier.is_some();
-            let at = (tip, home_ms.unwrap_or_else(now_ms));
-            let statement = earlier.map_or_else(|| self.sign_fully(at, &change, keys), Ok)?;
+            let statement = earlier.map_or_else(|| self.sign_fully(tip, &change, keys), Ok)?;
             pending.save(&statement)?;
             let result = submitter.submit(&statement, started).await;
             if races < RACES_MAX
@@ -301,15 +301,6 @@ impl<'a> Session<'a> {
                 races += 1;
                 continue;
             }
-            // The device's own time comes first, so that a home cannot spoil a revocation.
-            if home_ms.is_none()
-                && change.restricts()
-                && refusal_code(&result) == Some(&StatementCode::BadDate)
-                && let Some(ms) = self.home_time_ms().await
-            {
-                (races, home_ms) = (races + 1, Some(ms));
-                continue;
-            }
             let sent = self.accept(&statement, &result?)?;
             pending.finish();
             return Ok(sent);
@@ -317,9 +308,10 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the device's time after a request under a grant, which corrects it.
-    async fn home_time_ms(&self) -> Option<u64> {
+    pub async fn home_time_ms(&self) -> Option<u64> {
         let home = self.homes().ok()?.own().await.ok()?;
-        home.list_chats(None, 1, false).await.ok()?;
+        // A device that has only its veto left is refused.
+        let _ = home.list_chats(None, 1, false).await;
         Some(home.signer()?.now_ms())
     }
 
@@ -354,11 +346,11 @@ impl<'a> Session<'a> {
     /// Signs as this device, and as the local authorities that the change needs.
     fn sign_fully(
         &self,
-        at: (Tip, u64),
+        tip: Tip,
         change: &AccountChange,
         keys: &[SigningKey],
     ) -> Result<Envelope, Failure> {
-        let mut statement = sign(&self.keystore, at, change.clone(), keys)?;
+        let mut statement = sign(&self.keystore, tip, change.clone(), keys)?;
         if let Some(local) = &self.authorities {
             local.sign(&mut statement, &self.keystore.authorities, authorities_needed(change))?;
         }
@@ -380,11 +372,7 @@ impl<'a> Session<'a> {
         {
             SignInRecord { expires_ms, ..record }.save(&self.keystore.dir)?;
         }
-        let ends_device = match s.change {
-            AccountChange::Revoke { device } => self.keystore.device().is_ok_and(|d| d == device),
-            _ => s.change == AccountChange::Close,
-        };
-        if ends_device {
+        if s.change == AccountChange::Close {
             names::forget_all(&self.keystore.dir);
         }
         self.keystore.keep(s.number, statement);
@@ -414,15 +402,14 @@ impl<'a> Session<'a> {
     /// Closes the account, and fails unless every home has confirmed that.
     ///
     /// For a closed account, it only asks the homes again, if one was missing.
-    pub async fn close(&mut self, secret_fd: Option<u32>) -> CommandResult {
+    pub async fn close(&mut self, code: Option<SigningKey>) -> CommandResult {
         let Keystore { account, closed, .. } = self.keystore;
         let pending = PendingStatement::new(&self.keystore.dir, &account, &AccountChange::Close);
         let (mut value, text) = if closed {
             self.confirmed = pending.load(self.keystore.tip);
             (json!({"done": true, "repeated": true}), "The account was already closed.".to_owned())
         } else {
-            let secret = self.present_secret(secret_fd).await?;
-            describe(&self.send(AccountChange::Close, secret.as_slice()).await?, CLOSED)
+            describe(&self.send(AccountChange::Close, code.as_slice()).await?, CLOSED)
         };
         let mut missing = self.tell_all_homes().await?;
         if let Some(statement) = &self.confirmed {
@@ -437,10 +424,9 @@ impl<'a> Session<'a> {
     }
 }
 
-/// How many identity authorities must sign. Changes that give no access need none.
+/// How many identity authorities must sign.
 fn authorities_needed(change: &AccountChange) -> usize {
     match change {
-        AccountChange::Revoke { .. } | AccountChange::Veto => 0,
         AccountChange::RecoverBegin { .. } => 2,
         _ => 1,
     }
@@ -451,12 +437,12 @@ pub(crate) fn show(sent: &Sent, text: &str, context: &Context) -> CommandResult 
     context.done(&value, || text)
 }
 
-fn describe(sent: &Sent, text: &str) -> (Value, String) {
+pub(crate) fn describe(sent: &Sent, text: &str) -> (Value, String) {
     match sent {
         Sent::Done { acceptance, bypassed_home } => {
-            let value = json!({"done": true, "custodians": acceptance.confirmed, "bypassed_home": bypassed_home});
+            let value = json!({"done": true, "custodians": acceptance.signed, "assurance": acceptance.assurance, "bypassed_home": bypassed_home});
             let note = if *bypassed_home { BYPASSED } else { "" };
-            (value, format!("{text}\nConfirmed by {}{note}", acceptance.confirmed.join(", ")))
+            (value, format!("{text}\n{acceptance}{note}"))
         }
         Sent::Requested(path) => {
             let text = format!(

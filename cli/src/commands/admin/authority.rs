@@ -5,6 +5,7 @@ use crate::commands::{Context, setup};
 use crate::output::remark;
 use futures::StreamExt;
 use quorate_client::accounts::RegistryClient;
+use quorate_client::accounts::TrustedCustodians;
 use quorate_client::accounts::submission::Submitter;
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::now_ms;
@@ -148,6 +149,7 @@ impl OwnAuthority {
             _ => setup::deployment_of(&self.dir),
         };
         let trusted = context.trusted(deployment.as_ref().ok())?;
+        let trusted = trusted.or_else(|| TrustedCustodians::of_dir(&self.dir.join("trust")).ok());
         let homes = deployment.and_then(|deployment| deployment.anonymous_homes());
         Ok(Submitter { homes, direct: self.registry()?, trusted })
     }

@@ -5,22 +5,20 @@
 use super::authority::{AuthorityArgs, OwnAuthority, THOROUGH};
 use crate::commands::Context;
 use crate::commands::accounts::device::save_card;
-use crate::commands::accounts::session::BYPASSED;
-use crate::commands::accounts::{forks, recover};
+use crate::commands::accounts::restrict::{self, ConfirmArgs};
+use crate::commands::accounts::session::{self, unverified};
+use crate::commands::accounts::{announce, forks};
 use crate::commands::entity::{failed, open};
 use crate::output::{remark, time};
 use quorate_authz::chain::ChainId;
-use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AccountPayload, account_id, device_id};
-use quorate_client::accounts::TrustedCustodians;
-use quorate_client::accounts::enrolment::{SigningRequest, sign_statement};
-use quorate_client::accounts::submission::{PendingStatement, refusal_code};
+use quorate_client::accounts::enrolment::{SigningRequest, sign_restriction};
+use quorate_client::accounts::{KnownDevices, now_ms};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
 use quorate_core::types::{AccountId, DeviceId, StatementHash};
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::{ca, files};
-use quorate_protocol::api::StatementAcks;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use tokio::time::Instant;
@@ -59,13 +57,18 @@ pub enum IdentityCommand {
         #[arg(long, short, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Revoke a device of an account permanently, for a person who lost it
+    /// Revoke a device of an account permanently, for a person who lost it; it keeps its veto
     Revoke {
         #[command(flatten)]
         at: AccountArgs,
         /// The device
         #[arg(long)]
         device: DeviceId,
+        /// Also write a request to end the device's veto, which an authority of another entity enrols
+        #[arg(long, value_name = "FILE")]
+        end_veto: Option<PathBuf>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
 }
 
@@ -106,12 +109,14 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
         IdentityCommand::Card { at, out } => {
             let registry = at.authority.load(context)?.submitter(context).await?.direct;
             let views = registry.views(&at.account).await?;
-            let (fork, recovery) = (forks::describe(&views), recover::describe(&views));
+            let (fork, recovery) = (forks::describe(&views), announce::describe(&views));
             let next =
                 format!("The person gives it to `quorate recover begin --card`{fork}{recovery}");
             save_card(&registry.card_of(at.account, &views)?, &out, &next, context)
         }
-        IdentityCommand::Revoke { at, device } => revoke(&at, device, context).await,
+        IdentityCommand::Revoke { at, device, end_veto, confirm } => {
+            revoke(&at, device, end_veto, confirm, context).await
+        }
         IdentityCommand::Show(args) => show(&args.load(context)?, &[], context),
         IdentityCommand::Renew(args) => {
             let entity = with_root_keys(&args)?;
@@ -151,6 +156,9 @@ impl SignArgs {
             AccountPayload::Statement(s) => {
                 (s.change.name(), s.change.device(), risk_of(&s.change))
             }
+            AccountPayload::Restriction(r) => {
+                (r.change.name(), r.change.device(), Some("can lock the owner out"))
+            }
         };
         if device.is_some_and(|d| d != self.device) {
             let what = format!("the request is not for device {}", self.device);
@@ -183,13 +191,11 @@ fn risk_of(change: &AccountChange) -> Option<&'static str> {
         | AccountChange::RecoverWithCode { .. } => {
             "gives a new device access to an existing account"
         }
-        AccountChange::Revoke { .. } | AccountChange::Veto => "can lock the owner out",
-        AccountChange::SetSecret { .. } | AccountChange::SetAuthorities { .. } => {
+        AccountChange::Announce { .. } => "prepares something that cannot be undone",
+        AccountChange::SetRecovery { .. } | AccountChange::SetAuthorities { .. } => {
             "can prevent every recovery of the account"
         }
-        AccountChange::AnnounceCode { .. } | AccountChange::SetCode { .. } => {
-            "replaces the code that recovers the account"
-        }
+        AccountChange::SetCode { .. } => "replaces the code that recovers the account",
         AccountChange::Close | AccountChange::SetInactivity { .. } => {
             "can destroy the account's data"
         }
@@ -210,12 +216,22 @@ async fn enrol(args: &SignArgs, context: &Context) -> CommandResult {
     request.acks.clone_from(&acks.acks);
     let (device, out) = (args.device, args.out());
     small_file::save(out, &request)?;
-    let by = confirmed(submitter.trusted.clone(), account, &request.statement, &acks).await?;
+    let (number, gives_access) = match request.payload()? {
+        AccountPayload::Genesis(_) => (0, true),
+        AccountPayload::Statement(s) => (s.number, true),
+        AccountPayload::Restriction(_) => (0, false),
+    };
+    let tip = (number, StatementHash(request.statement.hash()));
+    let trusted = submitter.trusted.as_ref().ok_or_else(|| unverified(change))?;
+    let acceptance = trusted.judge_updated(ChainId::Account(account), tip, &acks).await;
+    acceptance.require_done(change, gives_access)?;
     context.remark_missing(&submitter.tell_all_homes(&request.statement).await);
-    let value = json!({"account": account, "device": device, "change": change, "custodians": by, "answer": out});
-    let (by, out) = (by.join(", "), out.display());
+    let value = json!({"account": account, "device": device, "change": change, "custodians": acceptance.signed, "assurance": acceptance.assurance, "answer": out});
+    let next =
+        format!("\nSend {} back to the person, for `quorate login --complete`", out.display());
+    let next = if gives_access { next.as_str() } else { "" };
     context.done(&value, || {
-        format!("Signed {change} of account {account}, device {device}\nConfirmed by {by}\nSend {out} back to the person, for `quorate login --complete`")
+        format!("Signed {change} of account {account}, device {device}\n{acceptance}{next}")
     })
 }
 
@@ -225,7 +241,7 @@ fn attest(args: &SignArgs, context: &Context) -> CommandResult {
         if matches!(s.change, AccountChange::RecoverBegin { .. }));
     if !recovers {
         let next = "sign this one and send it to the custodians with `quorate identity enrol`";
-        return Err(Failure::usage("only a recovery needs two authorities", next));
+        return Err(Failure::usage("only a recovery is signed without being sent", next));
     }
     let change = args.sign(&args.authority.load(context)?, &mut request)?;
     small_file::save(args.out(), &request)?;
@@ -240,53 +256,41 @@ fn attest(args: &SignArgs, context: &Context) -> CommandResult {
     })
 }
 
-/// Returns the custodians that accepted a statement. Without their keys, one answer is enough.
-async fn confirmed(
-    trusted: Option<TrustedCustodians>,
-    account: AccountId,
-    statement: &Envelope,
-    acks: &StatementAcks,
-) -> Result<Vec<String>, Failure> {
-    let (number, change, gives_access) =
-        match statement.read("account statement").map_err(failed)? {
-            AccountPayload::Genesis(_) => (0, "genesis", true),
-            AccountPayload::Statement(s) => {
-                (s.number, s.change.name(), !matches!(s.change, AccountChange::Revoke { .. }))
-            }
-        };
-    if trusted.is_some() || acks.acks.is_empty() {
-        let tip = (number, StatementHash(statement.hash()));
-        let acceptance =
-            trusted.unwrap_or_default().judge_updated(ChainId::Account(account), tip, acks).await;
-        acceptance.require_done(change, gives_access)?;
-    }
-    Ok(acks.acks.iter().map(|a| a.custodian.clone()).collect())
-}
-
-async fn revoke(at: &AccountArgs, device: DeviceId, context: &Context) -> CommandResult {
+async fn revoke(
+    at: &AccountArgs,
+    device: DeviceId,
+    end_veto: Option<PathBuf>,
+    confirm: ConfirmArgs,
+    context: &Context,
+) -> CommandResult {
     let authority = at.authority.load(context)?;
-    let key = authority.statement_key()?;
-    let submitter = authority.submitter(context).await?;
-    let (account, card) = (at.account, submitter.direct.card(at.account).await?);
-    let change = AccountChange::Revoke { device };
-    let pending = PendingStatement::new(&authority.dir, &account, &change);
-    let (mut earlier, started) = (pending.load(card.tip()), Instant::now());
-    let sign = || sign_statement((card.deployment, account), card.tip(), change.clone(), &[&key]);
-    let (signed, answer) = loop {
-        let is_retry = earlier.is_some();
-        let signed = earlier.take().unwrap_or_else(sign);
-        pending.save(&signed)?;
-        let result = submitter.submit(&signed, started).await;
-        if !is_retry || refusal_code(&result).is_none() {
-            break (signed, result?);
-        }
+    let (key, submitter) = (authority.statement_key()?, authority.submitter(context).await?);
+    let (deployment, account) = (authority.descriptor.deployment, at.account);
+    let known = KnownDevices::reported(&submitter.direct.views(&account).await?);
+    let sign = |ends_veto| {
+        let change = known.revocation(device, None, ends_veto);
+        sign_restriction((deployment, account), now_ms(), change, &[&key])
     };
-    let by = confirmed(submitter.trusted.clone(), account, &signed, &answer.acks).await?;
-    context.remark_missing(&submitter.tell_all_homes(&signed).await);
-    let value = json!({"account": account, "device": device, "custodians": by, "bypassed_home": answer.bypassed_home});
-    let note = if answer.bypassed_home { BYPASSED } else { "" };
-    context
-        .done(&value, || format!("Revoked device {device}\nConfirmed by {}{note}", by.join(", ")))
+    let (signed, started) = (sign(false), Instant::now());
+    let answer = submitter.submit(&signed, started).await?;
+    let sent = confirm.finish(&submitter, &signed, &answer, context).await?;
+    let kept = known.descendants(device);
+    let (mut value, mut text) = session::describe(&sent, &format!("Revoked device {device}"));
+    text += &restrict::describe_kept(&kept);
+    if let Some(path) = &end_veto {
+        let request =
+            SigningRequest::new(&authority.descriptor.id, deployment, Some(account), &sign(true));
+        small_file::save(path, &request)?;
+        text += &format!(
+            "\nTo end its veto, an authority of another legal entity runs `quorate identity enrol {} --device {device} --confirm revoke`.",
+            path.display()
+        );
+    }
+    value["account"] = json!(account);
+    value["device"] = json!(device);
+    value["kept"] = json!(kept);
+    value["request"] = json!(end_veto);
+    context.done(&value, || text)
 }
 
 /// Prints an authority's descriptor and keys.

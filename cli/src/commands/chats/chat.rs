@@ -6,6 +6,7 @@ use super::deletion::{WholeChatArgs, hide_own, whole_chat};
 use super::members::{self, MembersCommand};
 use super::timers::{self, TimersCommand};
 use crate::commands::Context;
+use crate::commands::accounts::announce::{self, CodeArgs};
 use crate::commands::homes::{AtHome, names_of, require_all};
 use crate::commands::names::{AccountArg, ChatArg, load_titles, remember_profile};
 use crate::output::{more, remark, table, time};
@@ -72,6 +73,15 @@ pub enum ChatCommand {
     Clear(WholeChatArgs),
     /// Delete the chat for everyone; its id can never be used again
     Delete(WholeChatArgs),
+    /// Let this device clear, delete or hand over a chat in which nobody else could stop a thief
+    ///
+    /// Run it when a command asks for it. With the recovery code, it counts at once and for a day.
+    Announce {
+        /// The chat
+        chat: ChatArg,
+        #[command(flatten)]
+        code: CodeArgs,
+    },
     /// Hide all your messages and files for everyone, also after you have left
     ///
     /// This opens no key. The next deletion in each epoch destroys them.
@@ -178,6 +188,9 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
         }
         ChatCommand::Clear(args) => whole_chat(DeletionScope::Clear, args, context).await,
         ChatCommand::Delete(args) => whole_chat(DeletionScope::Chat, args, context).await,
+        ChatCommand::Announce { chat, code } => {
+            Box::pin(announce::chat(context.chat_to_delete(&chat).await?, code, context)).await
+        }
         ChatCommand::HideOwn { chat, yes } => hide_own(&chat, yes, context).await,
         ChatCommand::Members(command) => members::run(command, context).await,
         ChatCommand::Bans(command) => bans::run(command, context).await,

@@ -5,6 +5,7 @@
 //! a blocking set of custodians has signed that they know it.
 
 use crate::commands::Context;
+use crate::commands::accounts::restrict::ConfirmArgs;
 use crate::commands::accounts::session::unverified;
 use crate::commands::names::{AccountArg, ChatArg, forget_title};
 use crate::output::{list, more, remark, table, time};
@@ -33,6 +34,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 const MEMBERS_PER_PAGE: usize = 200;
@@ -76,7 +78,12 @@ pub enum MembersCommand {
         reads: NewMemberArgs,
     },
     /// Remove an account from a chat, and end the invites that it created or joined with
-    Remove(Member),
+    Remove {
+        #[command(flatten)]
+        member: Member,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
     /// Make a member an admin, or an admin a member
     Role {
         #[command(flatten)]
@@ -184,7 +191,7 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
         {
             context.verified_chat(chat).await?
         }
-        M::Add { member, .. } | M::Remove(member) | M::Role { member, .. } => {
+        M::Add { member, .. } | M::Remove { member, .. } | M::Role { member, .. } => {
             context.chat(&member.chat).await?
         }
         M::Members { chat, .. }
@@ -196,7 +203,7 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
         | M::Unsubscribe { chat }
         | M::MakePrivate { chat } => context.chat(chat).await?,
     };
-    let session = MemberEditor::new(context.client_of(chat).await?, context)?;
+    let mut session = MemberEditor::new(context.client_of(chat).await?, context)?;
     let (change, text) = match command {
         M::Members { limit, after, .. } => {
             let all = list_members(&session.client.collector(), chat, after, limit).await?;
@@ -243,7 +250,8 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
                 "Ended any subscription. If you have joined the chat, use `quorate chat leave`.";
             return session.unsubscribe(chat, text).await;
         }
-        M::Remove(member) => {
+        M::Remove { member, confirm } => {
+            session.wanted = confirm;
             let account = context.account_in(chat, &member.account).await?;
             (ChatChange::Remove { account }, format!("Removed {} from the chat", member.account))
         }
@@ -353,6 +361,7 @@ struct MemberEditor<'a> {
     trusted: Option<TrustedCustodians>,
     /// Directory of statements that were posted and are not confirmed yet.
     pending: PathBuf,
+    wanted: ConfirmArgs,
     context: &'a Context,
 }
 
@@ -399,6 +408,7 @@ impl<'a> MemberEditor<'a> {
         Ok(Self {
             trusted: deployment.known(context.global.trust.as_deref())?,
             pending: keystore.dir.join("pending"),
+            wanted: ConfirmArgs::default(),
             client,
             context,
         })
@@ -498,6 +508,7 @@ impl<'a> MemberEditor<'a> {
                 None => Err(acks.refused),
             })
         };
+        let mut earlier = None;
         // If the pending statement is refused now (too old, overtaken), a new one may be accepted.
         if let Ok(bytes) = read_limited(file)
             && let Ok(pending) = serde_json::from_slice::<Envelope>(&bytes)
@@ -505,8 +516,12 @@ impl<'a> MemberEditor<'a> {
             && (s.chat, &s.change) == (chat, change)
         {
             match send(s.number, &pending).await {
-                Ok(Ok(acceptance)) if !acceptance.confirmed.is_empty() => {
-                    return Ok((s.number, acceptance));
+                Ok(Ok(acceptance)) if !acceptance.signed.is_empty() => {
+                    if !self.client.tip_for(chat, change).await.is_ok_and(|tip| tip.0 > s.number) {
+                        return Ok((s.number, acceptance));
+                    }
+                    // A later statement may have undone it. If not, a new one is refused.
+                    earlier = Some((pending.clone(), (s.number, acceptance)));
                 }
                 Err(e) if e.outcome() == Outcome::Unknown => return Err(e.into()),
                 _ => {}
@@ -532,7 +547,15 @@ impl<'a> MemberEditor<'a> {
                 Err(e) => {
                     let _ = std::fs::remove_file(file);
                     if !races.should_retry(&e, tip).await {
-                        return Err(e.into());
+                        let failure = Failure::from(e);
+                        let still_holds = matches!(
+                            failure.code,
+                            ErrorCode::Statement(
+                                StatementCode::NotAMember | StatementCode::AlreadyMember
+                            )
+                        );
+                        let (pending, result) = earlier.filter(|_| still_holds).ok_or(failure)?;
+                        return small_file::save(file, &pending).map(|()| result);
                     }
                 }
             }
@@ -547,13 +570,18 @@ impl<'a> MemberEditor<'a> {
         invite: Option<&SigningKey>,
     ) -> Result<(u64, Acceptance), Failure> {
         let file = self.pending.join(format!("{chat}.json"));
-        let (number, acceptance) = self.submit(chat, change, invite, &file).await?;
         // These work only at custodians that have them, so those must be enough for a key.
         let needs_quorum = change.gives_access() || matches!(change, ChatChange::SetTimer { .. });
-        acceptance.require_done(change.name(), needs_quorum)?;
-        // At worst, a file that stays is submitted again.
-        let _ = std::fs::remove_file(file);
-        Ok((number, acceptance))
+        let started = Instant::now();
+        loop {
+            let (number, acceptance) = self.submit(chat, change, invite, &file).await?;
+            acceptance.require_done(change.name(), needs_quorum)?;
+            if !self.wanted.should_repeat(&acceptance, started).await? {
+                // At worst, a file that stays is submitted again.
+                let _ = std::fs::remove_file(file);
+                return Ok((number, acceptance));
+            }
+        }
     }
 
     /// Adds accounts with one statement for each [`ADD_MANY_MAX`] of them.
@@ -623,18 +651,14 @@ impl<'a> MemberEditor<'a> {
         text: &str,
         mut value: Value,
     ) -> CommandResult {
-        let by = &acceptance.confirmed;
         value["chat"] = json!(chat);
         value["change"] = json!(change.name());
         value["number"] = json!(number);
         value["done"] = json!(true);
-        value["custodians"] = json!(by);
+        value["custodians"] = json!(acceptance.signed);
+        value["assurance"] = json!(acceptance.assurance);
         let history = readable_history(change);
-        self.context.show(&value, || format!("{text}{history}\nConfirmed by {}", by.join(", ")))?;
-        if !acceptance.unreachable.is_empty() {
-            let names = acceptance.unreachable.join(", ");
-            remark(format!("Could not reach {names}; they get the change from the others."));
-        }
+        self.context.show(&value, || format!("{text}{history}\n{acceptance}"))?;
         self.follow_up(chat, change).await;
         Ok(Exit::Ok)
     }

@@ -1,10 +1,10 @@
 //! `quorate login` at a sign-in service: a new account, a second device, or a recovery.
 
-use super::recovery::{read_code, show_new_code};
+use super::recovery::{code_after, show_new_code};
 use super::{LoginOptions, Online, pairing, tell};
 use crate::commands::Context;
 use crate::commands::accounts::session::{Sent, Session, show, unverified};
-use crate::commands::accounts::{NewDevice, secrets};
+use crate::commands::accounts::{NewDevice, changes, restrict, secrets};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, REVOCATIONS_MAX};
 use quorate_authz::unlock::Passphrase;
@@ -27,6 +27,8 @@ use tokio::time::Instant;
 const DEFAULT_NAME: &str = "me";
 /// The file in the keystore with a recovery whose outcome is unknown.
 const RECOVERY_FILE: &str = "recovery.json";
+/// The file with that recovery's next code.
+const NEXT_CODE_FILE: &str = "next-code.json";
 
 /// The options of an online login. Each of them implies `--online`.
 #[derive(Debug, Default, PartialEq, clap::Args)]
@@ -52,6 +54,9 @@ pub struct OnlineArgs {
     /// Do not revoke the other devices
     #[arg(long, requires = "recover")]
     keep_devices: bool,
+    /// Remove this identity authority in the same step, so that it cannot revoke the new device
+    #[arg(long, value_name = "NAME", requires = "recover")]
+    drop_authority: Vec<AuthorityId>,
     /// Read the recovery code from this file descriptor instead of the terminal
     #[arg(long, value_name = "FD", requires = "recover")]
     code_fd: Option<u32>,
@@ -134,16 +139,17 @@ pub async fn run(
 /// Revokes the other devices that custodians still list after a recovery.
 ///
 /// The service chose the devices for the recovery itself, and may have left out a thief's.
-async fn revoke_remaining(session: &mut Session<'_>) -> Result<(), Failure> {
+/// Returns all other devices.
+async fn revoke_remaining(session: &mut Session<'_>) -> Result<Vec<DeviceId>, Failure> {
     let own = session.keystore.device()?;
     let devices = session.state().await?.devices;
-    let unrevoked = devices.iter().filter(|device| device.revoked_ms.is_none());
-    for device in unrevoked.filter_map(|device| device.id.parse::<DeviceId>().ok()) {
-        if device != own {
-            session.send(AccountChange::Revoke { device }, &[]).await?;
-        }
+    let ids = devices.iter().filter_map(|device| device.id.parse::<DeviceId>().ok());
+    let others = Vec::from_iter(ids.filter(|device| *device != own));
+    for device in others.iter().filter(|device| restrict::may_veto(&session.views, device)) {
+        let change = session.keystore.revocation(*device);
+        restrict::send(session, change, Default::default(), Instant::now()).await?;
     }
-    Ok(())
+    Ok(others)
 }
 
 /// Renews the device of a keystore that is logged in, if that is due.
@@ -152,7 +158,7 @@ async fn again(args: &OnlineArgs, session: Session<'_>) -> CommandResult {
     let record = SignInRecord::load(dir).map(|record| SignInRecord { attempted_ms: 0, ..record });
     let Some(record) = record.filter(|record| !args.recover && record.is_due(now_ms())) else {
         let what = format!("{} already has the keystore of {name}", dir.display());
-        let next = "use it, or choose another --name or --keystore DIR; if its device was revoked, delete the directory";
+        let next = "use it, or choose another --name or --keystore DIR; a device that an authority revoked still needs it to veto";
         return Err(Failure::new(Exit::Conflict, "already_logged_in", what, next));
     };
     let mut online = Online::of(session.context, &session.deployment, &session.keystore)?;
@@ -221,8 +227,9 @@ impl Joining<'_> {
         }
         self.save(&mut keystore)?;
         let (how, code, (statement, acceptance)) = if args.recover {
-            let next = RecoveryCode::generate(&mut rand::rng());
-            let accepted = self.recover(args, &info, &next).await?;
+            let code = secrets::recovery_code(args.code_fd, Some(&info.state))?;
+            let next = code_after(&code, &self.dir.join(NEXT_CODE_FILE))?;
+            let accepted = self.recover(args, &info, &code, &next).await?;
             ("recovered", Some(next), accepted)
         } else {
             let approved = pairing::request(&self.service, self.context).await?;
@@ -235,6 +242,9 @@ impl Joining<'_> {
         let accepted = payload_of(&statement)?;
         self.record.expires_ms = accepted.change.added().map_or(0, |(_, expires_ms)| expires_ms);
         keystore.keep(accepted.number, &statement);
+        if !args.recover {
+            keystore = self.resume(keystore).await?.keystore;
+        }
         Ok(Joined { keystore, how, acceptance, code })
     }
 
@@ -265,7 +275,7 @@ impl Joining<'_> {
         Ok(())
     }
 
-    /// Verifies that an interrupted login has added this device.
+    /// Verifies that the account's chain adds this device, and learns who added the others.
     async fn resume(&self, mut keystore: Keystore) -> Result<Joined, Failure> {
         let trusted = self.submitter.trusted.as_ref().ok_or_else(|| unverified("a login"))?;
         keystore.enrolled = true;
@@ -274,9 +284,12 @@ impl Joining<'_> {
         let chain = homes.ask_in_turn(read, |chain| chain.is_ok()).await?;
         let own = PublicKey(self.key.public());
         let mut added = chain.statements.iter().filter_map(|s| payload_of(s).ok()?.change.added());
-        if !added.any(|(public, _)| public == own) {
-            return Err(Failure::bad_answer("the account's statements do not add this device"));
+        if !added.any(|(public, _)| public == own) || chain.revoked.contains(&keystore.device()?) {
+            return Err(Failure::bad_answer(
+                "the account's statements do not add this device, or it was revoked",
+            ));
         }
+        chain.record_devices(&mut keystore);
         Ok(Joined { keystore, how: "resumed", acceptance: chain.acceptance, code: None })
     }
 
@@ -284,19 +297,25 @@ impl Joining<'_> {
         &self,
         args: &OnlineArgs,
         info: &AccountInfo,
+        code: &RecoveryCode,
         next: &RecoveryCode,
     ) -> Result<(Envelope, Acceptance), Failure> {
-        let code = read_code(args.code_fd, &info.state)?;
-        let others = info.state.devices.iter().filter(|device| device.revoked_ms.is_none());
-        let mut others = Vec::from_iter(others.filter(|_| !args.keep_devices));
-        others.sort_by_key(|device| std::cmp::Reverse(device.expires_ms));
+        let mut others = Vec::from_iter(info.state.devices.iter().filter(|_| !args.keep_devices));
+        others.sort_by_key(|d| (d.revoked_ms.is_some(), std::cmp::Reverse(d.expires_ms)));
         let others = others.iter().filter_map(|device| device.id.parse::<DeviceId>().ok());
+        let others = others.filter(|id| info.state.restrictions.revoked.get(id) != Some(&true));
+        let listed = &info.state.authorities;
+        if let Some(id) = args.drop_authority.iter().find(|id| !listed.contains(&id.to_string())) {
+            let what = format!("{id} is not an identity authority of the account");
+            return Err(Failure::usage(what, format!("choose among {}", listed.join(", "))));
+        }
         let change = AccountChange::RecoverWithCode {
             public: self.service.public(),
             expires_ms: device_expiry_ms(),
             code: code.public(),
             next_code: next.public(),
             revoke: others.take(REVOCATIONS_MAX).collect(),
+            drop: args.drop_authority.iter().cloned().collect(),
         };
         show_new_code(next, " Keep the old one until this command has succeeded.", self.context);
         let save = |signed: &Envelope| small_file::save(&self.dir.join(RECOVERY_FILE), signed);
@@ -314,6 +333,7 @@ impl Joining<'_> {
         self.save(&mut keystore)?;
         // At worst, a file that stays is submitted again.
         let _ = std::fs::remove_file(self.dir.join(RECOVERY_FILE));
+        let _ = std::fs::remove_file(self.dir.join(NEXT_CODE_FILE));
         self.service.account = Some(keystore.account);
         let (username, display_name) = (args.username.clone(), args.display_name.clone());
         let is_named =
@@ -332,10 +352,11 @@ impl Joining<'_> {
             }
         }
         let mut session = Session::of(self.context, self.deployment, keystore)?;
-        if args.recover
-            && !args.keep_devices
-            && let Err(e) = Box::pin(revoke_remaining(&mut session)).await
-        {
+        let revoked = match args.recover && !args.keep_devices {
+            true => Some(Box::pin(revoke_remaining(&mut session)).await),
+            false => None,
+        };
+        if let Some(Err(e)) = &revoked {
             exit = Exit::Partial;
             let event = json!({"event": "devices_unchecked", "code": e.code, "detail": e.what});
             tell(self.context, &event, || {
@@ -347,12 +368,16 @@ impl Joining<'_> {
         let (account, device) = (keystore.account, keystore.device()?);
         let username = name.and_then(|name| name.username);
         let code = code.map(|code| code.expose_text());
-        let value = json!({
+        let mut value = json!({
             "name": keystore.name, "account": account, "device": device, "username": username,
             "deployment": keystore.deployment, "keystore": keystore.dir, "enrolled": true,
             "home": keystore.home(),
-            "how": how, "custodians": acceptance.confirmed, "recovery_code": code.as_deref(),
+            "how": how, "custodians": acceptance.signed, "assurance": acceptance.assurance, "recovery_code": code.as_deref(),
         });
+        let mut review = String::new();
+        if let Some(Ok(devices)) = &revoked {
+            changes::append(&session, devices, &mut value, &mut review).await;
+        }
         self.context.show(&value, || {
             let heading = match how {
                 "signed_up" => "Created your account",
@@ -362,10 +387,9 @@ impl Joining<'_> {
             };
             let username = username.as_ref().map_or_else(String::new, |n| format!("username @{n}\n"));
             format!(
-                "{heading}\n{username}account  {account}\ndevice   {device}\nkeystore {}\nConfirmed by {}\n\
-                 This device renews itself while you use it.",
-                keystore.dir.display(),
-                acceptance.confirmed.join(", ")
+                "{heading}\n{username}account  {account}\ndevice   {device}\nkeystore {}\n{acceptance}\n\
+                 This device renews itself while you use it.{review}",
+                keystore.dir.display()
             )
         })?;
         Ok(exit)

@@ -2,15 +2,16 @@
 
 use super::{LoginOptions, Online, tell};
 use crate::commands::Context;
+use crate::commands::accounts::announce::{self, CodeArgs};
 use crate::commands::accounts::session::{Sent, Session, show, unverified};
 use crate::output::{table, time};
-use quorate_authz::identity::AccountChange;
+use quorate_authz::identity::{AccountChange, Intent};
 use quorate_client::accounts::Keystore;
 use quorate_client::accounts::enrolment::{device_expiry_ms, sign_genesis_with_code};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::names::{clean, pin_username};
 use quorate_client::signin::api::{Call, Login, LoginId, Logins, Name};
-use quorate_client::signin::{SignIn, SignInRecord};
+use quorate_client::signin::{SignIn, SignInCode, SignInRecord, is_refused};
 use quorate_core::crypto::sign::SigningKey;
 use serde_json::json;
 use std::path::Path;
@@ -31,10 +32,12 @@ pub enum LoginsCommand {
     Logins,
     /// Add a login: log in with one that the account has, and then with the new one
     Link(LoginOptions),
-    /// Remove a login; needs a fresh login
+    /// Remove a login; needs a fresh login, and the recovery code or a wait
     Unlink {
         /// Its id, from `quorate account logins`
         login: LoginId,
+        #[command(flatten)]
+        code: CodeArgs,
     },
     /// Add a second identity authority, so that you can recover without the recovery code
     AddAuthority {
@@ -71,15 +74,31 @@ pub async fn run(command: LoginsCommand, context: &Context) -> CommandResult {
             let Logins { logins } = service.call(Call::Link { other }).await?;
             show_logins("Linked the login\n", logins, context)
         }
-        LoginsCommand::Unlink { login } => {
-            let unlink = async |service: &SignIn| service.call(Call::Unlink { login }).await;
-            let Logins { logins } = online.with_login(unlink).await?;
-            show_logins("Removed the login\n", logins, context)
-        }
+        LoginsCommand::Unlink { login, code } => Box::pin(unlink(online, login, code)).await,
         LoginsCommand::AddAuthority { service, login } => {
             Box::pin(add_authority(online, &service, &login)).await
         }
     }
+}
+
+async fn unlink(mut online: Online<'_>, login: LoginId, args: CodeArgs) -> CommandResult {
+    let call = async |service: &SignIn| service.call::<Logins>(Call::Unlink { login }).await;
+    let mut result = online.with_login(call).await;
+    if result.as_ref().is_err_and(|e| is_refused(e, &SignInCode::Unannounced)) {
+        let (service, mut session) = (&online.service, Session::open(online.context)?);
+        let logins = service.read_account().await?.1.logins;
+        let linked_ms = logins.iter().find(|l| l.id == login).and_then(|l| l.linked_ms);
+        let linked_ms = linked_ms.ok_or_else(|| Failure::bad_answer("the login is not listed"))?;
+        let intent = Intent::Unlink { authority: service.info().await?.authority, linked_ms };
+        if !args.without_code {
+            let (change, key) = announce::with_code(&mut session, intent, args.code_fd).await?;
+            service.change(&session.submitter()?, (&change, &[&key]), |_| Ok(())).await?;
+            result = service.call(Call::Unlink { login }).await;
+        } else if announce::find_or_begin(&mut session, &intent).await?.is_none() {
+            return Ok(Exit::Ok);
+        }
+    }
+    show_logins("Removed the login\n", result?.logins, online.context)
 }
 
 fn show_logins(heading: &str, logins: Vec<Login>, context: &Context) -> CommandResult {

@@ -83,7 +83,7 @@ pub async fn approve(args: ApproveArgs, context: &Context) -> CommandResult {
         }
     };
     let device = approval.device();
-    approval.approve().await?;
+    approval.approve(&mut context.keystore(&context.deployment()?)?).await?;
     context.done(&json!({"device": device, "approved": true}), || {
         format!("Approved device {device}. It now finishes its login.")
     })

@@ -3,23 +3,26 @@
 use super::{LoginOptions, read_answer, tell};
 use crate::commands::Context;
 use crate::commands::accounts::session::{self, Sent, Session, unverified};
-use crate::commands::accounts::{NewDevice, secrets, show_request};
+use crate::commands::accounts::{NewDevice, announce, show_request};
 use crate::output::remark;
-use quorate_authz::identity::AccountChange;
-use quorate_client::accounts::Keystore;
+use quorate_authz::identity::{AccountChange, Intent};
 use quorate_client::accounts::enrolment::SigningRequest;
 use quorate_client::accounts::keystore::DEVICE_FILE;
 use quorate_client::accounts::submission::refusal_code;
+use quorate_client::accounts::{Keystore, now_ms};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::signin::SignIn;
+use quorate_client::small_file;
 use quorate_core::crypto::recovery_code::RecoveryCode;
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::PublicKey;
-use quorate_protocol::api::registry::Account;
+use quorate_core::crypto::vault;
+use quorate_core::types::{PublicKey, RootKey, Secret};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
+use std::path::Path;
 use tokio::time::Instant;
+use zeroize::Zeroizing;
 
 /// Shows a code before any statement names it, so that a crash cannot lose it.
 pub(super) fn show_new_code(code: &RecoveryCode, note: &str, context: &Context) {
@@ -37,24 +40,29 @@ pub(super) fn show_new_code(code: &RecoveryCode, note: &str, context: &Context) 
     }
 }
 
-/// Asks for the account's recovery code, and compares it with the key that custodians have.
-pub(super) fn read_code(fd: Option<u32>, state: &Account) -> Result<RecoveryCode, Failure> {
-    let wrong = |what: &str, next: &str| Failure::new(Exit::Denied, "recovery_code", what, next);
-    let without = "without it, use `quorate recover new-code --lost` on a device, or else `quorate recover begin`";
-    let key =
-        state.code.as_ref().ok_or_else(|| wrong("the account has no recovery code", without))?;
-    let text = secrets::recovery_code(fd)?;
-    let code = RecoveryCode::parse(&String::from_utf8_lossy(&text))
-        .map_err(|e| Failure::usage(e, "check it, and run the command again"))?;
-    match code.public().to_string() == *key {
-        true => Ok(code),
-        false => Err(wrong("this is not the account's recovery code; each works once", without)),
+/// Returns the code that is to follow `present`. `file` keeps it, encrypted under that code.
+///
+/// Every attempt of a recovery must name the same one, because an earlier attempt can arrive late.
+pub(super) fn code_after(present: &RecoveryCode, file: &Path) -> Result<RecoveryCode, Failure> {
+    let (root, label) = (RootKey(present.key().seed()), "keystore-next-code/1");
+    let earlier = || {
+        let locked: Vec<u8> = serde_json::from_slice(&small_file::read_limited(file).ok()?).ok()?;
+        let text = vault::unlock(&root, label, &locked).ok()?;
+        RecoveryCode::parse(&String::from_utf8_lossy(text.expose())).ok()
+    };
+    if let Some(code) = earlier() {
+        return Ok(code);
     }
+    let code = RecoveryCode::generate(&mut rand::rng());
+    let text = Zeroizing::new(code.expose_text().replace('-', ""));
+    let text = Secret::<32>::from_slice(text.as_bytes()).expect("a code has 32 characters");
+    small_file::save(file, &vault::lock(&root, label, rand::random(), &text))?;
+    Ok(code)
 }
 
 #[derive(Debug, clap::Args)]
 pub struct NewCodeArgs {
-    /// Do it without the present code: announce the new one, and run this again after the wait
+    /// Do it without the present code: announce the new one, and run this again after 14 days
     #[arg(long)]
     lost: bool,
     /// Announce another code, although this device has announced one
@@ -63,9 +71,6 @@ pub struct NewCodeArgs {
     /// Read the present code from this file descriptor instead of the terminal
     #[arg(long, value_name = "FD", conflicts_with = "lost")]
     code_fd: Option<u32>,
-    /// Read the account secret from this file descriptor instead of the terminal
-    #[arg(long, value_name = "FD", requires = "lost")]
-    secret_fd: Option<u32>,
 }
 
 pub async fn new_code(args: NewCodeArgs, context: &Context) -> CommandResult {
@@ -77,29 +82,20 @@ pub async fn new_code(args: NewCodeArgs, context: &Context) -> CommandResult {
     let next = RecoveryCode::generate(&mut rand::rng());
     let next_code = next.public();
     if !args.lost {
-        let keys = [read_code(args.code_fd, &state)?.key(), next.key()];
+        let keys = [session.read_code(args.code_fd).await?.key(), next.key()];
         show_new_code(&next, " Keep the old one until this command has succeeded.", context);
         return session.change(AccountChange::SetCode { code, next_code }, &keys, replaced).await;
     }
-    let own = state.announced_code.filter(|a| a.device == device.to_string() && !args.again);
-    if let Some(announced) = own {
-        let next_code = parse(&announced.public)?;
-        // Otherwise the service or the home could have this device finish a thief's announcement.
-        if session.announced_code() != Some(next_code) {
-            let what = "this keystore did not make the code that is announced for its device";
-            let next =
-                "announce another with --again; if the keystore was copied, revoke this device";
-            return Err(Failure::new(Exit::Conflict, "recovery_code", what, next));
-        }
+    // Only the keystore names the code, or the home could have it finish a thief's announcement.
+    let mut own = state.announced.iter().filter(|a| a.device == device && now_ms() <= a.until_ms);
+    if let Some(next_code) = session.announced_code().filter(|_| !args.again)
+        && own.any(|a| a.intent == Intent::Code { next_code })
+    {
         return session.change(AccountChange::SetCode { code, next_code }, &[], replaced).await;
     }
-    let secret = session.present_secret(args.secret_fd).await?;
-    let keys = Vec::from_iter(secret.into_iter().chain([next.key()]));
     show_new_code(&next, " It works only after the wait.", context);
     session.remember_announced_code(next_code)?;
-    let text = "Announced the new recovery code to all your devices. After the wait, which is usually seven days,\n\
-                run `quorate recover new-code --lost` here again";
-    session.change(AccountChange::AnnounceCode { device, code, next_code }, &keys, text).await
+    announce::begin(&mut session, Intent::Code { next_code }, &[next.key()]).await
 }
 
 /// The services that sign the start of a recovery.
@@ -117,7 +113,7 @@ pub struct BeginOnline {
 
 pub async fn begin(
     args: &BeginOnline,
-    (name, new, secret_fd): (&str, &NewDevice, Option<u32>),
+    (name, new): (&str, &NewDevice),
     context: &Context,
 ) -> CommandResult {
     let deployment = context.deployment()?;
@@ -147,10 +143,8 @@ pub async fn begin(
         return Err(Failure::usage("no service given", "name one with --service URL"));
     };
     let (card, _) = first.read_account().await?;
-    let secret = card.secret.then(|| secrets::secret_key(&card.account, secret_fd, false));
-    let secret = secret.transpose()?;
     let change = AccountChange::RecoverBegin { public: first.public(), providers };
-    let mut statement = first.sign_next(change, &Vec::from_iter(&secret)).await?;
+    let mut statement = first.sign_next(change, &[]).await?;
     for service in &services {
         statement = service.countersign(&statement).await?;
     }
@@ -174,4 +168,20 @@ pub async fn begin(
     let acceptance = submitter.confirm(&statement, &answer?)?;
     let text = "Began the recovery. After the wait, which is usually seven days, run `quorate recover finish`";
     session::show(&Sent::Done { acceptance, bypassed_home: false }, text, context)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_recovery_names_the_same_next_code() {
+        let dir = tempfile::tempdir().unwrap();
+        let next =
+            |code: &RecoveryCode| code_after(code, &dir.path().join("next")).unwrap().public();
+        let [code, other] = [(); 2].map(|()| RecoveryCode::generate(&mut rand::rng()));
+        let first = next(&code);
+        assert_eq!(next(&code), first);
+        assert_ne!(next(&other), first);
+    }
 }
