@@ -2,10 +2,8 @@
 
 use crate::simulated;
 use crate::world::{CUSTODIANS, Ran, World, node, run, topology};
-use quorate_tests::deployment::binary;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 const CONFLICT: Option<i32> = Some(5);
 
@@ -46,29 +44,6 @@ impl Machine<'_> {
         let all =
             [&["--json", "--deployment", dir, "--keystore"][..], &[text(&self.keystore)], args];
         run("quorate", &all.concat())
-    }
-}
-
-/// Runs `quorate` as `name` with `secrets` on file descriptors 3 and 4.
-fn with_secrets(world: &World, keystore: &[&str], args: &[&str], secrets: &[&str]) -> Ran {
-    let mut script = "exec \"$0\" \"$@\"".to_owned();
-    for (n, secret) in secrets.iter().enumerate() {
-        let path = world.scratch().join(format!("secret-{n}"));
-        std::fs::write(&path, secret).unwrap();
-        script += &format!(" {}<'{}'", n + 3, text(&path));
-    }
-    let output = Command::new("bash")
-        .args(["-c", &script])
-        .arg(binary("quorate").unwrap())
-        .args(["--json", "--deployment", text(world.dir())])
-        .args(keystore)
-        .args(args)
-        .output()
-        .unwrap();
-    Ran {
-        code: output.status.code(),
-        out: String::from_utf8_lossy(&output.stdout).into_owned(),
-        err: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
 }
 
@@ -130,58 +105,35 @@ fn a_device_that_made_its_own_key_is_let_in_by_another_and_by_nothing_less() {
         let fetched = fetch();
         assert_eq!((&fetched["number"], &fetched["new"]), (&2.into(), &news.into()));
     }
+    // Revoking the first device spares the two that it added.
+    let first = list["devices"].as_array().unwrap().iter().find(|d| d["this"] == true).unwrap();
+    let revoked = json(&phone.with_home(&["device", "revoke", of(first, "id")]));
+    assert_eq!(revoked["kept"].as_array().unwrap().len(), 2, "{revoked}");
+    json(&phone.with_home(&["message", "send", chat, "still here"]));
 }
 
 #[test]
-fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
-    const SECRET: &str = "six random words are good enough";
+fn a_recovery_takes_two_authorities_each_in_its_place() {
     let mut world = World::start(&topology(1, [1, 1, 1], ""));
     let account = json(&world.quorate(&["--json", "login", "--name", "anna"]));
     let account = of(&account, "account").to_owned();
-    let set = |more: &[&str], secrets: &[&str]| {
-        let args = [&["recover", "set-secret"], more].concat();
-        with_secrets(&world, &["--identity", "anna"], &args, secrets)
-    };
-    let short = set(&["--secret-fd", "3"], &["short"]);
-    assert_ne!(short.code, Some(0), "{short:?}");
-    let done = json(&set(&["--secret-fd", "3"], &["another secret than later"]));
-    assert_eq!(done["done"], true);
-    // Changing the secret requires the correct old secret.
-    let fds = ["--secret-fd", "3", "--old-secret-fd", "4"];
-    let wrong = set(&fds, &[SECRET, "not the one that is set"]);
-    assert_ne!(wrong.code, Some(0), "{wrong:?}");
-    assert!(wrong.err.contains("account secret"), "{wrong:?}");
-    json(&set(&fds, &[SECRET, "another secret than later"]));
-
     let scratch = world.scratch().to_owned();
     let (card, signed_statement) = (scratch.join("card.json"), scratch.join("recovery.json"));
     let places: Vec<PathBuf> = world.d.layout.authorities.iter().map(|a| a.dir.clone()).collect();
     let [ee, jp] = [0, 1].map(|n| text(&places[n]));
     let identity = |args: &[&str]| world.quorate(&[&["--json", "identity"], args].concat());
     let shown = identity(&["card", "--authority", ee, "--account", &account, "--out", text(&card)]);
-    assert_eq!(json(&shown)["number"], 2);
-    let begin = |name: &str, secret: &str| {
-        let keystore = scratch.join(name);
-        let args =
-            ["recover", "begin", "--name", "anna", "--card", text(&card), "--secret-fd", "3"];
-        let args = [&args[..], &["--out", text(&signed_statement)]].concat();
-        let answer = with_secrets(&world, &["--keystore", text(&keystore)], &args, &[secret]);
-        of(&json(&answer), "device").to_owned()
-    };
+    assert_eq!(json(&shown)["number"], 0);
+    let new = Machine { world: &world, keystore: scratch.join("new") };
+    let begin = ["recover", "begin", "--name", "anna", "--card", text(&card)];
+    let begun = new.with_home(&[&begin[..], &["--out", text(&signed_statement)]].concat());
+    let device = of(&json(&begun), "device").to_owned();
     let sign = |command: &str, authority: &str, device: &str| {
         let args = [command, text(&signed_statement), "--authority", authority, "--device", device];
         identity(&[&args[..], &["--confirm", "recover_begin"]].concat())
     };
     let enrol = |authority: &str, device: &str| sign("enrol", authority, device);
     let attest = |authority: &str, device: &str| sign("attest", authority, device);
-    // Without the right secret both authorities are not enough.
-    let device = begin("guessed", "a guess at the secret");
-    json(&attest(ee, &device));
-    let refused = enrol(jp, &device);
-    assert_ne!(refused.code, Some(0), "{refused:?}");
-    assert!(refused.err.contains("account secret"), "{refused:?}");
-
-    let device = begin("new", SECRET);
     // One authority is not enough, in any role, even if it signs twice.
     let alone = enrol(ee, &device);
     assert!(alone.err.contains("two of the account's authorities"), "{alone:?}");
@@ -192,7 +144,6 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
     assert_eq!(another["code"], "device", "{another}");
     assert_eq!(json(&enrol(jp, &device))["change"], "recover_begin");
 
-    let new = Machine { world: &world, keystore: scratch.join("new") };
     let back = json(&new.with_home(&["login", "--complete", text(&signed_statement)]));
     assert_eq!(back["enrolled"], false, "it counts after the wait: {back}");
     let early = new.with_home(&["recover", "finish"]);
@@ -215,7 +166,7 @@ fn a_recovery_takes_two_authorities_each_in_its_place_and_the_secret() {
 }
 
 #[test]
-fn removals_follow_each_other_while_cosignatures_are_missing() {
+fn removals_follow_each_other_while_a_custodian_is_down() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     json(&world.quorate(&["--json", "login", "--name", "anna"]));
     let chat = json(&world.quorate_as("anna", &["--json", "chat", "create", "tea"]));
@@ -227,8 +178,31 @@ fn removals_follow_each_other_while_cosignatures_are_missing() {
     simulated::stop(&node(CUSTODIANS[2], 1));
     for name in ["bo", "cem"] {
         let removed = world.quorate_as("anna", &["chat", "remove", chat, name]);
-        assert!(removed.err.contains("it is in force here"), "{removed:?}");
+        assert_eq!(removed.code, Some(0), "{removed:?}");
+        assert!(removed.out.contains("In force at ch, is. Not confirmed: sg"), "{removed:?}");
         let read = world.quorate_as(name, &["message", "history", chat]);
         assert_eq!(read.code, Some(7), "{read:?}");
     }
+}
+
+#[test]
+fn a_repeated_removal_does_not_report_one_that_was_undone() {
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
+    for name in ["anna", "bo", "cem"] {
+        json(&world.quorate(&["--json", "login", "--name", name]));
+    }
+    let chat_as =
+        |name: &str, args: &[&str]| world.quorate_as(name, &[&["--json", "chat"], args].concat());
+    let chat = json(&chat_as("anna", &["create", "tea"]));
+    let chat = of(&chat, "id");
+    json(&chat_as("anna", &["add", chat, "bo", "--admin"]));
+    json(&chat_as("anna", &["add", chat, "cem"]));
+    simulated::stop(&node(CUSTODIANS[2], 1));
+    let insist = || error(&chat_as("anna", &["remove", chat, "cem", "--confirmed"]))["code"].take();
+    assert_eq!(insist(), "not_confirmed");
+    json(&chat_as("bo", &["invite", chat]));
+    assert_eq!(insist(), "not_confirmed", "an unrelated statement changes nothing");
+    json(&chat_as("bo", &["add", chat, "cem"]));
+    let removed = json(&chat_as("anna", &["remove", chat, "cem"]));
+    assert!(removed["number"] == 6 && removed["assurance"] == "in_force", "{removed}");
 }

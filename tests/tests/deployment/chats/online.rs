@@ -3,8 +3,10 @@
 use crate::world::{World, eventually, topology};
 use anyhow::Context;
 use quorate_authz::identity::AccountChange;
-use quorate_client::signin::SignInRecord;
+use quorate_client::signin::api::{Call, Redeemed, Request};
+use quorate_client::signin::{SignIn, SignInRecord};
 use quorate_client::{Deployment, Keystore, now_ms};
+use quorate_core::crypto::sign::SigningKey;
 use quorate_tests::deployment::{Process, binary, http_get};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -171,21 +173,23 @@ fn after<'a>(response: &'a str, start: &str) -> &'a str {
     rest.split(['"', '\r']).next().unwrap()
 }
 
+/// Logs in on a page of the trial login.
+fn fill_in(url: &str, name: &str) -> String {
+    let (page, state) = url.split_once('?').unwrap();
+    fetch(page, &format!("{state}&name={name}"))
+}
+
 /// Does in a browser what the event `log_in` asks for.
 fn browse(event: &Value, name: &str) {
-    let fill_in = |url: &str| {
-        let (page, state) = url.split_once('?').unwrap();
-        fetch(page, &format!("{state}&name={name}"))
-    };
     let url = text(event, "url");
     let last = match event["code"].as_str() {
-        None => fetch(after(&fill_in(url), "location: "), ""),
+        None => fetch(after(&fill_in(url, name), "location: "), ""),
         Some(code) => {
-            let page = fill_in(after(&fetch(&format!("{url}&code={code}"), ""), "location: "));
+            let page = fill_in(after(&fetch(url, ""), "location: "), name);
             let ticket = after(&page, "name=\"ticket\" value=\"");
             fetch(
                 &format!("{}/confirm", url.split_once("/code").unwrap().0),
-                &format!("ticket={ticket}"),
+                &format!("ticket={ticket}&code={code}"),
             )
         }
     };
@@ -242,7 +246,7 @@ fn a_person_signs_up_pairs_a_device_and_recovers_with_the_code() {
 
     // Without the code, a device can only announce another, and the present one still works.
     phone.run("recover new-code --lost");
-    assert_eq!(watch.next(Some("notice"))["change"], "announce_code");
+    assert_eq!(watch.next(Some("notice"))["change"], "announce");
     assert_eq!(phone.start("recover new-code --lost").refusal(), "statement_too_early");
     let replace = tablet.with_code("recover new-code", text(&kept, "recovery_code"));
     let code = text(&replace.next(Some("recovery_code")), "code").to_owned();
@@ -271,8 +275,10 @@ fn devices_renew_themselves_and_names_and_logins_change() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let [(_first, first), (_second, second)] = [0, 1].map(|n| serve(&world, n));
     let [anna, bo, bot, new] = ["anna", "bo", "bot", "new"].map(|name| Machine::new(&world, name));
-    let account = anna.run("login --trial anna --username anna")["account"].clone();
-    let bo_account = bo.run("login --trial bo --username bo")["account"].clone();
+    let anna_login = anna.run("login --trial anna --username anna");
+    let account = anna_login["account"].clone();
+    let bo_login = bo.run("login --trial bo --username bo");
+    let bo_account = bo_login["account"].clone();
     anna.run(&format!("bot create {} --username helper", bot.1.display()));
 
     let month_ms = now_ms() + 29 * 24 * 3_600_000;
@@ -304,7 +310,12 @@ fn devices_renew_themselves_and_names_and_logins_change() {
     let old = text(&bo.run("account logins")["logins"][0], "id").to_owned();
     assert_eq!(bo.start(&format!("account unlink {old}")).refusal(), "last_login");
     bo.run("account link --trial bo-new");
-    assert_eq!(bo.run(&format!("account unlink {old}"))["logins"].as_array().unwrap().len(), 1);
+    let (unlink, slowly) =
+        (format!("account unlink {old}"), format!("account unlink {old} --without-code"));
+    assert_eq!(bo.run(&slowly)["done"], false);
+    assert_eq!(bo.start(&slowly).refusal(), "unannounced");
+    let unlinked = bo.with_code(&unlink, text(&bo_login, "recovery_code")).done();
+    assert_eq!(unlinked["logins"].as_array().unwrap().len(), 1);
     assert_eq!(new.with_code("login --recover --trial bo", "").refusal(), "no_account");
     let login = new.start("login --no-browser");
     browse(&login.next(Some("log_in")), "bo-new");
@@ -329,10 +340,66 @@ fn devices_renew_themselves_and_names_and_logins_change() {
     ));
     lost.run(&format!("login --complete {request}"));
     assert_eq!(lost.start("recover finish").refusal(), "statement_too_early");
+    // The authority also revokes the only device, which still sees the recovery and stops it.
+    let (account, own) = (text(&anna_login, "account"), text(&anna_login, "device"));
+    lost.run(&format!("identity revoke --authority {staff} --account {account} --device {own}"));
     let inbox = anna.start("inbox");
     let changes = [(); 2].map(|()| inbox.next(Some("notice"))["change"].clone());
     assert_eq!(changes, ["set_authorities", "recover_begin"]);
     anna.run("recover veto");
+    assert_eq!(lost.start("recover finish").refusal(), "statement_no_recovery");
+}
+
+/// Answers one request to a hostile sign-in service. `reply` gets its body.
+fn answer_one(listener: &TcpListener, reply: impl FnOnce(&[u8]) -> String) {
+    let mut reader = BufReader::new(eventually(WAIT, || Ok(listener.accept()?.0)).unwrap());
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        assert!(reader.read_line(&mut head).unwrap() > 0, "{head}");
+    }
+    let length = if head.starts_with("POST") { after(&head, "content-length: ") } else { "0" };
+    let mut body = vec![0; length.parse().unwrap()];
+    reader.read_exact(&mut body).unwrap();
+    let reply = reply(&body);
+    let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{reply}", reply.len());
+    reader.get_mut().write_all(response.as_bytes()).unwrap();
+}
+
+#[test]
+fn a_service_never_gets_the_ticket_of_a_login_that_it_began_at_another() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let (_service, honest) = serve(&world, 0);
+    let anna = Machine::new(&world, "anna").run("login --trial anna");
+    let key = SigningKey::from_seed(&quorate_core::types::Secret::take(&mut [7; 32]));
+    let attacker = SignIn::new(&honest, world.d.layout.deployment, key).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let hostile = format!("http://{}", listener.local_addr().unwrap());
+    let log_in = |option: &str| {
+        let login =
+            Machine::new(&world, "phone").start(&format!("login {option} --service {hostile}"));
+        answer_one(&listener, |_| {
+            serde_json::to_string(&world.wait(attacker.info()).unwrap()).unwrap()
+        });
+        answer_one(&listener, |body| {
+            let signed: Value = serde_json::from_slice(body).unwrap();
+            let start: Request = serde_json::from_str(text(&signed, "payload")).unwrap();
+            world.wait(attacker.call::<Value>(start.call)).unwrap().to_string()
+        });
+        (text(&login.next(Some("log_in")), "url").to_owned(), login)
+    };
+
+    let (url, login) = log_in("--online");
+    let page = fill_in(&url, "anna");
+    fetch(after(&page, "location: "), "");
+    assert_eq!(login.refusal(), "login_mix_up");
+    assert!(listener.accept().is_err(), "the client called the hostile service again");
+    // The control: with that ticket, the attacker has Anna's login at the honest service.
+    let ticket = after(&page, "ticket=").split('&').next().unwrap().to_owned();
+    let stolen: Redeemed = world.wait(attacker.call(Call::Redeem { ticket })).unwrap();
+    assert_eq!(stolen.account.unwrap().to_string(), text(&anna, "account"));
+
+    assert_eq!(log_in("--no-browser").0, format!("{hostile}/code?provider=trial"));
 }
 
 #[test]
