@@ -148,7 +148,6 @@ impl World {
             authorities: BTreeSet::from([bank]),
             device: public(1),
             expires_ms: T0 + (1 << 30),
-            secret: None,
             code: None,
             created_ms: T0,
             nonce: Nonce([1; 16]),

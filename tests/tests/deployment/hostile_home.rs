@@ -184,7 +184,7 @@ fn a_revocation_that_the_home_withholds_reaches_other_custodians() {
 }
 
 #[test]
-fn a_chat_that_the_home_forks_releases_nothing() {
+fn a_custodian_that_the_home_puts_on_another_branch_releases_nothing() {
     withstands(forked_chain, 2);
 }
 
@@ -426,6 +426,7 @@ fn statements(scene: &Scene<'_>) {
         at_ms: now_ms(),
         change: AccountChange::AddDevice {
             public: public(&invented),
+            by: device_id(&public(&alice.device)),
             expires_ms: now_ms() + 60 * 60 * 1000,
         },
     };
@@ -487,7 +488,6 @@ fn large_and_forbidden(scene: &Scene<'_>) {
             account: AccountId([1; 32]),
             device: device_id(&public(&h.authority)),
             chats: vec![chat; CHATS_PER_LOOKUP_MAX + 1],
-            reserve: None,
         }),
     );
     assert!(matches!(reply, CustodianReply::Invalid { .. }), "{reply:?}");
@@ -500,7 +500,6 @@ fn large_and_forbidden(scene: &Scene<'_>) {
             account: AccountId([1; 32]),
             device: device_id(&public(&h.authority)),
             chats: vec![chat],
-            reserve: None,
         }),
     );
     assert!(matches!(reply, CustodianReply::Invalid { .. }), "{reply:?}");
@@ -522,15 +521,7 @@ fn withheld_revocation(scene: &Scene<'_>) {
     assert_eq!(stored, [StoreOutcome::Stored]);
     let grant = h.grant(&carol, h.claims(&carol, chat));
     sg.release(h, &grant, chat, key_id).unwrap();
-    let s = AccountStatement {
-        account: carol.account,
-        number: 1,
-        previous: StatementHash(carol.genesis.hash()),
-        at_ms: now_ms(),
-        change: AccountChange::Revoke { device: device_id(&public(&carol.device)) },
-    };
-    let payload = AccountPayload::Statement(s);
-    let revoked = Envelope::sign(SIGN_ACCOUNT, &h.deployment, &payload, &[&carol.device]);
+    let revoked = h.revocation(carol.account, &carol.device, &carol.device);
     let tip = h.account_statement("ch", &revoked).unwrap();
     assert_eq!(tip.chain, ChainId::Account(carol.account));
     let answer = eventually(EXCHANGE_MAX, || {
@@ -552,29 +543,23 @@ fn forked_chain(scene: &Scene<'_>) {
     let grant = h.grant(alice, h.claims(alice, chat));
     ch.release(h, &grant, chat, key_id).unwrap();
     let adds = |who| h.adds(&genesis, alice, &alice.device, who);
-    h.chat_statement("is", &adds(mallory.account)).unwrap();
-    h.chat_statement("sg", &adds(AccountId([8; 32]))).unwrap();
+    h.chat_statement("ch", &adds(mallory.account)).unwrap();
+    let of_others = adds(AccountId([8; 32]));
+    h.chat_statement("is", &of_others).unwrap();
+    h.chat_statement("sg", &of_others).unwrap();
     let answer = eventually(EXCHANGE_MAX, || {
         let answer = ch.release(h, &grant, chat, key_id).map(|_| ());
         anyhow::ensure!(answer.is_err(), "still released");
         Ok(answer)
     });
     assert_eq!(answer.unwrap(), Err(Refusal::Grant(GrantRefusal::ChatForked)));
-    for custodian in CUSTODIANS {
-        let answer = eventually(EXCHANGE_MAX, || {
-            let answer = h.chat_statement(custodian, &adds(AccountId([7; 32])));
-            anyhow::ensure!(
-                answer.as_ref().is_err_and(|t| t.code.to_string() == "forked"),
-                "{custodian}: {answer:?}"
-            );
-            Ok(())
-        });
-        answer.unwrap();
-        let alarm = "quorate_custodian_chains_forked";
-        let seen = eventually(WAIT, || {
-            anyhow::ensure!(h.world.metric(&node(custodian, 1), alarm) >= 1.0);
-            Ok(())
-        });
-        seen.unwrap();
-    }
+    assert_eq!(h.chat_statement("ch", &of_others).unwrap_err().code.to_string(), "forked");
+    let alarms = || {
+        anyhow::ensure!(h.world.metric(&node("ch", 1), "quorate_custodian_chains_forked") >= 1.0);
+        anyhow::ensure!(h.world.metrics(&node("is", 1)).contains("outcome=\"conflict\""));
+        Ok(())
+    };
+    eventually(EXCHANGE_MAX, alarms).unwrap();
+    // One peer's word does not stop the others.
+    h.chat_statement("is", &of_others).unwrap();
 }

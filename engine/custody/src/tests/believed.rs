@@ -151,7 +151,8 @@ fn set(members: &[(&str, &str, u8)]) -> BTreeMap<CustodianId, ApprovedCustodian>
 fn senders(who: &[(&str, u8)], envelope: &Envelope) -> Command {
     let senders = who.iter().map(|(id, key)| (custodian(id), [*key; 32]));
     Command::AccountStatement(Chained {
-        source: Source::Vouched,
+        source: Source::Held,
+        vouchers: Vec::new(),
         senders: senders.collect(),
         envelope: envelope.clone(),
     })

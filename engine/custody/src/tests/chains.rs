@@ -17,6 +17,8 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_log::{ChainLink, DisclosedKind, Event};
 
 const DAY: u64 = 24 * HOUR;
+/// The key of every account's recovery code.
+pub(super) const CODE: u8 = 77;
 
 pub(super) fn signer(n: u8) -> SigningKey {
     SigningKey::from_seed(&Secret::from_slice(&[n; 32]).unwrap())
@@ -55,16 +57,15 @@ pub(super) fn founded(n: u8) -> Envelope {
         authorities: ["bank", "post"].map(|a| AuthorityId::new(a).unwrap()).into(),
         device: public(n),
         expires_ms: T0 + 30 * DAY,
-        secret: None,
-        code: None,
+        code: Some(public(CODE)),
         created_ms: T0,
         nonce: Nonce([n; 16]),
     };
-    signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[n, 100])
+    signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[n, 100, CODE])
 }
 fn chained(source: Source, envelope: Envelope) -> Chained {
-    let relayed = (source != Source::Client).then(|| (custodian("is"), [3; 32]));
-    Chained { source, senders: relayed.into_iter().collect(), envelope }
+    let relayed = (source == Source::Held).then(|| (custodian("is"), [3; 32]));
+    Chained { source, senders: relayed.into_iter().collect(), envelope, vouchers: Vec::new() }
 }
 pub(super) fn of_account(envelope: Envelope, source: Source) -> Command {
     Command::AccountStatement(chained(source, envelope))
@@ -157,7 +158,35 @@ impl World {
         };
         signed(SIGN_ACCOUNT, &AccountPayload::Statement(s), by)
     }
-    fn stands(&self, chat: ChatId) -> MemberStanding {
+    pub(super) fn restriction(&self, account: AccountId, change: Restrict, by: u8) -> Envelope {
+        let r = Restriction { account, at_ms: self.b.clock, change };
+        signed(SIGN_ACCOUNT, &AccountPayload::Restriction(r), &[by])
+    }
+    /// Revokes a device by a device or an authority. Only device 2 is the second account's.
+    pub(super) fn revocation(&self, device: u8, by: u8) -> Envelope {
+        let (account, device) =
+            (self.accounts[usize::from(device == 2)], device_id(&public(device)));
+        self.restriction(
+            account,
+            Restrict::Revoke { device, keeps: [].into(), ends_veto: by < 100 },
+            by,
+        )
+    }
+    /// Lets device 1 add another one.
+    pub(super) fn addition(&self, new: u8) -> Envelope {
+        let (expires_ms, by) = (self.b.clock + 9 * DAY, device_id(&public(1)));
+        self.account_next(
+            AccountChange::AddDevice { public: public(new), expires_ms, by },
+            &[1, new, 100],
+        )
+    }
+    /// Returns `yes`, or the code with which the home `name` is refused a voucher.
+    pub(super) fn vouches(&self, name: &str, chain: ChainId, statement: &Envelope) -> String {
+        let (b, caller) = (&self.b, HomeCluster { home: home(name), id: None });
+        let answer = b.machine.would_accept(&b.kv, b.clock, &caller, &chain, statement).unwrap();
+        answer.map_or_else(|why| why.code.to_string(), |()| "yes".into())
+    }
+    pub(super) fn stands(&self, chat: ChatId) -> MemberStanding {
         member(&self.b.kv, &chat, &self.accounts[1]).unwrap()
     }
 }
@@ -224,13 +253,11 @@ fn a_revoked_device_changes_nothing_any_more() {
         device(&w.b.kv, &w.accounts[0], &id, w.b.clock).unwrap()
     };
     assert!(stands(&w).live().is_some());
-    let alone = AccountChange::AddDevice { public: public(3), expires_ms: T0 + DAY };
-    let alone = w.account_next(alone, &[100, 3]);
+    let mut alone = w.addition(3);
+    alone.signatures.remove(0);
     assert!(refused(&w.b.effect(of_account(alone, Source::Client)), "unsigned"));
     assert!(!w.b.last_entry().is_done());
-    let change = AccountChange::Revoke { device: device_id(&public(1)) };
-    let revoke = w.account_next(change, &[102]);
-    w.b.effect(of_account(revoke, Source::Client));
+    w.b.effect(of_account(w.revocation(1, 102), Source::Client));
     assert_eq!(stands(&w), DeviceStanding::Revoked);
     w.b.clock += 1000;
     let add = w.add(chat);
@@ -239,7 +266,7 @@ fn a_revoked_device_changes_nothing_any_more() {
 }
 
 #[test]
-fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
+fn a_fork_is_marked_when_a_blocking_set_holds_it_and_stops_the_chat() {
     let mut w = World::new();
     w.b.effect(by_quorum(kit::approve_custodians(&policy())));
     let chat = w.chat();
@@ -247,16 +274,17 @@ fn a_fork_is_marked_when_another_custodian_committed_it_and_stops_the_chat() {
     let theirs = w.next(chat, ChatChange::SetPublic { public: true });
     w.b.effect(of_chat(ours.clone(), Source::Client));
     // Concurrent statements from clients are a race, not a fork.
-    let race = w.b.effect(of_chat(theirs.clone(), Source::Client));
-    assert_eq!(race, Effect::Forked { marked: false });
+    for source in [Source::Client, Source::Attested, Source::Vouched] {
+        assert_eq!(w.b.effect(of_chat(theirs.clone(), source)), Effect::Forked { marked: false });
+    }
     assert_eq!(forks(&w.b.kv).unwrap(), []);
     // A statement signed by an unknown key proves no fork, regardless of its source.
     let stranger = signed(SIGN_MEMBERSHIP, &theirs.read::<ChatPayload>("t").unwrap(), &[9]);
-    assert!(refused(&w.b.effect(of_chat(stranger, Source::Peer)), "unsigned"));
+    assert!(refused(&w.b.effect(of_chat(stranger, Source::Held)), "unsigned"));
     assert_eq!(forks(&w.b.kv).unwrap(), []);
 
     let marked = Effect::Forked { marked: true };
-    assert_eq!(w.b.effect(of_chat(theirs.clone(), Source::Peer)), marked);
+    assert_eq!(w.b.effect(of_chat(theirs.clone(), Source::Held)), marked);
     let seen = forks(&w.b.kv).unwrap();
     assert_eq!((seen[0].0, seen[0].1.number), (chat, 1));
     assert_eq!(seen[0].1.ours, StatementHash(ours.hash()));
@@ -286,7 +314,7 @@ fn a_home_cannot_hide_a_fork_by_getting_the_other_statement_refused() {
     w.b.effect(of_chat(w.add(chat), Source::Client));
     let late = w.b.effect(of_chat(theirs.clone(), Source::Client));
     assert_eq!(late, Effect::Forked { marked: false });
-    assert_eq!(w.b.effect(of_chat(theirs, Source::Peer)), Effect::Forked { marked: true });
+    assert_eq!(w.b.effect(of_chat(theirs, Source::Held)), Effect::Forked { marked: true });
 }
 
 #[test]
@@ -330,9 +358,7 @@ fn custodians_refuse_the_invite_of_a_revoked_device() {
         let invite = w.next(chat, ChatChange::Invite { key: public(7), invite });
         w.b.effect(of_chat(invite, Source::Client));
         if revoked {
-            let revoke =
-                w.account_next(AccountChange::Revoke { device: device_id(&public(1)) }, &[102]);
-            w.b.effect(of_account(revoke, Source::Client));
+            w.b.effect(of_account(w.revocation(1, 102), Source::Client));
         }
         let join = w.next(chat, ChatChange::Join { invite: Some(public(7)), from_epoch: 0 });
         let Ok(ChatPayload::Statement(s)) = join.read("t") else { unreachable!() };
@@ -364,14 +390,14 @@ fn a_laggard_catches_up_from_what_a_peer_kept() {
     assert_eq!(statements(&ahead.b.kv, &chain, 1).unwrap(), sent[1..]);
     assert_eq!(statements(&ahead.b.kv, &chain, 2).unwrap(), []);
     // An out-of-order statement reports the gap.
-    let got = behind.b.effect(of_chat(sent[1].clone(), Source::Peer));
+    let got = behind.b.effect(of_chat(sent[1].envelope.clone(), Source::Held));
     assert_eq!(got, Effect::Behind { have: None, got: 1 });
-    // Two hours later, old statements need confirmation from a blocking set, not just one peer.
+    // Two hours later, old statements need the word of other custodians.
     behind.b.clock += 2 * HOUR;
-    let late = behind.b.effect(of_chat(sent[0].clone(), Source::Peer));
+    let late = behind.b.effect(of_chat(sent[0].envelope.clone(), Source::Client));
     assert!(refused(&late, "bad_date"), "{late:?}");
     for e in &sent {
-        let effect = behind.b.effect(of_chat(e.clone(), Source::Vouched));
+        let effect = behind.b.effect(of_chat(e.envelope.clone(), Source::Held));
         assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
     }
     let tips = [&ahead, &behind].map(|w| {
@@ -473,7 +499,7 @@ fn officers_set_how_long_a_recovery_waits_and_one_that_began_keeps_its_wait() {
         let effect = w.b.effect(submit_signed(kit::sign(&proposal, &[1, 2])));
         assert!(effect == Effect::Done, "{effect:?}");
     };
-    set(&mut w, 1, 14 * DAY);
+    set(&mut w, 1, 10 * DAY);
     let begin = AccountChange::RecoverBegin { public: public(3), providers: [].into() };
     let begin = w.account_next(begin, &[100, 102, 3]);
     w.b.effect(of_account(begin, Source::Client));
@@ -484,7 +510,7 @@ fn officers_set_how_long_a_recovery_waits_and_one_that_began_keeps_its_wait() {
         let finish = of_account(w.account_next(change, &[100, 3]), Source::Client);
         w.b.effect(finish)
     };
-    w.b.clock = T0 + 14 * DAY - 1;
+    w.b.clock = T0 + 10 * DAY - 1;
     assert!(refused(&finish(&mut w), "too_early"));
     w.b.clock += 1;
     let effect = finish(&mut w);
@@ -508,8 +534,8 @@ fn without_a_deployment_no_statement_counts() {
 fn refused_statements_are_logged_within_a_budget_for_each_account() {
     let mut w = World::new();
     let chat = w.chat();
-    let veto = |by| of_account(w.account_next(AccountChange::Veto, &[by]), Source::Client);
-    let (own, forged) = (veto(1), veto(9));
+    let close = |by| of_account(w.account_next(AccountChange::Close, &[by]), Source::Client);
+    let (own, forged) = (close(1), close(9));
     let removal = w.next(chat, ChatChange::Remove { account: w.accounts[1] });
     let (removal, valid) = (of_chat(removal, Source::Client), of_chat(w.add(chat), Source::Client));
     let logged = |b: &mut Bench, command: &Command, times| {
@@ -581,37 +607,14 @@ fn an_account_without_room_for_recoveries_takes_other_statements() {
     });
     let effect = w.b.effect(of_account(w.account_next(begin, &[100, 102, 3]), Source::Client));
     assert!(refused(&effect, "full"), "{effect:?}");
-    for change in [
-        AccountChange::Veto,
-        AccountChange::SetRestricted { restricted: true },
-        AccountChange::Revoke { device: device_id(&public(1)) },
+    let statement = account(&w.b.kv, &w.accounts[0]).unwrap().unwrap().tip.hash;
+    for statement in [
+        w.restriction(w.accounts[0], Restrict::Veto { statement }, 1),
+        w.account_next(AccountChange::SetRestricted { restricted: true }, &[1, 100]),
+        w.revocation(1, 1),
     ] {
-        let effect = w.b.effect(of_account(w.account_next(change, &[1, 100]), Source::Client));
+        let effect = w.b.effect(of_account(statement, Source::Client));
         assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
-    }
-}
-
-#[test]
-fn a_settlement_restores_no_more_devices_than_its_entry_can_name() {
-    for (devices, is_refused) in [(256_u16, false), (1_000, true)] {
-        let mut w = World::new();
-        w.b.effect(by_quorum(kit::approve_custodians(&policy())));
-        let ours = w.account_next(AccountChange::SetRestricted { restricted: true }, &[1, 100]);
-        let theirs = w.account_next(AccountChange::SetInactivity { months: 6 }, &[1, 100]);
-        let discard = [StatementHash(theirs.hash())].into();
-        w.b.effects(vec![of_account(ours, Source::Client), of_account(theirs, Source::Peer)]);
-        let record = DeviceRecord { public: public(9), expires_ms: T0, added_ms: T0 };
-        let revoked =
-            serde_json::to_value(RevokedDevice { record, revoked_ms: T0, by_closing: false })
-                .unwrap();
-        edit_history(&mut w, |json| {
-            for n in 0..devices {
-                json["state"]["revoked"][format!("{n:064x}")] = revoked.clone();
-            }
-        });
-        let effect = w.b.effect(by_quorum(Action::SettleFork { account: w.accounts[0], discard }));
-        assert_eq!(matches!(effect, Effect::Refused { .. }), is_refused, "{effect:?}");
-        assert_eq!(w.b.last_entry().devices.len(), if is_refused { 0 } else { 256 });
     }
 }
 
@@ -650,7 +653,7 @@ fn an_account_closes_only_when_it_is_due_and_all_its_groups_get_an_admin() {
         w.b.kv.0.insert(tables::MEMBERSHIP.key((first, other)), Vec::new());
     }
     assert!(refused(&w.b.effect(close(first)), "the account's owner has not"));
-    w.b.effect(of_account(w.account_next(AccountChange::Close, &[1, 100]), Source::Client));
+    w.b.effect(of_account(w.account_next(AccountChange::Close, &[1, 100, CODE]), Source::Client));
     let named = announced_changes(&w.b.kv, 1).unwrap().chains;
     assert_eq!(named, [(ChainId::Account(first), w.b.last_entry().index)]);
     let due = |w: &World| due_to_close(&w.b.kv, w.b.clock, &mut None).unwrap();
@@ -673,7 +676,7 @@ fn a_public_chat_outlives_its_last_member() {
     let mut w = World::new();
     let group = w.chat();
     w.b.effect(of_chat(w.next(group, ChatChange::SetPublic { public: true }), Source::Client));
-    w.b.effect(of_account(w.account_next(AccountChange::Close, &[1, 100]), Source::Client));
+    w.b.effect(of_account(w.account_next(AccountChange::Close, &[1, 100, CODE]), Source::Client));
     assert_eq!(w.b.effect(close(w.accounts[0])), Effect::Done);
     assert!(!chat_is_orphaned(&w.b.kv, &group).unwrap());
 }
@@ -725,15 +728,17 @@ fn the_statement_budget_stops_growth_but_no_removal_and_no_catching_up() {
     for has_budget in [true, false, false] {
         assert!(accepts(&mut w, many(), Source::Client));
         assert_eq!(has_statement_budget(&w.b.kv, admin, w.b.clock).unwrap(), has_budget);
+        let asked = w.vouches("ae", ChainId::Chat(chat), &w.next(chat, many()));
+        assert_eq!(asked, if has_budget { "yes" } else { "budget" });
     }
-    let first = statements(&w.b.kv, &ChainId::Chat(chat), 0).unwrap()[0].read("genesis");
+    let first = statements(&w.b.kv, &ChainId::Chat(chat), 0).unwrap()[0].envelope.read("genesis");
     let Ok(ChatPayload::Genesis(first)) = first else { unreachable!() };
     let second =
         signed(SIGN_MEMBERSHIP, &ChatPayload::Genesis(ChatGenesis { public: true, ..first }), &[1]);
     assert!(refused(&w.b.effect(of_chat(second, Source::Client)), "budget"));
 
     (0..32).rev().for_each(|bit| _ = spend(&mut w, 1 << bit));
-    let sources = [Source::Peer, Source::Client, Source::Vouched];
+    let sources = [Source::Client, Source::Vouched, Source::Held];
     for change in [many(), ChatChange::SetRole { account, role: Role::Admin }] {
         assert_eq!(
             sources.map(|source| accepts(&mut w, change.clone(), source)),

@@ -1,6 +1,6 @@
 //! Two homes at one custodian: `ae` is honest, and `zz` is hostile or just a second way in.
 
-use super::chains::{World, of_account, of_chat, public, signed};
+use super::chains::{CODE, World, of_account, of_chat, public, signed};
 use super::charter::{accept, any_of, ids, moving, revision};
 use super::*;
 use quorate_authz::budget::{ABANDON_BUDGET, ACCOUNT_BUDGET, Spender, change_budget};
@@ -145,7 +145,7 @@ fn a_share_that_came_before_the_genesis_gives_another_home_nothing() {
 fn only_the_home_of_a_chat_submits_its_statements_and_hears_of_them() {
     let mut w = World::new();
     let of_ae = w.chat();
-    let genesis = statements(&w.b.kv, &ChainId::Chat(of_ae), 0).unwrap().remove(0);
+    let genesis = statements(&w.b.kv, &ChainId::Chat(of_ae), 0).unwrap().remove(0).envelope;
     let Ok(ChatPayload::Genesis(g)) = genesis.read("genesis") else { panic!("a genesis") };
     let another = ChatPayload::Genesis(ChatGenesis { nonce: Nonce([9; 16]), ..g });
     for genesis in [genesis, signed(SIGN_MEMBERSHIP, &another, &[1])] {
@@ -332,16 +332,15 @@ fn releases_erasures_and_revocations_go_on_at_the_limit_of_storage() {
         let cause = EraseCause::Expiry;
         Command::Erase(Erase { home: home("ae"), ca: CA, chat, cause, keys: keys.collect() })
     };
-    let genesis = statements(&w.b.kv, &ChainId::Chat(chat), 0).unwrap().remove(0);
+    let genesis = statements(&w.b.kv, &ChainId::Chat(chat), 0).unwrap().remove(0).envelope;
     let refused = [store_as("ae", key_ref(2, 2)), of_chat(genesis, Source::Client)];
     let successor = store_as("ae", KeyRef { key_id: key(3), ..held });
     let rationed = [successor, add, erase(chat, vec![key(4)]), abandon(vec![held])];
-    let revoke = AccountChange::Revoke { device: device_id(&public(1)) };
     let served = [
         release(1, vec![held]),
         erase(chat, vec![held.key_id]),
         of_chat(w.next(chat, ChatChange::Remove { account: w.accounts[1] }), Source::Client),
-        of_account(w.account_next(revoke, &[1]), Source::Client),
+        of_account(w.revocation(1, 1), Source::Client),
     ];
     let admitted = |b: &Bench| {
         [&refused[..], &rationed[..], &served[..]]
@@ -380,20 +379,15 @@ fn an_account_needs_an_approved_home_and_outlives_its_withdrawal() {
         panic!("a genesis")
     };
     g.home = home("nowhere");
-    let genesis = signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[5, 100]);
+    let genesis = signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[5, 100, CODE]);
     let refused = w.b.effect(of_account(genesis, Source::Client));
     assert!(matches!(refused, Effect::Refused { code: Some(StatementCode::HomeNotApproved), .. }));
 
     let change = w.account_next(AccountChange::SetRestricted { restricted: true }, &[1, 100]);
-    let check = |w: &World, name: &str| {
-        let of = (&w.accounts[0], Some(&home(name)));
-        check_unsigned_account_statement(&w.b.kv, &DEPLOYMENT, T0, of, &change)
-            .unwrap()
-            .map_err(|e| e.code())
-    };
-    assert_eq!([check(&w, "ae"), check(&w, "zz")], [Ok(()), Err("other_home")]);
+    let check = |w: &World, name: &str| w.vouches(name, ChainId::Account(w.accounts[0]), &change);
+    assert_eq!([check(&w, "ae"), check(&w, "zz")], ["yes", "other_home"]);
     w.b.effect(by_quorum(Action::WithdrawHome { home: home("ae") }));
-    assert_eq!(check(&w, "zz"), Ok(()));
+    assert_eq!(check(&w, "zz"), "yes");
 }
 
 /// Returns the changes that `device` may honestly make, each as the account's next statement.
@@ -401,16 +395,20 @@ fn honest_changes(w: &World, device: u8) -> Vec<Envelope> {
     let (new, expires_ms) = (device + 10, T0 + 100 * HOUR);
     let authorities = [AuthorityId::new("bank").unwrap()].into();
     let changes = [
-        AccountChange::AddDevice { public: public(new), expires_ms },
+        AccountChange::AddDevice {
+            public: public(new),
+            expires_ms,
+            by: device_id(&public(device)),
+        },
         AccountChange::Renew { device: device_id(&public(device)), expires_ms },
-        AccountChange::Revoke { device: device_id(&public(4)) },
         AccountChange::SetRestricted { restricted: device == 1 },
         AccountChange::SetInactivity { months: if device == 1 { 6 } else { 12 } },
-        AccountChange::SetSecret { public: Some(public(new)) },
+        AccountChange::SetRecovery { code_only: true },
         AccountChange::SetAuthorities { authorities },
         AccountChange::Close,
     ];
-    changes.into_iter().map(|change| w.account_next(change, &[device, new, 100])).collect()
+    let numbered = changes.map(|change| w.account_next(change, &[device, new, 100, CODE]));
+    numbered.into_iter().chain([w.revocation(4, device)]).collect()
 }
 
 /// Gives custodians both statements in each order, or only one, and lets them exchange the accepted ones.
@@ -432,8 +430,8 @@ fn disputes_after(w: &World, submitted: [(&str, &Envelope); 2]) -> usize {
         let history = |b: &Bench| account_history(&b.kv, &w.accounts[0]).unwrap().unwrap();
         for statement in accepted.iter().map(|n| submitted[*n].1) {
             if history(&b).hashes().all(|known| known.0 != statement.hash()) {
-                let effect = b.effect(of_account(statement.clone(), Source::Vouched));
-                assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
+                let effect = b.effect(of_account(statement.clone(), Source::Held));
+                effect.into_acceptance().unwrap();
             }
         }
         usize::from(history(&b).disputed().next().is_some())
@@ -447,8 +445,7 @@ fn honest_changes_through_two_homes_need_no_officers_in_any_order() {
     let others = super::charter::revision(1).custodians;
     w.b.effect(by_quorum(Action::ApproveCustodians { custodians: others }));
     for device in [3, 4] {
-        let add = AccountChange::AddDevice { public: public(device), expires_ms: T0 + 99 * HOUR };
-        let added = w.account_next(add, &[1, device, 100]);
+        let added = w.addition(device);
         assert!(matches!(w.b.effect(of_account(added, Source::Client)), Effect::Chained { .. }));
     }
     let at_ae = honest_changes(&w, 1);

@@ -22,6 +22,7 @@ mod shares;
 mod state;
 mod terms;
 mod time;
+mod vouchers;
 mod waiting;
 mod witness;
 

@@ -8,7 +8,7 @@ use super::*;
 use WrongTime::*;
 use quorate_authz::budget::{ABANDON_BUDGET, Spender};
 use quorate_authz::chain::Source;
-use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement, device_id};
+use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement};
 use quorate_authz::membership::ChatChange;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 
@@ -94,10 +94,10 @@ fn a_wrong_time_stops_releases_and_destruction_but_no_restriction() {
         w.b.clock = log_ms;
         w.b.effect(voters([1, 2, 3]));
         let time = compare(&w.b, ConfirmedTime::default(), own_ms, &[peer; 2], None);
-        let revoke = AccountChange::Revoke { device: device_id(&public(2)) };
+        let revoke = |w: &World| of_account(w.revocation(2, 2), Source::Client);
         w.b.clock = NOW + DAY;
         for command in [
-            change_account(&w, revoke.clone(), &[2]),
+            revoke(&w),
             add,
             release(1, vec![key_ref(1, 1)]),
             Command::ExpireShares(ExpireShares { up_to_ms: own_ms }),
@@ -108,7 +108,7 @@ fn a_wrong_time_stops_releases_and_destruction_but_no_restriction() {
         }
         w.b.clock = NOW;
         let remove = of_chat(w.next(group, ChatChange::Remove { account }), Source::Client);
-        for command in [remove, change_account(&w, revoke, &[2]), freeze(FreezeScope::All)] {
+        for command in [remove, revoke(&w), freeze(FreezeScope::All)] {
             w.b.clock = time.admit(&w.b.kv, own_ms, &command).unwrap().unwrap();
             let effect = w.b.effect(command);
             assert!(matches!(effect, Effect::Chained { .. } | Effect::Done), "{why}: {effect:?}");

@@ -133,7 +133,7 @@ pub struct Account {
     pub code_only: bool,
     /// The key of the recovery code, hex, if there is one.
     pub code: Option<String>,
-    /// The open announcements. `docs/format.md` describes them.
+    /// The announcements, including expired ones. `docs/identity.md` describes them.
     #[schema(value_type = Vec<Object>)]
     pub announced: Vec<Announcement>,
     /// A pending recovery.

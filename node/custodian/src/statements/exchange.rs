@@ -346,6 +346,10 @@ impl Exchange {
                     return Ok(Progress { is_current: true, has_refusals: true });
                 }
                 Effect::Refused { .. } | Effect::Behind { .. } => {
+                    if is_held && let Err(why) = effect.into_acceptance() {
+                        let code = why.code;
+                        quorate_net::warn_throttled!(%code, "refused a statement that peers hold");
+                    }
                     missing.insert(hash, is_held && !at.is_restriction());
                 }
                 _ => {

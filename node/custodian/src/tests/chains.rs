@@ -1,14 +1,13 @@
 //! Submitting statements to three single-node custodians, and their synchronisation.
 
-use super::people::{added, bank, chat_of, founded, key_of_bank, of_account, signed};
+use super::people::{added, bank, chat_of, founded, key_of_bank, of_account, revocation, signed};
 use super::*;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{
-    AccountChange, AccountPayload, AccountStatement, AuthorityKeys, AuthorityRecord,
-};
+use quorate_authz::grant::GrantRefusal;
+use quorate_authz::identity::{AccountChange, AuthorityKeys, AuthorityRecord};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
-use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY};
+use quorate_core::crypto::labels::SIGN_AUTHORITY;
 use quorate_core::crypto::seal::{parts_info, seal_parts};
 use quorate_core::types::KeyEpoch;
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError};
@@ -99,11 +98,24 @@ impl Site {
         kind: &str,
         statement: &Envelope,
     ) -> Result<SignedTip, StatementRefused> {
-        let request = StatementRequest {
-            home: HomeId::new("ae").unwrap(),
-            deployment: place().deployment,
-            statement: statement.clone(),
-        };
+        self.deliver(kind, statement, Vec::new()).await
+    }
+
+    async fn vouch(&self, chain: ChainId, statement: &Envelope) -> Option<Voucher> {
+        let request = VouchRequest { chain, request: request_for(statement, Vec::new()) };
+        match self.c.answer(&home_node(), CustodianRequest::Vouch(request)).await {
+            CustodianReply::Vouch(Ok(voucher)) => voucher,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    async fn deliver(
+        &self,
+        kind: &str,
+        statement: &Envelope,
+        vouchers: Vec<Voucher>,
+    ) -> Result<SignedTip, StatementRefused> {
+        let request = request_for(statement, vouchers);
         let request = match kind {
             "account" => CustodianRequest::AccountStatement(request),
             _ => CustodianRequest::ChatStatement(request),
@@ -121,13 +133,17 @@ impl Site {
             account,
             device: device_id(&public(device)),
             chats: vec![chat],
-            reserve: None,
         });
         match self.c.answer(&home_node(), request).await {
             CustodianReply::Lookup(reply) => reply,
             other => panic!("{other:?}"),
         }
     }
+}
+
+fn request_for(statement: &Envelope, vouchers: Vec<Voucher>) -> StatementRequest {
+    let (home, deployment) = (HomeId::new("ae").unwrap(), place().deployment);
+    StatementRequest { home, deployment, statement: statement.clone(), vouchers }
 }
 
 fn by(authority: &str) -> CallingAuthority {
@@ -160,7 +176,11 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     assert!(matches!(other, Err(RegistryError::NotFound(_))));
 
     // An authority alone cannot add a device; unsigned statements leave no log entry.
-    let add = AccountChange::AddDevice { public: public(7), expires_ms: T0 + 9 * DAY };
+    let add = AccountChange::AddDevice {
+        public: public(7),
+        expires_ms: T0 + 9 * DAY,
+        by: device_id(&public(1)),
+    };
     let code = |r: Result<_, RegistryError>| match r {
         Err(RegistryError::Refused { code, .. }) => code.to_string(),
         other => panic!("{:?}", other.map(|_: quorate_protocol::api::registry::AccountTip| ())),
@@ -188,7 +208,7 @@ async fn an_authority_founds_an_account_and_only_it_sees_it() {
     let verified =
         tip.verify(&place().deployment, &place().custodian, &chain, &signing().log.public());
     assert_eq!((verified, tip.number), (Ok(()), 1));
-    let behind = of_account(&genesis, &elsewhere, 3, AccountChange::Veto, &[1]);
+    let behind = of_account(&genesis, &elsewhere, 3, AccountChange::Close, &[1]);
     let answer = ch.tell("account", &behind).await.unwrap_err();
     assert_eq!((answer.code.to_string().as_str(), answer.have), ("behind", Some(1)));
 }
@@ -241,8 +261,8 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
         site.tell("chat", &added(2)).await.unwrap();
     }
     let chat = chat_id(&chat_of(1));
-    // Two hours later only one peer is reachable. Its report is not enough to accept such old
-    // statements, or to block the chat. Only the account, whose genesis is missing, has to wait.
+    // Two hours later only one peer is reachable. Its report is not enough to accept the chat's
+    // statements, or to block the chat.
     world.cut.write().unwrap().insert(custodian_id("br"));
     let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
     // The first round of a new custodian runs before its officers have approved any peer.
@@ -250,15 +270,14 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     ch.c.exchange.exchange_round().await.unwrap();
     assert_eq!(ch.tip(ChainId::Chat(chat)), None);
     assert_eq!(ch.c.why_behind([chat], None), None);
-    let release = ReleaseRequest {
-        keys: vec![KeyRef { chat, key_id: key(1) }],
-        ..Home::stranger(&ch.c).await.release(1, &[1])
-    };
-    let release = CustodianRequest::Release(release);
+    let user = Home::stranger(&ch.c).await;
+    assert_eq!(stored(&ch.c, user.store(&[1], None)).await, [StoreOutcome::Stored]);
+    let release = CustodianRequest::Release(user.release(1, &[1]));
     let home = home_node();
     let ask = || ch.c.answer(&home, release.clone());
     let reply = ask().await;
-    assert!(matches!(reply, CustodianReply::Busy { .. }), "{reply:?}");
+    let unknown = ShareResult::Refused(Refusal::Grant(GrantRefusal::ChatUnknown));
+    assert!(matches!(&reply, CustodianReply::Release(r) if r.shares[0] == unknown), "{reply:?}");
     let before = ch.bench.log_size();
     ch.c.exchange.exchange_round().await.unwrap();
     assert_eq!(ch.bench.log_size(), before, "not proposed round after round");
@@ -268,7 +287,10 @@ async fn who_was_away_catches_up_and_until_then_releases_nothing_of_the_chat() {
     assert_eq!(ch.tip(ChainId::Chat(chat)), Some((1, false)));
     assert_eq!(ch.c.why_behind([chat], None), None);
     let reply = ask().await;
-    assert!(matches!(reply, CustodianReply::Release(_)), "{reply:?}");
+    assert!(
+        matches!(&reply, CustodianReply::Release(r) if r.shares[0].sealed(0).is_ok()),
+        "{reply:?}"
+    );
     let member = ch.lookup(2, account_id(&founded(2)), chat).await;
     assert_eq!(member.device, DeviceStanding::Live { public: public(2).0 });
     assert!(matches!(member.chats[0], MemberStanding::Member { .. }));
@@ -346,14 +368,15 @@ async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
     let chain = ChainId::Chat(chat_id(&chat_of(1)));
     assert_eq!(ch.tip(chain), None);
 
-    // One peer blocks the old policy, so it vouches for old statements. The other may have more.
+    // One peer blocks the old policy, but is not believed alone.
     decide(&ch.c, kit::approve_policy(&policy()).moving_from(from.id())).await.unwrap();
     assert!(
         matches!(check().await, CustodianReply::Busy { reason, .. } if reason.contains("fetching"))
     );
-    ch.bench.until(|| ch.tip(chain).is_some()).await;
+    assert_eq!(ch.tip(chain), None);
     world.cut.write().unwrap().clear();
     ch.bench.until(|| ch.c.exchange.compared_to.borrow().values().all(|end| *end > 0)).await;
+    assert!(ch.tip(chain).is_some());
     let reply = check().await;
     assert!(
         matches!(&reply, CustodianReply::Reshare(r) if matches!(**r, ReshareReply::Checked(_))),
@@ -377,23 +400,11 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     let chain = ChainId::Chat(chat);
     // This custodian saw the revocation before the statement; one peer saw the statement first.
     world.cut.write().unwrap().extend(["is", "br"].map(custodian_id));
-    let device = device_id(&public(1));
-    let s = AccountStatement {
-        account: account_id(&founded(1)),
-        number: 1,
-        previous: StatementHash(founded(1).hash()),
-        at_ms: T0 + 1_000,
-        change: AccountChange::Revoke { device },
-    };
-    let revoked = signed(SIGN_ACCOUNT, &AccountPayload::Statement(s), &[100]);
-    ch.tell("account", &revoked).await.unwrap();
+    ch.tell("account", &revocation(1)).await.unwrap();
     is.tell("chat", &added(2)).await.unwrap();
     world.cut.write().unwrap().remove(&custodian_id("is"));
-    let refused = || {
-        let disputed = ch.c.exchange.open();
-        disputed.contains(&chain) && ch.c.why_behind([chat], None).is_none()
-    };
-    ch.bench.until(refused).await;
+    let is_postponed = || ch.c.exchange.postponed.lock().contains_key(&chain);
+    ch.bench.until(is_postponed).await;
     assert_eq!(ch.tip(chain), Some((0, false)), "not taken here");
     // The statement is not proposed again each round, and the chain is not blocked meanwhile.
     let before = ch.bench.log_size();
@@ -406,13 +417,12 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     // Two of three are a blocking set, so the statement is accepted despite the revocation.
     br.tell("chat", &added(2)).await.unwrap();
     world.cut.write().unwrap().clear();
-    ch.bench.until(|| ch.tip(chain) == Some((1, false))).await;
+    ch.bench.until(|| ch.tip(chain) == Some((1, false)) && !is_postponed()).await;
     assert_eq!(ch.c.why_behind([chat], None), None);
-    assert!(!ch.c.exchange.open().contains(&chain));
 }
 
 #[tokio::test]
-async fn a_chain_told_one_way_here_and_another_there_is_marked_everywhere() {
+async fn a_custodian_on_another_branch_refuses_the_chat_until_its_next_statement() {
     let world = Arc::new(World::default());
     let is = Site::start(&world, "is", T0).await;
     let br = Site::start(&world, "br", T0).await;
@@ -423,20 +433,25 @@ async fn a_chain_told_one_way_here_and_another_there_is_marked_everywhere() {
         }
         site.tell("chat", &chat_of(1)).await.unwrap();
     }
-    // A hostile home shows half of them one statement and the others another.
-    is.tell("chat", &added(2)).await.unwrap();
+    // The home is restored, and gives the number of a lost statement to another one.
+    ch.tell("chat", &added(2)).await.unwrap();
+    is.tell("chat", &added(3)).await.unwrap();
     br.tell("chat", &added(3)).await.unwrap();
     let chat = chat_id(&chat_of(1));
     let chain = ChainId::Chat(chat);
-    for site in [&is, &br, &ch] {
-        site.bench.until(|| site.tip(chain).is_some_and(|(_, forked)| forked)).await;
-        let member = site.lookup(1, account_id(&founded(1)), chat).await;
-        assert_eq!(member.chats, [MemberStanding::Forked]);
-        let answer = site.tell("chat", &added(2)).await.unwrap_err();
-        assert_eq!(answer.code.to_string(), "forked");
-        let warned = site.c.status().unwrap().warnings;
-        assert!(warned.iter().any(|w| w.contains("forked")), "{warned:?}");
+    ch.bench.until(|| ch.tip(chain) == Some((1, true))).await;
+    assert_eq!(ch.lookup(1, account_of(1), chat).await.chats, [MemberStanding::Forked]);
+    assert_eq!(ch.tell("chat", &added(2)).await.unwrap_err().code.to_string(), "forked");
+    let warned = ch.c.status().unwrap().warnings;
+    assert!(warned.iter().any(|w| w.contains("forked")), "{warned:?}");
+
+    let next = people::of_chat(&chat_of(1), &added(3), 2, people::adds(4, 0));
+    for site in [&is, &br] {
+        site.c.exchange.exchange_round().await.unwrap();
+        site.tell("chat", &next).await.unwrap();
     }
+    ch.bench.until(|| ch.tip(chain) == Some((2, false))).await;
+    assert_eq!(ch.lookup(2, account_of(2), chat).await.chats, [MemberStanding::NotMember]);
     // The fork does not affect accounts.
     assert_eq!(ch.tip(ChainId::Account(account_id(&founded(1)))), Some((0, false)));
 }
@@ -526,7 +541,9 @@ async fn a_claimed_tip_that_nobody_can_show_stops_nothing() {
                     }])
                 }
                 ExchangeRequest::Changed { .. } => ExchangeReply::Changed(Vec::new()),
-                ExchangeRequest::Statements { .. } => ExchangeReply::Statements(vec![founded(4)]),
+                ExchangeRequest::Statements { .. } => {
+                    ExchangeReply::Statements(vec![founded(4).into()])
+                }
                 _ => ExchangeReply::Busy("not now".into()),
             };
             Box::pin(async move { Ok(codec::encode(1, &answer)) })
@@ -540,40 +557,26 @@ async fn a_claimed_tip_that_nobody_can_show_stops_nothing() {
 }
 
 #[tokio::test]
-async fn a_revocation_waits_for_a_reserved_statement_and_for_no_later_one() {
-    for is_reserved in [true, false] {
-        let ch = Site::start(&Arc::new(World::default()), "ch", T0).await;
-        ch.tell("account", &founded(1)).await.unwrap();
-        ch.tell("chat", &chat_of(1)).await.unwrap();
-        let (account, device) = (account_id(&founded(1)), device_id(&public(1)));
-        let reserve = async |statement: Envelope| {
-            let (home, deployment) = (HomeId::new("ae").unwrap(), place().deployment);
-            let (chats, reserve) = (Vec::new(), Some(StatementHash(statement.hash())));
-            ch.c.exchange
-                .chains
-                .lookup(&LookupRequest { home, deployment, account, device, chats, reserve })
-                .await
-        };
-        let (previous, change) =
-            (StatementHash(founded(1).hash()), AccountChange::Revoke { device });
-        let s = AccountStatement { account, number: 1, previous, at_ms: T0 + 1_000, change };
-        let revocation = signed(SIGN_ACCOUNT, &AccountPayload::Statement(s), &[100]);
-        let statement = added(2);
-        ch.bench.until(|| ch.c.why_behind([], None).is_none()).await;
-        if is_reserved {
-            assert!(reserve(statement.clone()).await.is_ok());
-        }
-        let (revoked, submitted) = tokio::join!(ch.tell("account", &revocation), async {
-            // Wait until the revocation is either applied, or waiting and refusing reservations.
-            while ch.tip(ChainId::Account(account)) == Some((0, false))
-                && (!is_reserved || reserve(statement.clone()).await.is_ok())
-            {
-                tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-            }
-            ch.tell("chat", &statement).await
-        });
-        assert_eq!((revoked.is_ok(), submitted.is_ok()), (true, is_reserved), "{submitted:?}");
+async fn a_vouched_statement_is_accepted_after_the_revocation_of_its_signer() {
+    let (world, chain) = (Arc::new(World::default()), ChainId::Chat(chat()));
+    world.cut.write().unwrap().insert(custodian_id("is"));
+    let (is, ch) = (Site::start(&world, "is", T0).await, Site::start(&world, "ch", T0).await);
+    let mut vouchers = Vec::new();
+    for site in [&is, &ch] {
+        site.tell("account", &founded(1)).await.unwrap();
+        site.tell("chat", &chat_of(1)).await.unwrap();
+        vouchers.push(site.vouch(chain, &added(2)).await.unwrap());
+        assert_eq!(site.tip(chain), Some((0, false)));
     }
+    assert_eq!(ch.vouch(ChainId::Account(account_of(1)), &revocation(1)).await, None);
+    let acknowledged = ch.tell("account", &revocation(1)).await.unwrap();
+    assert_eq!((acknowledged.number, acknowledged.hash), (0, revocation(1).hash()));
+
+    let mut forged = vouchers.clone();
+    forged[0].tip.entry += 1;
+    assert_eq!(ch.deliver("chat", &added(2), forged).await.unwrap_err().code.to_string(), "device");
+    let tip = ch.deliver("chat", &added(2), vouchers).await.unwrap();
+    assert_eq!(ch.vouch(chain, &added(2)).await, Some(Voucher { tip, is_held: true }));
 }
 
 impl Custodian {

@@ -37,10 +37,13 @@ async fn a_drill_changes_nothing_at_a_custodian() {
     stored(c, user.store(&[1], None)).await;
     let (home, deployment) = (HomeId::new("ae").unwrap(), place().deployment);
     let statement = people::chat_of(1);
-    let signed = StatementRequest { home: home.clone(), deployment, statement: statement.clone() };
+    let signed = StatementRequest {
+        home: home.clone(),
+        deployment,
+        statement: statement.clone(),
+        vouchers: Vec::new(),
+    };
     let ReleaseRequest { request, node, lease_key, keys, .. } = user.release(1, &[1]);
-    let (account, device) = (account_of(1), device_id(&public(1)));
-    let reserve = Some(StatementHash([1; 32]));
     let (chat, cause) = (chat(), EraseCause::Expiry);
     for request in [
         R::SealingKey,
@@ -48,20 +51,13 @@ async fn a_drill_changes_nothing_at_a_custodian() {
         R::Abandon(AbandonRequest { home: home.clone(), deployment, keys: keys.clone() }),
         R::Erase(EraseRequest { home: home.clone(), deployment, chat, cause, keys: Vec::new() }),
         R::ChatStatement(signed.clone()),
-        R::AccountStatement(signed),
+        R::AccountStatement(signed.clone()),
         R::KeepDeletions(vec![quorate_protocol::backup::HandedStatement {
             statement: statement.clone(),
             keys: Vec::new(),
         }]),
         R::Register(RegisterRequest { home: home.clone(), deployment, tip: None }),
-        R::Lookup(LookupRequest {
-            home: home.clone(),
-            deployment,
-            account,
-            device,
-            chats: Vec::new(),
-            reserve,
-        }),
+        R::Vouch(VouchRequest { chain: ChainId::Chat(chat), request: signed }),
         R::Release(ReleaseRequest { reason: Reason::Write, ..user.release(1, &[1]) }),
         R::MandateRelease(MandateReleaseRequest {
             request,

@@ -3,13 +3,12 @@
 use super::chains::{Site, custodian_id};
 use super::people::{added, adds, bank, chat_of, founded, founded_at, of_account, of_chat, signed};
 use super::*;
-use crate::statements::chains::{Kind, position_of};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountChange, AuthorityRecord};
 use quorate_authz::membership::{ChatChange, ChatPayload, ChatStatement};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
-use quorate_custody::ChainTip;
+use quorate_custody::{ChainKind as Kind, ChainPosition, ChainTip};
 
 /// Peers `br` and `is`. Each report has a peer, its tip, and its statements from number 0 on.
 #[derive(Default)]
@@ -60,9 +59,15 @@ impl TrustDirectory for ScriptedPeers {
                 ExchangeReply::Statements(if slow.peers.contains(peer) {
                     delay = SLOW_ANSWER;
                     let count = if slow.is_endless { usize::MAX } else { all.clone().count() };
-                    all.cycle().take(count).skip(from as usize).take(1).cloned().collect()
+                    all.cycle()
+                        .take(count)
+                        .skip(from as usize)
+                        .take(1)
+                        .cloned()
+                        .map(Vouched::from)
+                        .collect()
                 } else {
-                    all.skip(from as usize).cloned().collect()
+                    all.skip(from as usize).cloned().map(Vouched::from).collect()
                 })
             }
             _ => ExchangeReply::Busy("not now".into()),
@@ -100,7 +105,7 @@ impl Scene {
     /// Lets `peer` report a chain. Returns the report's position.
     fn announce(&self, peer: &str, kind: Kind, statements: &[&Envelope]) -> u64 {
         let (peer, last) = (custodian_id(peer), statements.last().unwrap());
-        let (position, digest) = (position_of(kind, last).unwrap(), last.hash());
+        let (position, digest) = (ChainPosition::read(kind, last).unwrap(), last.hash());
         let (chain, number, hash) = (position.chain, position.number, StatementHash(digest));
         let entry = self.peers.0.read().unwrap().len() as u64;
         let tip = ChainTip { chain, number, hash, entry, time_ms: T0, forked: false, digest };
@@ -143,16 +148,16 @@ fn join(account: AccountId, device: u8, number: u64, after: &Envelope) -> Envelo
 
 #[tokio::test]
 async fn one_slow_peer_stalls_no_account_no_other_peer_and_no_new_leader() {
-    let (s, genesis, account) = (Scene::start().await, chat_of(1), account_of(1));
+    let (s, account) = (Scene::start().await, account_of(1));
     *s.peers.1.write().unwrap() =
         Slowness { peers: [custodian_id("is")].into(), is_endless: true, is_refusing: false };
     s.announce("is", Kind::Account, &[&founded(2), &founded(1)]);
     s.peers.0.write().unwrap()[0].1.digest = [9; 32];
-    s.announce("br", Kind::Chat, &[&genesis, &added(2)]);
+    s.announce("br", Kind::Account, &[&founded(4)]);
     s.ch.c.exchange.wanted.raise();
     let has_learnt = || {
         assert!(!s.ch.c.exchange.chains.behind.lock().contains(&ChainId::Account(account)));
-        s.tip() == (1, false)
+        s.ch.tip(ChainId::Account(account_of(4))).is_some()
     };
     s.ch.bench.until(has_learnt).await;
 
@@ -200,7 +205,7 @@ async fn one_peers_reports_cannot_use_up_the_time_for_a_chat_that_is_behind() {
     for n in 4..8 {
         s.announce("is", Kind::Account, &[&founded(1), &founded(n)]);
         let retry = (tokio::time::Instant::now(), Duration::from_secs(1));
-        exchange.postponed.lock().insert(account_of(n), retry);
+        exchange.postponed.lock().insert(ChainId::Account(account_of(n)), retry);
     }
     s.announce("is", Kind::Chat, &[&chat_of(1), &added(2)]);
     exchange.chains.behind.lock().insert(ChainId::Chat(chat()));
@@ -218,7 +223,7 @@ async fn check_that_a_skipped_holder_counts(
     missing: Envelope,
     is_refusing: bool,
 ) {
-    let (s, chain) = (Scene::start().await, position_of(kind, &genesis).unwrap().chain);
+    let (s, chain) = (Scene::start().await, ChainPosition::read(kind, &genesis).unwrap().chain);
     let exchange = &s.ch.c.exchange;
     let is_behind_after = async |peer: &str, statements: Vec<Envelope>| {
         let round = exchange.unfinished.lock().await;
@@ -259,7 +264,7 @@ async fn a_chat_stays_behind_while_one_holder_answers_and_the_other_fails() {
 
 #[tokio::test]
 async fn an_account_stays_behind_while_one_holder_answers_and_the_other_is_skipped() {
-    let missing = of_account(&founded(1), &founded(2), 3, AccountChange::Veto, &[1]);
+    let missing = of_account(&founded(1), &founded(2), 3, AccountChange::Close, &[1]);
     check_that_a_skipped_holder_counts(Kind::Account, founded(1), missing, false).await;
 }
 

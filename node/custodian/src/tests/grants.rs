@@ -8,7 +8,6 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use quorate_authz::budget::ACCOUNT_BUDGET;
 use quorate_authz::chain::Source;
 use quorate_authz::grant::{GRANT_BYTES_MAX, GrantRefusal};
-use quorate_authz::identity::AccountChange;
 use quorate_authz::service::{ServiceClaims, ServiceToken};
 use quorate_log::Entry;
 
@@ -290,9 +289,7 @@ async fn people(s: &mut Stage) {
     applied(&s.c, of_chat_chain(Source::Client, remove)).await;
     s.refuses_person("a former member", G::NotMember, newcomer, 3).await;
 
-    let (genesis, device) = (founded(4), device_id(&public(4)));
-    let revoke = of_account(&genesis, &genesis, 1, AccountChange::Revoke { device }, &[4]);
-    applied(&s.c, of_account_chain(revoke)).await;
+    applied(&s.c, of_account_chain(revocation(4))).await;
     s.refuses_person("a revoked device", G::DeviceRevoked, account_of(4), 4).await;
 
     let brief = founded_at(T0, 6, HOUR);
@@ -320,14 +317,14 @@ async fn chats(s: &mut Stage) {
     applied(&s.c, quorate_custody::Command::Officers(approval)).await;
     // Late statements must come from a peer custodian.
     for statement in [genesis.clone(), of_chat(&genesis, &genesis, 1, adds(2, 0))] {
-        applied(&s.c, of_chat_chain(Source::Vouched, statement)).await;
+        applied(&s.c, of_chat_chain(Source::Held, statement)).await;
     }
     let grant = granted(s, forked());
     let request = s.request(&grant, forked(), &[OF_FORKED]);
     let reply = s.ask(request).await;
     assert!(matches!(reply.shares[0], ShareResult::Share { .. }));
     let other = of_chat(&genesis, &genesis, 1, adds(3, 0));
-    let answer = s.c.proposer.submit(of_chat_chain(Source::Vouched, other)).await;
+    let answer = s.c.proposer.submit(of_chat_chain(Source::Held, other)).await;
     let effect = answer.unwrap().into_value().effect;
     assert_eq!(effect, quorate_custody::Effect::Forked { marked: true });
     let request = s.request(&grant, forked(), &[OF_FORKED]);

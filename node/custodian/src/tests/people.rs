@@ -5,7 +5,7 @@ use quorate_authz::chain::Source;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
     AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityRecord,
-    account_id, device_id,
+    Restrict, Restriction, account_id, device_id,
 };
 use quorate_authz::membership::{
     ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
@@ -65,7 +65,6 @@ pub(super) fn founded_at(at_ms: u64, device: u8, life_ms: u64) -> Envelope {
         authorities: [bank().id].into(),
         device: public(device),
         expires_ms: at_ms + life_ms,
-        secret: None,
         code: None,
         created_ms: at_ms,
         nonce: Nonce([device; 16]),
@@ -93,6 +92,14 @@ pub(super) fn of_account(
         change,
     };
     signed(SIGN_ACCOUNT, &AccountPayload::Statement(s), by)
+}
+
+/// Lets a device revoke itself.
+pub(super) fn revocation(n: u8) -> Envelope {
+    let change =
+        Restrict::Revoke { device: device_id(&public(n)), keeps: [].into(), ends_veto: true };
+    let r = Restriction { account: account_of(n), at_ms: T0, change };
+    signed(SIGN_ACCOUNT, &AccountPayload::Restriction(r), &[n])
 }
 
 /// The chat of the account of `device`.
@@ -150,7 +157,11 @@ pub(super) fn of_account_chain(envelope: Envelope) -> Command {
 
 pub(super) fn of_chat_chain(source: Source, envelope: Envelope) -> Command {
     let relayed = (source != Source::Client).then(|| (CustodianId::new("is").unwrap(), [3; 32]));
-    Command::ChatStatement(Chained { source, senders: relayed.into_iter().collect(), envelope })
+    Command::ChatStatement(Chained {
+        source,
+        senders: relayed.into_iter().collect(),
+        ..Chained::by_client(envelope)
+    })
 }
 
 /// Has `c` apply `command`; it must change something, or have done so before.

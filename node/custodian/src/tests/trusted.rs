@@ -69,7 +69,6 @@ async fn looks_up(c: &Custodian, home: &str) -> CustodianReply {
         account: AccountId([1; 32]),
         device: DeviceId([1; 32]),
         chats: Vec::new(),
-        reserve: None,
     };
     c.answer(&from, CustodianRequest::Lookup(ask)).await
 }

@@ -7,7 +7,6 @@ use crate::lifecycle::guide::Shell;
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, topology};
 use anyhow::{Context, ensure};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::AccountChange;
 use quorate_authz::membership::{ChatChange, ChatPayload, ChatStatement, chat_id};
 use quorate_client::{ClientError, Keystore};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
@@ -85,18 +84,14 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     let revocation = laptop.revokes(&h, &phone);
     drop(h);
 
-    // Each side gets its statements while the other is down. Without cosignatures, restrictions
-    // are in force but not confirmed.
+    // Each side gets its statements while the other is down.
     let give = |world: &World, to, statement: &Envelope| {
         let h = Hostile::new(world);
         let answer = match *statement == revocation {
             true => h.account_statement(to, statement),
             false => h.chat_statement(to, statement),
         };
-        assert!(
-            answer.as_ref().err().is_none_or(|why| why.code.to_string() == "unconfirmed"),
-            "{answer:?}"
-        );
+        answer.unwrap();
     };
     let [ch, is, sg] = CUSTODIANS.map(|name| node(name, 1));
     world.d.kill(&ch);
@@ -118,7 +113,7 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     assert!(of_home.contains("--from 3"), "{of_home}");
     suggestion(&world, "is", forked);
     let h = Hostile::new(&world);
-    assert_eq!(boris.run(&["message", "get", &id, "1"]).code, Some(7), "control");
+    assert_eq!(h.chat_statement("ch", &common).unwrap_err().code.to_string(), "forked", "control");
     assert_eq!(
         h.chat_statement("is", &after_phone).unwrap_err().code.to_string(),
         "behind",
@@ -130,9 +125,10 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     decide("is", &of_phone);
     accepted(&h, &after_phone);
 
-    // The key needs the share of `ch`, which discarded the removal and fetched the other branch.
+    // `ch` discards the removal, and fetches the other branch.
     decide("is", &of_home);
     decide("ch", &of_home);
+    accepted(&h, &common);
     assert_eq!(boris.done(&["message", "get", &id, "1"])["content"]["text"], "hello");
     assert_eq!(h.chat_statement("ch", &removal).unwrap_err().code.to_string(), "fork");
     let (shell, words) = (Shell::at(&world, "sg", 1), of_home.split(' ').collect::<Vec<_>>());
@@ -154,18 +150,9 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
 }
 
 #[test]
-fn invites_and_fork_warnings_end_when_an_authority_revokes_their_device() {
+fn invites_end_when_an_authority_revokes_their_device() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
-    let (h, (laptop, phone)) = (Hostile::new(&world), Device::pair(&world, "anna"));
-    let (spare, addition) = laptop.adds(&h);
-    h.account_statement("ch", &addition).unwrap();
-    let revoke_spare =
-        |n| phone.next(&h, now_ms() - n, AccountChange::Revoke { device: spare }, &[&phone.key]);
-    for statement in [0, 60_000, 120_000].map(revoke_spare) {
-        for to in CUSTODIANS {
-            h.account_statement(to, &statement).unwrap();
-        }
-    }
+    let (laptop, phone) = Device::pair(&world, "anna");
     let id = laptop.done(&["chat", "create", "tea"])["id"].as_str().unwrap().to_owned();
     let invite =
         |by: &Device| by.done(&["chat", "invite", &id])["link"].as_str().unwrap().to_owned();
@@ -184,8 +171,7 @@ fn invites_and_fork_warnings_end_when_an_authority_revokes_their_device() {
         &device,
     ]);
     assert_eq!(phone.run(&["chat", "list"]).code, Some(7));
-    let state = laptop.agreed(&h);
-    assert_eq!((state.fork.len(), state.disputed().count()), (2, 0));
+    laptop.agreed(&Hostile::new(&world));
     let list = laptop.run(&["device", "list"]).out;
     assert!(list.contains("revoked") && !list.contains("fork"), "{list}");
 

@@ -19,7 +19,7 @@ use quorate_core::types::{AccountId, DeviceId};
 use quorate_protocol::api::{
     GetChatTip, PostStatement, SubmitAccountStatement, SubmitChatStatement, TipQuery,
 };
-use quorate_protocol::peer::{ChainReply, ChainRequest, CustodianReply, CustodianRequest};
+use quorate_protocol::peer::{ChainId, ChainReply, ChainRequest, CustodianReply, CustodianRequest};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -128,13 +128,16 @@ impl Device {
     }
 
     pub(crate) fn revokes(&self, h: &Hostile<'_>, other: &Self) -> Envelope {
-        self.next(h, now_ms(), AccountChange::Revoke { device: other.id }, &[&self.key])
+        h.revocation(self.account, &other.key, &self.key)
     }
 
     pub(crate) fn adds(&self, h: &Hostile<'_>) -> (DeviceId, Envelope) {
         let key = signing_key();
-        let change =
-            AccountChange::AddDevice { public: public(&key), expires_ms: now_ms() + HOUR_MS };
+        let change = AccountChange::AddDevice {
+            public: public(&key),
+            expires_ms: now_ms() + HOUR_MS,
+            by: self.id,
+        };
         (device_id(&public(&key)), self.next(h, now_ms(), change, &[&self.key, &key, &h.authority]))
     }
 }
@@ -160,8 +163,7 @@ fn two_devices_that_sign_at_once_do_not_fork_their_account() {
         let body = PostStatement { statement: statement.into() };
         world.wait(anonymous.call(&SubmitAccountStatement { account: laptop.account, body }))
     };
-    let foreign =
-        laptop.next(&h, now_ms(), AccountChange::Revoke { device: laptop.id }, &[&signing_key()]);
+    let foreign = h.revocation(laptop.account, &laptop.key, &signing_key());
     assert!(submit(&foreign).unwrap_err().to_string().contains("refused (stranger)"));
     let (first, second) = (laptop.renews(&h, now_ms()), phone.renews(&h, now_ms()));
     assert!(!submit(&first).unwrap().acks.is_empty());
@@ -175,7 +177,10 @@ fn a_stolen_phone_can_neither_evade_its_revocation_nor_flood_the_logs() {
     let (laptop, phone) = Device::pair(&world, "anna");
 
     // The phone is stolen, dates a statement ahead, and the home does not answer.
-    h.account_statement("ch", &phone.renews(&h, now_ms() + 119_000)).unwrap();
+    let ahead = phone.renews(&h, now_ms() + 119_000);
+    for to in CUSTODIANS {
+        h.account_statement(to, &ahead).unwrap();
+    }
     let retaliation = phone.revokes(&h, &laptop);
     let home_node = &world.d.running[&node(HOME, 1)];
     home_node.signal("STOP").unwrap();
@@ -204,22 +209,17 @@ fn a_stolen_phone_can_neither_evade_its_revocation_nor_flood_the_logs() {
 
 /// Without `sg`, the others apply a revocation but cannot confirm it.
 #[test]
-fn an_unconfirmed_revocation_is_reported_as_possibly_in_force() {
+fn an_unconfirmed_revocation_is_reported_as_in_force() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let laptop = Device::load(&world, &world.wait(world.d.log_in("anna")).unwrap().dir);
     laptop.agreed(&Hostile::new(&world));
-    // Custodians wait for cosignatures only once they store a share.
+    // Once they store a share, a freeze would wait for the cosignature of `sg`.
     world.chat("title");
     simulated::kill(&node(HOME, 1));
     simulated::kill(&node("sg", 1));
     let revoke = ["device", "revoke", &laptop.id.to_string(), "--yes"];
     assert_eq!(laptop.run(&revoke[..3]).code, Some(2));
-    let reported = || {
-        let ran = laptop.run(&revoke);
-        ensure!(ran.code == Some(3) && ran.err.contains("may be in force already"), "{ran:?}");
-        Ok(())
-    };
-    eventually(WAIT_MAX, reported).unwrap();
+    assert_eq!(laptop.done(&revoke)["assurance"], "in_force");
 }
 
 #[test]
@@ -231,31 +231,34 @@ fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
     let h = Hostile::new(&world);
     let ((_, by_thief), (kept, by_laptop), (unwanted, by_phone)) =
         (boris.1.adds(&h), cy.0.adds(&h), cy.1.adds(&h));
-    let retaliation = dora.1.revokes(&h, &dora.0);
-    let revokes_itself =
-        |at_ms| finn.1.next(&h, at_ms, AccountChange::Revoke { device: finn.1.id }, &[&finn.1.key]);
-    // Each pair has the same number. The first goes to `is` and `sg`, the second to `ch`.
+    let closes_after = |months| {
+        let change = AccountChange::SetInactivity { months };
+        finn.0.next(&h, now_ms(), change, &[&finn.0.key, &h.authority])
+    };
+    let discarded = closes_after(12);
+    // All custodians vouch for both. The first goes to `is` and `sg`, the second to `ch`.
     let pairs = [
-        (anna.0.renews(&h, now_ms()), anna.1.renews(&h, now_ms())),
-        (boris.0.revokes(&h, &boris.1), by_thief),
-        (by_laptop, by_phone),
-        (revokes_itself(1), revokes_itself(2)),
-        (dora.0.revokes(&h, &dora.1), retaliation.clone()),
-    ];
+        (&anna, [anna.0.renews(&h, now_ms()), anna.1.renews(&h, now_ms())]),
+        (&boris, [boris.0.revokes(&h, &boris.1), by_thief]),
+        (&cy, [by_laptop, by_phone]),
+        (&dora, [dora.0.revokes(&h, &dora.1), dora.1.revokes(&h, &dora.0)]),
+        (&finn, [closes_after(6), discarded.clone()]),
+    ]
+    .map(|(of, pair)| pair.map(|s| h.vouched(ChainId::Account(of.0.account), s)));
     drop(h);
     let [ch, is, sg] = CUSTODIANS.map(|name| node(name, 1));
     world.d.kill(&ch);
     let h = Hostile::new(&world);
-    for ((first, _), to) in pairs.iter().flat_map(|pair| [(pair, "is"), (pair, "sg")]) {
-        h.account_statement(to, first).unwrap();
+    for ([first, _], to) in pairs.iter().flat_map(|pair| [(pair, "is"), (pair, "sg")]) {
+        h.deliver(to, CustodianRequest::AccountStatement, first.clone()).unwrap();
     }
     drop(h);
     world.d.kill(&is);
     world.d.kill(&sg);
     world.d.start_node(&ch).unwrap();
     let h = Hostile::new(&world);
-    for (_, second) in &pairs {
-        h.account_statement("ch", second).unwrap();
+    for [_, second] in &pairs {
+        h.deliver("ch", CustodianRequest::AccountStatement, second.clone()).unwrap();
     }
     // A renewal fails, and reaches one custodian only.
     assert_ne!(emil.0.run(&["device", "renew"]).code, Some(0));
@@ -279,30 +282,34 @@ fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
     assert!(anna.0.run(&["device", "list"]).out.contains("The fork is settled"));
     boris.0.wait_for(&h, &CUSTODIANS, |s| s.devices.keys().eq([&boris.0.id]));
 
-    // Different revocations of a phone by itself merge, although their signer is revoked.
-    finn.0.wait_for(&h, &CUSTODIANS, |s| s.fork.len() == 1);
-
     // Neither of two new devices has access, until the owner revokes one.
     cy.0.wait_for(&h, &CUSTODIANS, |s| s.disputed().count() == 2 && s.devices.len() == 2);
     assert_eq!(cy.0.done(&["device", "list"])["fork"][0]["status"], "disputed");
     cy.0.done(&["device", "revoke", &unwanted.to_string()]);
     cy.0.wait_for(&h, &CUSTODIANS, |s| s.devices.contains_key(&kept));
 
-    // A revoked phone misleads only the custodian that missed its revocation, whose officers act.
-    let only_laptop = |s: &AccountState| s.devices.keys().eq([&dora.0.id]);
+    // A revoked phone misleads only the custodian that missed its revocation.
     dora.0.wait_for(&h, &["ch"], |s| s.devices.is_empty());
     dora.0.done(&["chat", "list"]);
-    let (account, hash) = (dora.0.account.to_string(), hex::encode(retaliation.hash()));
+    dora.0.done(&["device", "renew"]);
+    dora.0.wait_for(&h, &["is", "sg"], |s| s.devices.keys().eq([&dora.0.id]));
+
+    // Two settings need the officers.
+    finn.0.wait_for(&h, &CUSTODIANS, |s| s.disputed().count() == 2);
+    let (account, hash) = (finn.0.account.to_string(), hex::encode(discarded.hash()));
+    for at in ["is", "sg"] {
+        world.decide(at, &["settle-fork", &account, "--discard", &hash]);
+    }
     let status = || world.quorate(&["--json", "custodian", "status", "ch"]).out;
     assert!(status().contains(&hash), "{}", status());
     Shell::at(&world, "ch", 1)
         .set("ACCOUNT", account)
         .set("HASH", &hash)
         .run("incidents#chains-behind-forked");
-    dora.0.wait_for(&h, &CUSTODIANS, only_laptop);
+    finn.0.wait_for(&h, &CUSTODIANS, |s| s.inactivity_months == 6);
     assert!(!status().contains(&hash));
 
-    for (laptop, _) in [&anna, &boris, &cy, &dora, &finn] {
+    for (laptop, _) in [&anna, &boris, &cy, &finn] {
         laptop.done(&["device", "renew"]);
         assert_eq!(laptop.agreed(&h).disputed().count(), 0);
         laptop.done(&["device", "fetch"]);

@@ -122,7 +122,7 @@ pub(super) fn attack(scene: &Scene<'_>) {
     // Neither a repeated request, nor the old statement, nor a new public period helps.
     chain.append(alice, ChatChange::SetPublic { public: false });
     assert_eq!(ch.released(h, &lease, &request).map(drop), not_member);
-    assert_eq!(h.chat_statement("ch", &allowed).unwrap().number, chain.tip.0);
+    assert_eq!(h.chat_statement("ch", &allowed).unwrap().hash, allowed.hash());
     assert_eq!(ask(mallory, second), not_member);
     chain.append(alice, ChatChange::SetPublic { public: true });
     assert_eq!(ask(mallory, second), not_member);

@@ -3,7 +3,9 @@
 use crate::world::{CUSTODIANS, HOME, World, eventually, node};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, Grant, GrantAction, GrantSecret};
-use quorate_authz::identity::{AccountGenesis, AccountPayload, account_id, device_id};
+use quorate_authz::identity::{
+    AccountGenesis, AccountPayload, Restrict, Restriction, account_id, device_id,
+};
 use quorate_authz::membership::{
     ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
 };
@@ -177,11 +179,45 @@ impl<'a> Hostile<'a> {
         wrap: fn(StatementRequest) -> CustodianRequest,
         statement: &Envelope,
     ) -> Result<SignedTip, StatementRefused> {
-        let request = StatementRequest {
-            home: self.home.clone(),
-            deployment: self.deployment,
-            statement: statement.clone(),
+        self.deliver(custodian, wrap, statement.clone().into())
+    }
+
+    fn request_for(&self, Vouched { envelope, vouchers }: Vouched) -> StatementRequest {
+        let (home, deployment) = (self.home.clone(), self.deployment);
+        StatementRequest { home, deployment, statement: envelope, vouchers }
+    }
+
+    /// Collects the vouchers of all custodians, which must consent.
+    pub(crate) fn vouched(&self, chain: ChainId, envelope: Envelope) -> Vouched {
+        let request = self.request_for(envelope.clone().into());
+        let request = CustodianRequest::Vouch(VouchRequest { chain, request });
+        let ask = |custodian| match self.ask(custodian, &request) {
+            CustodianReply::Vouch(Ok(voucher)) => voucher,
+            other => panic!("{other:?}"),
         };
+        Vouched { envelope, vouchers: CUSTODIANS.into_iter().filter_map(ask).collect() }
+    }
+
+    /// Signs a revocation that keeps none of the device's additions.
+    pub(crate) fn revocation(
+        &self,
+        account: AccountId,
+        device: &SigningKey,
+        by: &SigningKey,
+    ) -> Envelope {
+        let device = device_id(&public(device));
+        let change = Restrict::Revoke { device, keeps: BTreeSet::new(), ends_veto: true };
+        let payload = AccountPayload::Restriction(Restriction { account, at_ms: now_ms(), change });
+        Envelope::sign(SIGN_ACCOUNT, &self.deployment, &payload, &[by])
+    }
+
+    pub(crate) fn deliver(
+        &self,
+        custodian: &str,
+        wrap: fn(StatementRequest) -> CustodianRequest,
+        statement: Vouched,
+    ) -> Result<SignedTip, StatementRefused> {
+        let request = self.request_for(statement);
         match self.ask(custodian, &wrap(request)) {
             CustodianReply::Statement(answer) => answer,
             other => panic!("{other:?}"),
@@ -217,7 +253,6 @@ impl<'a> Hostile<'a> {
             authorities: authorities.iter().map(id).collect(),
             device: public(&device),
             expires_ms: now_ms() + 24 * 60 * 60 * 1000,
-            secret: None,
             code: None,
             created_ms: now_ms(),
             nonce: Nonce(draw()),

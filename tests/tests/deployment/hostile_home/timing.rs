@@ -6,9 +6,7 @@ use crate::simulated;
 use crate::world::{World, eventually, node, offline, topology};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantRefusal;
-use quorate_authz::identity::{
-    AccountChange, AccountPayload, AccountStatement, RECOVERY_WAIT_MS, device_id,
-};
+use quorate_authz::identity::{AccountChange, AccountPayload, AccountStatement, RECOVERY_WAIT_MS};
 use quorate_authz::membership::chat_id;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::crypto::seal::RecipientKey;
@@ -19,7 +17,6 @@ use quorate_deployment::pki::Entity;
 use quorate_log::{Entry, KeyOutcome};
 use quorate_net::peer::services;
 use quorate_protocol::PROTOCOL_VERSION;
-use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::*;
 use std::time::Duration;
 
@@ -128,16 +125,8 @@ fn a_leader_that_slept_through_a_revocation_releases_nothing() {
     });
     let leader = leader.unwrap();
     h.speaks_to(leader);
-    let change = AccountChange::Revoke { device: device_id(&public(&person.device)) };
-    let genesis = StatementHash(person.genesis.hash());
-    let revoked = (now_ms(), change);
-    let revoked = account_statement(&h, &person, (1, genesis), revoked, &[&person.device]);
-    // Cosignatures can be late while the other custodians still call the paused node.
-    let confirmed = eventually(WAIT_MAX, || match h.account_statement("ch", &revoked) {
-        Err(why) if why.code == StatementCode::Unconfirmed => Err(why.into()),
-        answer => Ok(answer),
-    });
-    confirmed.unwrap().unwrap();
+    let revoked = h.revocation(person.account, &person.device, &person.device);
+    h.account_statement("ch", &revoked).unwrap();
 
     // Queue a request at the paused node, which still considers itself leader when it resumes.
     h.speaks_to(1);

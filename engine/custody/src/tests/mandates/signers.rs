@@ -2,13 +2,13 @@
 
 use super::erasure::{hand_over, kept};
 use super::*;
-use crate::tests::chains::{World, of_account, of_chat, public, signer};
+use crate::tests::chains::{CODE, World, of_account, of_chat, public, signer};
 use crate::tests::officers::DAY;
 use crate::tests::witness::beside;
 use DeletionScope::{Anyone, Chat, Clear, Former, Own};
 use quorate_authz::chain::Source;
 use quorate_authz::deletion::pending::{Cancellation, PENDING_MS};
-use quorate_authz::identity::{AccountChange, device_id};
+use quorate_authz::identity::{ANNOUNCEMENT_WAIT_MS, AccountChange, Intent, device_id};
 use quorate_authz::membership::{ChatChange, ChatKind};
 use quorate_authz::officers::ChatBranch;
 use quorate_protocol::erasure::{EraseCause, EraseKey, KeptReason};
@@ -119,9 +119,20 @@ impl Scene {
 
     /// Changes the first account.
     fn change_account(&mut self, change: AccountChange) {
-        let statement = self.w.account_next(change, &[1, 100]);
+        let statement = self.w.account_next(change, &[1, 100, CODE]);
         let effect = self.w.b.effect(of_account(statement, Source::Client));
         assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
+    }
+
+    fn revoke(&mut self) {
+        let revocation = of_account(self.w.revocation(1, 102), Source::Client);
+        assert_eq!(self.w.b.effect(revocation).into_acceptance(), Ok(true));
+    }
+
+    fn announce(&mut self, with_code: bool) {
+        let (device, code) = (device_id(&public(1)), with_code.then(|| public(CODE)));
+        let intent = Intent::chat(&self.w.accounts[0], &self.chat);
+        self.change_account(AccountChange::Announce { device, intent, code });
     }
 
     /// Has the second account delete now.
@@ -215,9 +226,7 @@ fn a_revoked_device_destroys_no_key_that_was_stored_after_its_revocation() {
     for what in [Own, Anyone, Clear, Chat] {
         let mut s = Scene::new(ChatKind::Group);
         let (earlier, statement) = (s.new_key(), s.sign(1, what));
-        let revoke =
-            s.w.account_next(AccountChange::Revoke { device: device_id(&public(1)) }, &[102]);
-        s.w.b.effect(of_account(revoke, Source::Client));
+        s.revoke();
         s.w.b.clock += 1;
         let later = s.new_key();
         assert_eq!(s.erase(&statement, later), Err(MandateRefusal::DeviceRevoked), "{what:?}");
@@ -267,6 +276,7 @@ fn subscribers_make_a_chat_shared_until_a_day_after_it_became_private() {
             s.change(ChatChange::SetPublic { public: false });
             s.w.b.clock += ms;
         }
+        s.announce(true);
         let (statement, pending) = (s.sign(1, Chat), KeptReason::Pending { until_ms: None });
         assert_eq!(s.ask(&statement, old), is_pending.then_some(pending));
     }
@@ -399,10 +409,7 @@ fn leaving_last_destroys_keys_no_sooner_than_deleting_the_chat() {
         s.change(ChatChange::Leave);
         if case == "forked" {
             s.w.b.effect(by_quorum(kit::approve_custodians(&policy())));
-            assert_eq!(
-                s.w.b.effect(of_chat(join, Source::Vouched)),
-                Effect::Forked { marked: true }
-            );
+            assert_eq!(s.w.b.effect(of_chat(join, Source::Held)), Effect::Forked { marked: true });
         }
         for (ms, expected) in [PENDING_MS - 1, 1].into_iter().zip(expected) {
             s.w.b.clock += ms;
@@ -415,15 +422,13 @@ fn leaving_last_destroys_keys_no_sooner_than_deleting_the_chat() {
 fn a_mandate_outlasts_expiry_leaving_and_closing_only_if_it_arrived_before() {
     use MandateRefusal::{DeviceExpired, DeviceRevoked, NotMember, RoleMissing};
     type Event = fn(&mut Scene);
-    let revoke: Event =
-        |s| s.change_account(AccountChange::Revoke { device: device_id(&public(1)) });
     let demote: Event =
         |s| s.change(ChatChange::SetRole { account: s.w.accounts[1], role: Role::Member });
     let cases: [(u8, Event, MandateRefusal, bool); 6] = [
         (1, |s| s.w.b.clock += 31 * DAY, DeviceExpired, true),
         (1, |s| s.change(ChatChange::Leave), NotMember, true),
         (1, |s| s.change_account(AccountChange::Close), DeviceRevoked, true),
-        (1, revoke, DeviceRevoked, false),
+        (1, Scene::revoke, DeviceRevoked, false),
         (2, Scene::leave, NotMember, false),
         (2, demote, RoleMissing, false),
     ];
@@ -483,4 +488,56 @@ fn a_former_writers_hiding_is_kept_for_a_restore_but_opens_and_destroys_nothing(
     assert_eq!([s.hand_over(&hiding), s.hand_over(&deletion)], [true, false]);
     assert_eq!(s.open(&hiding, old), no(MandateRefusal::NotMember));
     assert_eq!(s.erase(&hiding, old), Err(MandateRefusal::EpochNotNamed));
+}
+
+#[test]
+fn a_guarded_chat_loses_its_keys_only_after_an_announcement_is_ripe() {
+    for (what, wait_ms) in [(Chat, 0), (Clear, 0), (Chat, ANNOUNCEMENT_WAIT_MS)] {
+        let mut s = Scene::new(ChatKind::Group);
+        let old = s.new_key();
+        s.w.b.clock += DAY;
+        let assert_waits = |s: &mut Scene| {
+            let statement = s.sign(1, what);
+            assert!(!s.hand_over(&statement));
+            assert_eq!(s.ask(&statement, old), Some(KeptReason::Unannounced));
+        };
+        assert_waits(&mut s);
+        s.announce(wait_ms == 0);
+        if wait_ms > 0 {
+            s.w.b.clock += wait_ms - 1;
+            assert_waits(&mut s);
+            s.w.b.clock += 1;
+        }
+        // This custodian gets the statement only after its device has signed out.
+        let statement = s.sign(1, what);
+        s.revoke();
+        s.w.b.clock += 2 * DAY;
+        assert_eq!(s.ask(&statement, old), None, "{what:?}");
+    }
+}
+
+#[test]
+fn a_thief_gains_nothing_from_a_cancelled_announcement_and_no_later_key_by_backdating() {
+    let mut s = Scene::new(ChatKind::Group);
+    let backdated = s.sign(1, Chat);
+    s.w.b.clock += 5 * DAY;
+    let old = s.new_key();
+    assert_eq!(s.erase(&backdated, old), Err(MandateRefusal::HorizonOver));
+    s.announce(false);
+    let statement = s.sign(1, Chat);
+    s.revoke();
+    s.w.b.clock += ANNOUNCEMENT_WAIT_MS;
+    assert_eq!(s.ask(&statement, old), Some(KeptReason::Unannounced));
+}
+
+#[test]
+fn a_deletion_needs_no_announcement_if_the_second_admin_left_after_it() {
+    let mut s = Scene::new(ChatKind::Group);
+    s.join(Role::Admin, 0);
+    s.w.b.clock += ANNOUNCEMENT_WAIT_MS;
+    let before = s.sign(1, Chat);
+    s.w.b.clock += 1;
+    s.leave();
+    let after = s.sign(1, Chat);
+    assert_eq!([s.hand_over(&before), s.hand_over(&after)], [true, false]);
 }

@@ -1,0 +1,184 @@
+//! Whose word about a statement this custodian believes: a home's, one peer's, or both peers'.
+
+use super::chains::{World, of_account, of_chat, signed};
+use super::homes::through;
+use super::*;
+use quorate_authz::chain::{Deciders, Source};
+use quorate_authz::envelope::Envelope;
+use quorate_authz::membership::{ChatChange, ChatPayload, ChatStatement};
+use quorate_authz::officers::ChatBranch;
+use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
+use quorate_log::{ChainLink, Event};
+
+const PEERS: [&str; 2] = ["br", "is"];
+
+fn deciders() -> Deciders {
+    Deciders { present: vec![policy()], sources: Vec::new() }
+}
+
+/// Returns a custodian with peers, a chat, and the chain of its creator's account.
+fn world() -> (World, ChatId, ChainId) {
+    let mut w = World::new();
+    w.b.effect(by_quorum(kit::approve_custodians(&policy())));
+    let (chat, account) = (w.chat(), ChainId::Account(w.accounts[0]));
+    (w, chat, account)
+}
+
+fn vouched(chain: ChainId, envelope: &Envelope, by: &[&str], is_held: bool) -> Vouched {
+    let tip = |name| SignedTip::unsigned(custodian(name), chain, (0, envelope.hash()), (0, 0));
+    let vouchers = by.iter().map(|name| Voucher { tip: tip(*name), is_held }).collect();
+    Vouched { envelope: envelope.clone(), vouchers }
+}
+
+/// Returns whether a statement from the home is accepted.
+fn deliver(w: &mut World, chain: ChainId, statement: Vouched) -> bool {
+    let command = from_home(&deciders(), &custodian("ch"), &chain, statement, w.b.clock);
+    through(&mut w.b, "ae", command).into_acceptance().is_ok()
+}
+
+/// Lets the first peers show one list each. Returns how many commands were accepted.
+fn show(w: &mut World, chain: ChainId, lists: &[&[Vouched]]) -> usize {
+    let shown = PEERS.map(custodian).into_iter().zip(lists).map(|(peer, list)| {
+        let identity = policy().identities()[&peer];
+        Shown { peer, identity, statements: list.to_vec(), tip: None }
+    });
+    let commands = catch_up(&w.b.kv, &deciders(), &chain, &Vec::from_iter(shown)).unwrap();
+    let effects = commands.into_iter().map(|command| through(&mut w.b, "ae", command));
+    effects.filter(|effect| effect.clone().into_acceptance() == Ok(true)).count()
+}
+
+fn sign_again(statement: &Envelope, by: u8, edit: impl FnOnce(&mut ChatStatement)) -> Envelope {
+    let Ok(ChatPayload::Statement(mut s)) = statement.read("statement") else { unreachable!() };
+    edit(&mut s);
+    signed(SIGN_MEMBERSHIP, &ChatPayload::Statement(s), &[by])
+}
+
+#[test]
+fn one_peer_neither_extends_nor_forks_a_chat_whatever_vouchers_it_shows() {
+    let (mut w, chat, _) = world();
+    let chain = ChainId::Chat(chat);
+    let [next, rival] = [w.add(chat), w.next(chat, ChatChange::SetPublic { public: true })]
+        .map(|statement| [vouched(chain, &statement, &PEERS, true)]);
+    assert_eq!(show(&mut w, chain, &[&next]), 0);
+    assert_eq!(show(&mut w, chain, &[&next, &rival]), 0);
+    let damaged = [vouched(chain, &sign_again(&next[0].envelope, 9, |_| {}), &PEERS, true)];
+    assert_eq!(show(&mut w, chain, &[&damaged, &next]), 1);
+    show(&mut w, chain, &[&rival]);
+    assert!(matches!(w.stands(chat), MemberStanding::Member { .. }));
+    show(&mut w, chain, &[&rival, &rival]);
+    assert_eq!(w.stands(chat), MemberStanding::Forked);
+}
+
+#[test]
+fn one_voucher_excuses_the_age_of_a_chats_statement_and_a_quorum_also_a_revocation() {
+    let cases: [(bool, &[&str], &[&str]); 2] = [(false, &["ch"], &["is"]), (true, &["is"], &PEERS)];
+    for (is_revoked, too_few, enough) in cases {
+        let (mut w, chat, _) = world();
+        let (chain, add) = (ChainId::Chat(chat), w.add(chat));
+        if is_revoked {
+            w.b.effect(of_account(w.revocation(1, 1), Source::Client));
+        }
+        w.b.clock += 2 * HOUR;
+        assert!(!deliver(&mut w, chain, vouched(chain, &add, too_few, false)));
+        let statement = vouched(chain, &add, enough, false);
+        assert!(deliver(&mut w, chain, statement.clone()));
+        assert_eq!(statements(&w.b.kv, &chain, 1).unwrap(), [statement]);
+    }
+}
+
+#[test]
+fn a_home_cannot_keep_an_accounts_vouchers_for_later() {
+    let (mut w, _, chain) = world();
+    let addition = w.addition(3);
+    w.b.clock += HOUR + 1;
+    assert!(!deliver(&mut w, chain, vouched(chain, &addition, &PEERS, false)));
+    assert!(deliver(&mut w, chain, vouched(chain, &addition, &PEERS, true)));
+
+    let by_thief = w.revocation(1, 3);
+    w.b.effect(of_account(w.revocation(3, 1), Source::Client));
+    for is_held in [false, true] {
+        let statement = vouched(chain, &by_thief, &PEERS, is_held);
+        assert_eq!(show(&mut w, chain, &[std::slice::from_ref(&statement)]), 0);
+        assert!(!deliver(&mut w, chain, statement));
+    }
+    // Control: both peers have taken such a revocation, each in another envelope.
+    w.b.clock += 1;
+    let again = w.revocation(1, 3);
+    assert_eq!(show(&mut w, chain, &[&[by_thief.into()], &[again.into()]]), 1);
+}
+
+#[test]
+fn one_peer_supplies_a_revocation_and_a_vouched_statement_of_an_account_at_any_age() {
+    let (mut w, _, chain) = world();
+    let (addition, revocation) = (w.addition(3), w.revocation(1, 1));
+    assert_eq!(show(&mut w, chain, &[&[vouched(chain, &addition, &["br"], false)]]), 0);
+    w.b.clock += 2 * HOUR;
+    let both = [vouched(chain, &addition, &["is"], false), revocation.into()];
+    assert_eq!(show(&mut w, chain, &[&both]), 2);
+    let entry = w.b.last_entry();
+    let link = ChainLink { number: 0, change: "revoke".into() };
+    assert_eq!(entry.event, Event::AccountStatement(link));
+    assert_eq!(entry.devices.len(), 2, "the added device is revoked, too");
+}
+
+#[test]
+fn a_tip_is_replaced_only_if_a_quorum_holds_a_valid_successor_of_its_rival() {
+    for is_kept_by_officers in [false, true] {
+        let (mut w, chat, _) = world();
+        let (chain, own) = (ChainId::Chat(chat), w.add(chat));
+        let rival = w.next(chat, ChatChange::SetPublic { public: true });
+        let [valid, forged] = [1, 9].map(|by| {
+            let successor = sign_again(&rival, by, |s| {
+                (s.number, s.previous) = (2, StatementHash(rival.hash()));
+                s.change = ChatChange::SetPublic { public: false };
+            });
+            [rival.clone(), successor].map(Vouched::from)
+        });
+        let tip = |w: &World| chain_tip(&w.b.kv, &chain).unwrap().unwrap().hash.0;
+        w.b.effect(of_chat(own.clone(), Source::Client));
+        assert_eq!(show(&mut w, chain, &[&valid, &valid[..1]]), 0);
+        assert_eq!(show(&mut w, chain, &[&forged, &forged]), 0);
+        assert_eq!((tip(&w), w.stands(chat)), (own.hash(), MemberStanding::Forked));
+        if is_kept_by_officers {
+            let keep = vec![StatementHash(own.hash())];
+            w.b.effect(by_quorum(Action::SettleChat(ChatBranch { chat, from: 1, keep })));
+            assert_eq!((show(&mut w, chain, &[&valid, &valid]), tip(&w)), (0, own.hash()));
+            continue;
+        }
+        let first = Log::load(&w.b.kv).unwrap().size();
+        assert_eq!(show(&mut w, chain, &[&valid, &valid]), 1);
+        assert_eq!(
+            (tip(&w), w.stands(chat)),
+            (valid[1].envelope.hash(), MemberStanding::NotMember)
+        );
+        let logged = [(1, "replace_tip"), (1, "set_public"), (2, "set_public")];
+        for (index, (number, change)) in (first..).zip(logged) {
+            let json = quorate_log::entry_bytes(&w.b.kv, index).unwrap().unwrap();
+            let link = ChainLink { number, change: change.into() };
+            assert_eq!(Entry::from_json(&json).unwrap().event, Event::ChatStatement(link));
+        }
+    }
+}
+
+#[test]
+fn only_a_valid_successor_of_the_tip_gets_a_voucher_and_only_for_its_home() {
+    let (mut w, chat, account) = world();
+    let (chain, add, addition) = (ChainId::Chat(chat), w.add(chat), w.addition(3));
+    let leave = w.next(chat, ChatChange::Leave);
+    let unnumbered = sign_again(&leave, 1, |s| s.number = 0);
+    let change = quorate_authz::identity::AccountChange::Close;
+    let close = w.account_next(change.clone(), &[1, 100, super::chains::CODE]);
+    assert_eq!(["ae", "zz"].map(|by| w.vouches(by, chain, &add)), ["yes", "behind"]);
+    assert_eq!(["ae", "zz"].map(|by| w.vouches(by, account, &addition)), ["yes", "other_home"]);
+    let mut by_stranger = addition.clone();
+    by_stranger.signatures = vec![addition.signatures[1].clone()];
+    assert_eq!(w.vouches("zz", account, &by_stranger), "stranger");
+    assert_eq!(w.vouches("ae", account, &w.account_next(change, &[1, 100])), "unannounced");
+    assert_eq!(w.vouches("ae", account, &close), "yes");
+    assert_eq!(w.vouches("ae", account, &add), "malformed");
+
+    w.b.effects(vec![of_chat(add.clone(), Source::Client), of_account(addition, Source::Client)]);
+    let answers = [&add, &leave, &unnumbered].map(|statement| w.vouches("ae", chain, statement));
+    assert_eq!(answers, ["already_applied", "fork", "fork"]);
+    assert_eq!(w.vouches("ae", account, &close), "fork");
+}
