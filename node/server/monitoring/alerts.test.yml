@@ -427,16 +427,16 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 30m, exp_samples: []}
 
-  - name: QuorateStatementUnvouched fires
+  - name: QuorateStatementConflict fires
     interval: 5m
     input_series:
-      - {series: 'quorate_custodian_statements_total{company="ae",instance="n1",outcome="unvouched"}', values: _x5 1 1}
+      - {series: 'quorate_custodian_statements_total{company="ae",instance="n1",outcome="conflict"}', values: _x5 1 1}
     promql_expr_test:
-      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateStatementUnvouched"}', value: 1}]}
-  - name: QuorateStatementUnvouched is silent after an old event and a failed scrape
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateStatementConflict"}', value: 1}]}
+  - name: QuorateStatementConflict is silent after an old event and a failed scrape
     interval: 5m
     input_series:
-      - {series: 'quorate_custodian_statements_total{company="ae",instance="n1",outcome="unvouched"}', values: 1x2 stale 1x2}
+      - {series: 'quorate_custodian_statements_total{company="ae",instance="n1",outcome="conflict"}', values: 1x2 stale 1x2}
     promql_expr_test:
       - {expr: *firing, eval_time: 30m, exp_samples: []}
 

@@ -266,14 +266,14 @@ groups:
           summary: "{{ $labels.company }} has seen two histories of one account or chat."
           runbook: docs/operations/alerts.md#quoratechainforked
 
-      - alert: QuorateStatementUnvouched
+      - alert: QuorateStatementConflict
         expr: |
-          quorate_custodian_statements_total{outcome="unvouched"} > 0
-          unless quorate_custodian_statements_total{outcome="unvouched"} == last_over_time(quorate_custodian_statements_total{outcome="unvouched"}[1h] offset 15m)
+          quorate_custodian_statements_total{outcome="conflict"} > 0
+          unless quorate_custodian_statements_total{outcome="conflict"} == last_over_time(quorate_custodian_statements_total{outcome="conflict"}[1h] offset 15m)
         labels: {severity: warning}
         annotations:
-          summary: "A peer shows {{ $labels.company }} another branch of a chat, or an undone statement."
-          runbook: docs/operations/alerts.md#quoratestatementunvouched
+          summary: "A peer shows {{ $labels.company }} another branch of a chat."
+          runbook: docs/operations/alerts.md#quoratestatementconflict
 
       - alert: QuorateSharesDamaged
         expr: quorate_custodian_shares_unsound > 0
