@@ -28,7 +28,7 @@ pub struct Grants {
     /// The chat of the account whose devices are revoked.
     own: Keys,
     devices: OnceLock<Vec<(String, Arc<Signer>)>>,
-    /// Serialises revocations, because an account's statements form a chain.
+    /// Serialises revocations, because they write to one keystore.
     revoking: tokio::sync::Mutex<()>,
 }
 

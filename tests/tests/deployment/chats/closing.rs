@@ -4,9 +4,11 @@ use super::rights::person::{Person, outcome};
 use crate::audits::audit::{auditor, text, value};
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, topology};
 use anyhow::ensure;
-use quorate_authz::identity::{AccountChange, absence_ms};
-use quorate_client::accounts::enrolment::{LocalAuthorities, SigningRequest, sign_statement};
-use quorate_client::small_file;
+use quorate_authz::identity::{AccountChange, Intent, absence_ms};
+use quorate_client::accounts::enrolment::{
+    LocalAuthorities, SigningRequest, sign_restriction, sign_statement,
+};
+use quorate_client::{now_ms, small_file};
 use quorate_protocol::api::{PostStatement, SubmitAccountStatement};
 use quorate_protocol::releases::ListKeyReleases;
 use quorate_tests::deployment::http_get;
@@ -159,7 +161,7 @@ fn check_export_of_archive(world: &World, name: &str) {
     assert_eq!(["Dora", "imported"].map(|word| all.matches(word).count()), [1, 1], "{all}");
 }
 
-/// The control is the closing that follows, by the same device.
+/// The control is the closing that follows, by the same device with the recovery code.
 fn attack_with_stolen_phone(world: &World, victim: &Person) {
     let (layout, account) = (&world.d.layout, victim.account);
     let card = world.wait(LocalAuthorities::of(layout).unwrap().registry.card(account)).unwrap();
@@ -171,25 +173,29 @@ fn attack_with_stolen_phone(world: &World, victim: &Person) {
     assert_eq!(outcome(answer), "statement_unsigned");
 
     // The thief tells an authority that the request is a renewal.
+    let of = (layout.deployment, account);
     let changes = [
-        AccountChange::SetSecret { public: None },
+        AccountChange::Announce { device, intent: Intent::Close, code: None },
         AccountChange::SetAuthorities { authorities: [].into() },
-        AccountChange::Revoke { device },
         AccountChange::Close,
     ];
+    let changes = changes.map(|c| (c.name(), sign_statement(of, card.tip(), c, &[&key])));
+    let revoke = sign_restriction(of, now_ms(), victim.keystore.revocation(device), &[&key]);
     let (file, device) = (world.scratch().join("renewal.json"), device.to_string());
     let authority = text(&layout.authorities[0].dir);
     let enrol = ["identity", "enrol", text(&file), "--authority", authority, "--device", &device];
-    for change in changes {
-        let needed = format!("--confirm {}", change.name());
-        let signed = sign_statement((layout.deployment, account), card.tip(), change, &[&key]);
+    for (name, signed) in [("revoke", revoke)].into_iter().chain(changes) {
+        let needed = format!("--confirm {name}");
         let request = SigningRequest::new("anna", layout.deployment, Some(account), &signed);
         small_file::save(&file, &request).unwrap();
         let refused = world.quorate(&enrol);
         assert!(refused.err.contains(&needed), "{refused:?}");
     }
+    // An authority that believes the thief is not enough either.
+    let believed = world.quorate(&[&enrol[..], &["--confirm", "close", "--json"]].concat());
+    assert!(believed.err.contains("statement_unannounced"), "{believed:?}");
     act(world, "anna", &["chat", "list"]);
-    world.quorate_ok(&[&enrol[..], &["--confirm", "close"]].concat());
+    act(world, "anna", &["account", "close", "--yes"]);
 }
 
 #[test]
@@ -319,10 +325,10 @@ fn an_absent_account_closes_by_the_clocks_of_a_majority() {
 
     // Only the feeds tell the home of a revocation that bypasses it.
     let keystore = &cem.keystore;
-    let revoke = AccountChange::Revoke { device: keystore.device().unwrap() };
-    let revoke = sign_statement(
+    let revoke = keystore.revocation(keystore.device().unwrap());
+    let revoke = sign_restriction(
         (keystore.deployment, cem.account),
-        keystore.tip,
+        now_ms(),
         revoke,
         &[&keystore.key().unwrap()],
     );

@@ -18,4 +18,5 @@ pub(crate) mod rights;
 mod search_command;
 pub(crate) mod services;
 mod single_shard;
+mod stolen_phone;
 mod web;

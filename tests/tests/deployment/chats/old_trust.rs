@@ -74,7 +74,7 @@ fn a_client_learns_of_an_ended_key_without_the_home_and_remembers_it() {
     let (dir, chain) = (user_dir(&world, "user"), ChainId::Chat(chat));
     let load = || Deployment::find(Some(dir.as_path())).unwrap().known(None).unwrap().unwrap();
     let signer = &acks.acks[0].custodian;
-    let counts = || load().judge(chain, tip, &acks).confirmed.contains(signer);
+    let counts = || load().judge(chain, tip, &acks).signed.contains(signer);
     assert!(counts());
 
     world.decide(signer, &["end-keys", "1"]);

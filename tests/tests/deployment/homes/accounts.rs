@@ -9,6 +9,7 @@ use anyhow::ensure;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountChange;
 use quorate_client::Client;
+use quorate_client::accounts::enrolment::LocalAuthorities;
 use quorate_client::client::{Inbox, InboxChange, NewChat};
 use quorate_protocol::api::{AddChat, CreateChat, PostStatement, SubmitAccountStatement};
 use std::time::Duration;
@@ -97,7 +98,7 @@ fn changes_of_one_account_through_two_homes_need_no_officers_and_reach_both() {
         lost.until_synced().await.unwrap();
         kept.until_synced().await.unwrap();
     });
-    let number = laptop.agreed(&h).tip.number + 1;
+    let number = laptop.agreed(&h).tip.number;
     assert_eq!(submit_now(&world, &ae, &laptop, &laptop.revokes(&h, &phone)), OK);
     let refused = eventually(Duration::from_secs(5), || {
         ensure!(outcome(world.wait(of_phone.message(&chat, 1))) == "device_revoked");
@@ -126,14 +127,16 @@ fn submit_now(world: &World, client: &Client, of: &Device, statement: &Envelope)
 #[test]
 fn closing_an_account_destroys_its_keys_at_every_home_also_at_one_that_was_down() {
     let Some(mut world) = World::simulated(&topology("")) else { return };
-    let anna = Device::load(&world, &world.wait(world.d.log_in("anna")).unwrap().dir);
+    let keystore = world.wait(world.d.log_in("anna")).unwrap();
+    let code = LocalAuthorities::of(&world.d.layout).unwrap().code_of(&keystore).unwrap().key();
+    let anna = Device::load(&world, &keystore.dir);
     let [ae, us] = HOMES.map(|home| client(&world, &anna, home));
     let [_, at_us] = [&ae, &us].map(|client| create(&world, client));
     let of_tester = create(&world, &world.client_of(SECOND_HOME));
     wait_for_shares(&world, &CUSTODIANS, 6);
 
     let h = Hostile::new(&world);
-    let close = anna.next(&h, now_ms(), AccountChange::Close, &[&anna.key, &h.authority]);
+    let close = anna.next(&h, now_ms(), AccountChange::Close, &[&anna.key, &code, &h.authority]);
     drop(h);
     world.d.kill(&node(SECOND_HOME, 1));
     assert_eq!(submit_now(&world, &ae, &anna, &close), OK);

@@ -69,14 +69,8 @@ fn a_second_home_stores_reads_and_destroys_nothing_of_another_homes_chat() {
     ]);
     for (h, home, is_own) in [(&us, &other, false), (&ae, &own, true)] {
         let (account, device) = (bo.account, device_id(&public(&bo.device)));
-        let lookup = LookupRequest {
-            home: home.clone(),
-            deployment,
-            account,
-            device,
-            chats: vec![chat],
-            reserve: None,
-        };
+        let lookup =
+            LookupRequest { home: home.clone(), deployment, account, device, chats: vec![chat] };
         let CustodianReply::Lookup(found) = h.ask("ch", &CustodianRequest::Lookup(lookup)) else {
             panic!("no lookup")
         };

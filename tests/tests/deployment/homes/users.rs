@@ -276,13 +276,7 @@ fn a_home_that_is_down_is_named_and_the_other_keeps_working() {
     run(w, "anna", 3, &format!("account export {}", begun.display()));
     assert_has(&fs::read_to_string(begun.join("contacts.json")).unwrap(), &["Boris"]);
     assert!(!begun.join("signature.json").exists());
-    // On a busy machine, the custodians can take more than one attempt to cosign a closing.
-    let close = || {
-        let ran = w.quorate_as("bo", &["--json", "account", "close", "--yes"]);
-        anyhow::ensure!(ran.code != Some(4), "{ran:?}");
-        Ok(ran)
-    };
-    let closed = eventually(WAIT, close).unwrap();
+    let closed = w.quorate_as("bo", &["--json", "account", "close", "--yes"]);
     assert_eq!(closed.code, Some(3), "{closed:?}");
     assert_has(&closed.out, &["\"done\":true", "\"missing_homes\":[\"ae\"]"]);
     run(w, "bo", 7, &format!("message history {work} --home us"));

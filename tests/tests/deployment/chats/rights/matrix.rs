@@ -34,6 +34,7 @@ const NOT_ABOUT_A_CHAT: &[&str] = &[
     "blocks",
     "create_chat",
     "deployment",
+    "device_changes",
     "key_releases",
     "open_session",
     "openapi",
