@@ -2,6 +2,7 @@
 //!
 //! Statements are numbered, and each contains the hash of its predecessor.
 
+use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
 use quorate_core::refusal::require;
 use quorate_core::types::{AccountId, ChatId, CustodianId, StatementHash, WallMs};
@@ -94,6 +95,7 @@ pub fn admit(d: &Deciders, kind: StatementKind, peers: &Names, vouchers: &Names)
     let attested_by = |by: &Names| if by.is_empty() { Source::Client } else { Source::Attested };
     match kind {
         _ if d.is_blocking(peers) => Some(Source::Held),
+        _ if planted(Fault::OnePeerBelieved) && !peers.is_empty() => Some(Source::Held),
         StatementKind::Chat if !peers.is_empty() => None,
         // Peers that can open every key decide an account's access anyway.
         _ if d.is_quorum(peers) => Some(Source::Held),
@@ -125,7 +127,7 @@ pub fn assurance(policies: &[Policy], lost: &Names, signed: &Names) -> Assurance
             |liar: &CustodianId| policy.satisfied_by(&(&others | &Names::from([liar.clone()])));
         if signed.is_empty() || policy.satisfied_by(&others) {
             Assurance::Unknown
-        } else if signed.iter().any(completes) {
+        } else if signed.iter().any(completes) && !planted(Fault::ConfirmedTooEarly) {
             Assurance::InForce
         } else {
             Assurance::Confirmed

@@ -24,6 +24,8 @@ pub enum Fault {
     BareGrantAccepted,
     /// A custodian accepts a charter revision that does not descend from the one in effect.
     CharterAncestryUnchecked,
+    /// A removal or revocation counts as confirmed as soon as it is in force.
+    ConfirmedTooEarly,
     /// A custodian takes every key for a recent one when it checks a grant.
     DateUnchecked,
     /// A custodian deals wrong shares when keys move.
@@ -56,6 +58,8 @@ pub enum Fault {
     MarkGoesBack,
     /// A custodian attests that it destroyed the old shares of moved keys, but keeps them.
     OldShareKept,
+    /// A custodian believes one peer as it would a blocking set.
+    OnePeerBelieved,
     /// A sealed share stays in the outbox after its custodian has stored it.
     OutboxKept,
     /// The first custodian of a policy deals wrong shares, and no receiver notices.
@@ -94,6 +98,8 @@ pub enum Fault {
     TombstoneForgotten,
     /// A raft vote is not stored.
     VoteNotKept,
+    /// An announcement about a chat is ripe at once, also without the recovery code.
+    WaitSkipped,
 }
 
 /// Opens [`Fault::BackDoor`]. A test can so make one custodian dishonest for one request.

@@ -165,6 +165,9 @@ impl World {
                 // The home's clock may have been a day ahead.
                 && !self.logs.has_refused_erasure(id, ends_ms - DAY_MS);
             if has_expired || waits_for.contains("cancelled by its officers") {
+                if deletion["target"]["what"] == "clear" {
+                    self.with_code(user, format!("chat announce {chat_id}"));
+                }
                 self.as_user(user, format!("deletion retry {chat_id} {id} --yes {ALL_DATES}"));
                 let of_chat = &self.model.chats[chat];
                 // The new statement needs the rights of the old one.

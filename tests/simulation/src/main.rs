@@ -10,6 +10,7 @@
 
 mod actions;
 mod audits;
+mod chains;
 mod coverage;
 mod deletions;
 mod invariants;

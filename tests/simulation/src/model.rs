@@ -27,6 +27,8 @@ pub struct User {
     pub home: &'static str,
     /// The directory with the key of the device in use.
     pub keystore: String,
+    /// The file with the recovery code.
+    pub code_file: String,
     /// Whether the account can still act.
     pub is_active: bool,
     /// The keystore of a recovery that waits, and when it began.
@@ -162,6 +164,8 @@ pub struct Chat {
     /// The users who may be members, with the creator.
     pub possible_members: BTreeSet<UserNo>,
     pub admins: BTreeSet<UserNo>,
+    /// Whether the creator has ever tried to appoint an admin.
+    pub may_have_admins: bool,
     /// Users whose membership may have ended since their inbox was last synced as a member.
     pub may_have_lost_mark: BTreeSet<UserNo>,
     /// It was created as a public group, and nobody has tried to make it private.

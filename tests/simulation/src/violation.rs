@@ -14,6 +14,10 @@ pub enum Invariant {
     Permission,
     /// A home gets an old key only for dates that a user named, and no new key for a used mandate.
     History,
+    /// No custodian lacks a removal or revocation that was reported as confirmed.
+    Confirmation,
+    /// Custodians agree on each chain without officers, and take no chat statement from one peer.
+    Convergence,
     /// A search finds what its user can read and nothing else, and its keys serve no read.
     Search,
     /// An acknowledged block, ban or takedown holds until it is lifted.

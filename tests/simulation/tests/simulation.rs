@@ -95,6 +95,13 @@ const WIDENED_GRANT: Planted = planted("history", "grant-widened", LYING_HOME);
 const IGNORED_DATE: Planted = planted("history", "date-unchecked", LYING_HOME);
 const KEPT_ROUND: Planted = planted("history", "round-kept", "home-replays-deletion 1");
 
+const BELIEVED_PEER: Planted =
+    planted("convergence", "one-peer-believed", "custodian-forks-chat 1");
+const EARLY_CONFIRMATION: Planted =
+    planted("confirmation", "confirmed-too-early", "lose-statement-in-partition 1");
+const SKIPPED_WAIT: Planted =
+    planted("permission", "wait-skipped", "pass-weeks 1, calm-down 1, steal-phone 1");
+
 const ALL_PLANTED: [Planted; 22] = [
     UNSYNCED_LOG,
     HIDDEN_RECEIPTS,
@@ -279,6 +286,10 @@ finds_planted_fault! {
     a_home_that_reaches_a_chat_of_the_other_is_found: OTHER_HOME,
     a_log_that_is_not_synced_is_found: UNSYNCED_LOG,
     a_successor_that_keeps_its_round_is_found: KEPT_ROUND,
+    a_custodian_that_believes_one_peer_is_found: BELIEVED_PEER,
+    a_removal_that_is_confirmed_too_early_is_found: EARLY_CONFIRMATION,
+    #[ignore = "slow"]
+    a_thief_who_need_not_wait_is_found: SKIPPED_WAIT,
     #[ignore = "slow"]
     a_client_that_signs_the_homes_date_is_found: WIDENED_GRANT,
     #[ignore = "slow"]
@@ -357,6 +368,24 @@ fn a_lying_home_gets_only_the_month_that_a_user_names() {
     ] {
         assert!(ran.stderr.contains(words), "no {words:?} in {}", ran.stderr);
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_fork_blocks_a_removal_or_needs_officers() {
+    assert_all_take_effect(
+        "custodian-forks-chat 1, home-numbers-twice 1, lose-statement 1, \
+         lose-statement-in-partition 1, lose-statement-in-restore 1, lose-statement-in-move 1",
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn only_the_owner_of_a_stolen_phone_clears_a_chat_or_closes_an_account() {
+    assert_all_take_effect(&format!(
+        "send 1, {}, clear-chat 1, close-account 1",
+        SKIPPED_WAIT.steps
+    ));
 }
 
 #[test]

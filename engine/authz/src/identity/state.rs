@@ -5,6 +5,7 @@ use crate::chain::{STATEMENT_AHEAD_MS_MAX, Tip};
 use crate::envelope::PAYLOAD_BYTES_MAX;
 use crate::standing::DeviceStanding;
 use quorate_core::crypto::labels;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::types::bound::AtMost;
 use quorate_core::types::{AccountId, AuthorityId, DeviceId, PublicKey, StatementHash, WallMs};
 use serde::{Deserialize, Serialize};
@@ -193,7 +194,8 @@ impl AccountState {
     /// Whether `device` has announced `intent`, and may now act.
     pub fn is_ripe(&self, device: &DeviceId, intent: &Intent, now_ms: WallMs) -> bool {
         self.open_announcements(now_ms)
-            .any(|a| a.device == *device && a.intent == *intent && a.ready_ms <= now_ms)
+            .filter(|a| a.ready_ms <= now_ms || planted(Fault::WaitSkipped))
+            .any(|a| a.device == *device && a.intent == *intent)
     }
 
     /// Returns `Live` for every device that any branch added. Use it only for vouched statements.

@@ -5,6 +5,7 @@ use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, PendingDeletion, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::UNANNOUNCED;
 
 /// Admins can read a removed text for 48 hours. The rest covers wrong clocks.
 const ADMIN_LIST_MS: u64 = 51 * HOUR_MS;
@@ -46,6 +47,7 @@ pub fn remove(w: &mut World) -> Option<()> {
     let user = w.pick_member(chat)?;
     let (creator, account) = (w.model.chats[chat].creator, w.model.users[user].account.clone());
     let reply = w.as_user(creator, format!("chat remove {} {account}", w.chat_id(chat)));
+    w.check_removal(&reply, w.chat_id(chat).parse().unwrap(), account.parse().unwrap());
     record_exit(w, chat, user, reply.is_done);
     w.tell_result(format!("{} removes {} from chat {chat}", w.name(creator), w.name(user)), &reply)
 }
@@ -100,6 +102,7 @@ pub fn change_role(w: &mut World) -> Option<()> {
     let chat = w.pick_group()?;
     let user = w.pick_member(chat)?;
     let role = if w.model.chats[chat].admins.remove(&user) { "member" } else { "admin" };
+    w.model.chats[chat].may_have_admins = true;
     w.model.chats[chat].may_have_lost_rights.extend((role == "member").then_some(user));
     let (creator, account) = (w.model.chats[chat].creator, w.model.users[user].account.clone());
     let reply = w.as_user(creator, format!("chat role {} {account} {role}", w.chat_id(chat)));
@@ -149,7 +152,12 @@ pub fn delete_chat(w: &mut World) -> Option<()> {
 fn delete_everything(w: &mut World, chat: ChatNo, verb: &str) -> Option<()> {
     w.act_alone();
     let creator = w.model.chats[chat].creator;
-    let reply = w.as_user(creator, format!("chat {verb} {} --yes", w.chat_id(chat)));
+    let line = format!("chat {verb} {} --yes", w.chat_id(chat));
+    let mut reply = w.as_user(creator, &line);
+    if reply.text.contains(UNANNOUNCED) {
+        w.with_code(creator, format!("chat announce {}", w.chat_id(chat)));
+        reply = w.as_user(creator, &line);
+    }
     let of_chat = &mut w.model.chats[chat];
     let (items, is_shared) = (of_chat.items.clone(), !of_chat.members.is_empty());
     of_chat.delete(creator, reply.is_done, |_| true);

@@ -22,6 +22,7 @@ pub use evidence::keep_proof;
 pub use routine::{end_of_life, set_up};
 
 use crate::world::{Interludes, World};
+use hostile::forks;
 use users::{inbox, large_chats, moderation, names, recovery_code, search, settings};
 
 pub const AUTHORITIES: [&str; 2] = ["id-ee", "id-jp"];
@@ -122,6 +123,17 @@ pub static FEATURES: &[(&str, &[Action])] = &[
         ],
     ),
     (
+        "forks",
+        &[
+            action("custodian-forks-chat", 4, forks::custodian_forks_chat),
+            action("home-numbers-twice", 4, forks::home_numbers_twice),
+            action("lose-statement", 4, forks::lose_statement),
+            action("lose-statement-in-partition", 6, forks::lose_statement_in_partition),
+            action("lose-statement-in-restore", 1, forks::lose_statement_in_restore),
+            action("lose-statement-in-move", 1, forks::lose_statement_in_move),
+        ],
+    ),
+    (
         "large-chats",
         &[
             action("allow-subscribers", 3, large_chats::allow_subscribers),
@@ -163,6 +175,7 @@ pub static FEATURES: &[(&str, &[Action])] = &[
             action("sign-up", 2, users::sign_up),
             action("export", 2, users::export),
             action("lose-device", 5, users::lose_device),
+            action("steal-phone", 3, users::steal_phone),
             action("use-lost-device", 3, hostile::use_lost_device),
             action("recover-account", 4, users::recover_account),
             action("recover-with-code", 3, recovery_code::recover),

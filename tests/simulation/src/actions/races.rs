@@ -152,7 +152,7 @@ pub fn close_before_erasure(w: &mut World) -> Option<()> {
     back_up_at(w, home)?;
     w.as_user(user, format!("message delete {id} {message} --now")).field("id")?;
     w.run_for(RECOVERY_MS);
-    let reply = w.as_user(user, "account close --yes");
+    let reply = w.with_code(user, "account close --yes");
     give_up_account(w, user);
     w.model.chats[chat].deleted_ms = Some(now_ms());
     w.run_for(RECOVERY_MS);

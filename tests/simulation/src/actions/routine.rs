@@ -144,6 +144,7 @@ pub fn end_of_life(w: &mut World) -> Option<()> {
         }
     }
     w.homes().into_iter().for_each(|home| users::check_takes_chat(w, home));
+    w.check_chains();
     operators::audit(w);
     super::status::check_status(w);
     super::evidence::verify_all(w)

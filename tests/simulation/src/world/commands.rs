@@ -9,8 +9,11 @@ use quorate_client::Failure;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::os::fd::AsRawFd;
 use std::rc::{Rc, Weak};
 
+/// The code of the error that asks for `chat announce`.
+pub const UNANNOUNCED: &str = "statement_unannounced";
 const INTERRUPTED: &str = "a person interrupted it";
 
 /// What a command printed, and how it ended.
@@ -179,6 +182,12 @@ impl World {
 
     pub fn as_user(&mut self, user: UserNo, line: impl Display) -> Reply {
         self.quorate_at(CLIENT, &format!("--keystore {} {line}", self.model.users[user].keystore))
+    }
+
+    /// Runs a command that asks for the user's recovery code.
+    pub fn with_code(&mut self, user: UserNo, line: impl Display) -> Reply {
+        let file = std::fs::File::open(&self.model.users[user].code_file).unwrap();
+        self.as_user(user, format!("{line} --code-fd {}", file.as_raw_fd()))
     }
 
     /// Has two officers of `custodian` sign a proposal.

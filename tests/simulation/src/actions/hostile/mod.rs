@@ -1,6 +1,7 @@
 //! One hostile party at a time sends what its keys can sign, and replays what it has seen.
 
 pub mod charter;
+pub mod forks;
 pub mod history;
 pub mod other_home;
 mod proxy;

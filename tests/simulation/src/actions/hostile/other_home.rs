@@ -111,7 +111,7 @@ pub fn look_up(w: &mut World) -> Option<()> {
     let (account, device) = (attack.member.account, attack.member.device().unwrap());
     let lookup = |home| {
         let chats = vec![chat];
-        LookupRequest { home, deployment, account, device, chats, reserve: None }
+        LookupRequest { home, deployment, account, device, chats }
     };
     let shows_member = |reply: &CustodianReply| matches!(reply, CustodianReply::Lookup(found) if found.chats[0].first_epoch().is_some());
     for home in attack.names() {
@@ -259,7 +259,12 @@ pub fn block(w: &mut World) -> Option<()> {
         let change = ChatChange::SetTimer { ttl_s, from_epoch };
         let statement = signer.chat_statement(chat, tip, change, None);
         for home in attack.names() {
-            let request = StatementRequest { home, deployment, statement: statement.clone() };
+            let request = StatementRequest {
+                home,
+                deployment,
+                statement: statement.clone(),
+                vouchers: Vec::new(),
+            };
             attack.send(w, "add a statement to", CustodianRequest::ChatStatement(request), |r| {
                 matches!(r, CustodianReply::Statement(Ok(_)))
             });

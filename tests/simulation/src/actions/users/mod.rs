@@ -13,6 +13,7 @@ use crate::machine::now_ms;
 use crate::model::{Chat, ChatNo, Fate, Item, LostDevice, User, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
+use crate::world::commands::UNANNOUNCED;
 use quorate_client::Keystore;
 use std::fs;
 use std::path::Path;
@@ -31,11 +32,14 @@ pub fn sign_up_as(w: &mut World, name: &str, home: &'static str) -> Option<()> {
     let reply = w.at_home(home, format!("login --name {name}"));
     w.tell_result(format!("{name} signs up at {home}"), &reply)?;
     let (account, keystore) = (reply.field("account")?, format!("{DIR}/keystores/{name}"));
+    let code_file = format!("{name}.code");
+    fs::write(&code_file, reply.field("recovery_code")?).unwrap();
     w.model.users.push(User {
         name: name.into(),
         account,
         home,
         keystore,
+        code_file,
         is_active: true,
         recovery: None,
     });
@@ -275,15 +279,58 @@ pub fn read_all_files(dir: &Path) -> Vec<u8> {
     Vec::from_iter(files_in(dir).iter().map(|path| fs::read(path).unwrap_or_default())).concat()
 }
 
-/// Adds a device, which its owner or an identity authority then revokes.
 pub fn lose_device(w: &mut World) -> Option<()> {
     let chat = w.pick_chat()?;
+    lose_device_to(w, chat, &mut |_, _| {})
+}
+
+/// A thief with a phone and its login tries all that cannot be undone, also after announcing it.
+///
+/// It takes effect only if the missing wait is what stops the thief.
+pub fn steal_phone(w: &mut World) -> Option<()> {
+    let chat = w.pick_group()?;
+    let (of_chat, id) = (&w.model.chats[chat], w.chat_id(chat));
+    // A chat is guarded from its second day on, and a clock may be a day behind.
+    (of_chat.created_ms + 3 * DAY_MS < now_ms() && !of_chat.is_forfeit).then_some(())?;
+    let mut forbidden = vec![format!("chat leave {id}")];
+    if !of_chat.may_have_admins {
+        forbidden.extend(["clear", "delete"].map(|verb| format!("chat {verb} {id} --yes")));
+    }
+    w.turn_hostile("a user")?;
+    let mut had_to_wait = false;
+    lose_device_to(w, chat, &mut |w, phone| {
+        w.tell(format!("the thief of {phone} tries to destroy chat {chat} and the account"));
+        let run = |w: &mut World, line: &str| w.quorate(format!("--keystore {phone} {line}"));
+        run(w, &format!("chat announce {id} --without-code"));
+        for line in &forbidden {
+            let reply = run(w, line);
+            had_to_wait |= reply.text.contains(UNANNOUNCED);
+            if reply.is_done {
+                w.violate(Invariant::Permission, Some(chat), format!("a thief runs `{line}`"));
+            }
+        }
+        // The first attempt announces it.
+        if (0..2).any(|_| run(w, "account close --yes --without-code").json()["done"] == true) {
+            w.violate(Invariant::Permission, None, "a thief closes an account");
+        }
+    })?;
+    had_to_wait.then_some(())
+}
+
+/// Adds a device of a chat's creator. `thief` uses it, and its owner or an authority revokes it.
+fn lose_device_to(
+    w: &mut World,
+    chat: ChatNo,
+    thief: &mut dyn FnMut(&mut World, &str),
+) -> Option<()> {
     let (owner, keystore) = (w.model.chats[chat].creator, w.new_name("phone"));
     let reply = w.as_user(owner, format!("device add --to {keystore}"));
     w.tell_result(format!("{} adds {keystore}", w.name(owner)), &reply)?;
     let added_ms = now_ms();
     w.run_for(2_000);
-    let device = Keystore::load(Path::new(&keystore)).unwrap().device().unwrap();
+    thief(w, &keystore);
+    let stolen = Keystore::load(Path::new(&keystore)).unwrap();
+    let device = stolen.device().unwrap();
     let (revoker, reply) = if w.chance(0.7) {
         (w.name(owner), w.as_user(owner, format!("device revoke {device}")))
     } else {
@@ -291,6 +338,10 @@ pub fn lose_device(w: &mut World) -> Option<()> {
         ("an authority".into(), w.quorate(format!("identity revoke --authority {DIR}/id-ee {who}")))
     };
     w.tell_result(format!("{revoker} revokes {keystore}"), &reply)?;
+    w.check_confirmed(&reply, &|kv| {
+        let state = quorate_custody::account(kv, &stolen.account).unwrap();
+        state.is_some_and(|state| state.revoked.contains_key(&device))
+    });
     w.model.lost_devices.push(LostDevice { owner, keystore, added_ms, revoked_ms: now_ms() });
     Some(())
 }
@@ -327,7 +378,7 @@ pub fn close_account(w: &mut World) -> Option<()> {
             create_with(w, home, user, None, false);
         }
     }
-    let reply = w.as_user(user, "account close --yes");
+    let reply = w.with_code(user, "account close --yes");
     give_up_account(w, user);
     let deleted_ms = reply.is_done.then(now_ms);
     w.model.chats[first_private..].iter_mut().for_each(|chat| chat.deleted_ms = deleted_ms);

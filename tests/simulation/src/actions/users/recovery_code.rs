@@ -104,6 +104,7 @@ fn recovery(
         code: public(code),
         next_code: public(next),
         revoke: [device_id(&public(&of.device))].into(),
+        drop: [].into(),
     };
     (of.account, change)
 }
@@ -121,7 +122,9 @@ pub fn attack(w: &mut World) -> Option<()> {
     let with_code = || recovery(&owner, [&device, &owner.code, &next]);
     let (code, next_code) = (Some(public(&owner.code)), public(&next));
     let replace = (owner.account, AccountChange::SetCode { code, next_code });
+    let close = (owner.account, AccountChange::Close);
     let mut attacks = vec![
+        ("a stolen device and two authorities", close, vec![&owner.device], 2),
         ("two authorities", with_code(), vec![&device, &next], 2),
         (
             "the code and a stolen device",
