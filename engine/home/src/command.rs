@@ -4,6 +4,7 @@
 //! carries a secret: the leader encrypts records and seals shares before it proposes them.
 
 use crate::objects::{UploadReply, UploadStep};
+use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{self, ChatPayload, ChatRefusal};
 use quorate_authz::service::ServiceKey;
@@ -108,11 +109,11 @@ pub enum Command {
         account: AccountId,
     },
     Moderation(ModerationStep),
-    /// Notes that these chat statements were sent, and which custodians did not sign. Idempotent.
-    StatementsRelayed(Vec<(ChatId, StatementHash, BTreeSet<CustodianId>)>),
+    /// Notes that these statements were sent, and which custodians did not sign. Idempotent.
+    StatementsRelayed(Vec<(ChainId, StatementHash, BTreeSet<CustodianId>)>),
     SetQuota(crate::rows::QuotaSetting),
-    /// Removes chat statements from a custodian's queue. Idempotent.
-    StatementsDelivered(CustodianId, Vec<(ChatId, StatementHash)>),
+    /// Removes statements from a custodian's queue. Idempotent.
+    StatementsDelivered(CustodianId, Vec<(ChainId, StatementHash)>),
 }
 
 /// What the code around a command must know about the data in it.

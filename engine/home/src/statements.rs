@@ -58,6 +58,23 @@ pub fn is_deliverable(statement: &Envelope, now_ms: WallMs) -> bool {
         if now_ms <= s.at_ms.saturating_add(STATEMENT_AGE_MS_MAX))
 }
 
+/// Keeps those of a custodian's account statements, in order, that lead to `newest` by hash.
+pub fn ancestors(newest: &Envelope, shown: Vec<Envelope>) -> Vec<Envelope> {
+    let previous = |statement: &Envelope| match statement.read("account statement") {
+        Ok(AccountPayload::Statement(s)) => Some(s.previous.0),
+        _ => None,
+    };
+    let (mut wanted, mut line) = (previous(newest), Vec::new());
+    for statement in shown.into_iter().rev() {
+        if wanted == Some(statement.hash()) {
+            wanted = previous(&statement);
+            line.push(statement);
+        }
+    }
+    line.reverse();
+    line
+}
+
 /// Whether the number of an account's `newest` statement may go to another one.
 ///
 /// `informed` are the custodians that answered its delivery, and vouched for the other afterwards.

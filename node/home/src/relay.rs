@@ -13,7 +13,7 @@ use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId, StatementHash};
 use quorate_home::rows::table;
-use quorate_home::statements::{ADOPTED_MAX, adoptable, is_deliverable};
+use quorate_home::statements::{ADOPTED_MAX, adoptable, ancestors, is_deliverable};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_platform::join_few;
@@ -326,6 +326,14 @@ pub async fn ask_in_order(
         // The loop ends because each round must start at a higher number, and before the deadline.
         let Some(next) = next.filter(|next| from < Some(*next)) else { return Some(reply) };
         from = Some(next);
+        if let ChainId::Account(account) = chain {
+            let sources = Vec::from_iter(cx.current_policy().custodians());
+            let mut passed = Vec::new();
+            for source in sources.iter().filter(|source| *source != custodian) {
+                passed.push(pass_on(cx, (source, custodian), (account, next), deadline));
+            }
+            join_few(passed).await;
+        }
         for earlier in stored(cx, chain, next).await.unwrap_or_default() {
             if let Err(why) = deliver(cx, custodian, chain, &earlier, deadline).await? {
                 return Some(Err(why));
@@ -334,8 +342,32 @@ pub async fn ask_in_order(
     }
 }
 
+/// Passes the ancestors of an account's newest statement from one custodian to another.
+///
+/// Custodians do that themselves, unless a liar has retired the key of its vouchers.
+async fn pass_on(
+    cx: &Context,
+    (source, to): (&CustodianId, &CustodianId),
+    (account, from): (AccountId, u64),
+    deadline: u64,
+) -> Option<()> {
+    let row = cx.shard(&ChatId(account.0)).view(|kv| read::account_statement(kv, &account));
+    let (_, newest) = row.ok()?.filter(|(number, _)| *number > from)?;
+    let (home, deployment) = (cx.config.home.clone(), cx.config.deployment);
+    let request = to_custodian::AccountChain(ChainRequest { home, deployment, account, from });
+    let shown = cx.custodians.ask(source, request, OPTIONAL_MS_MAX).await.ok()??.statements;
+    let chain = ChainId::Account(account);
+    for envelope in ancestors(&newest.envelope, shown) {
+        let mut earlier = Vouched::from(envelope);
+        let held = ask(cx, source, Purpose::Vouch, chain, &earlier, deadline).await?.ok()?;
+        earlier.vouchers.extend(held);
+        ask(cx, to, Purpose::Store, chain, &earlier, deadline).await?.ok()?;
+    }
+    Some(())
+}
+
 /// Returns a chain's statements from number `from` on. Of an account, the home has only the newest.
-async fn stored(cx: &Context, chain: ChainId, from: u64) -> Result<Vec<Vouched>> {
+pub async fn stored(cx: &Context, chain: ChainId, from: u64) -> Result<Vec<Vouched>> {
     let row = match chain {
         ChainId::Chat(chat) => return cx.shard(&chat).view(|kv| read::statements(kv, &chat, from)),
         ChainId::Account(id) => {

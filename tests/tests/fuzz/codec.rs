@@ -562,8 +562,15 @@ fn script() -> Vec<Command> {
         Command::SetTimeBack,
         Command::CloseAccount(AccountId([6; 32])),
         Command::EndIfOrphaned(chat),
-        Command::StatementsRelayed(vec![(chat, StatementHash([7; 32]), [name("ch")].into())]),
-        Command::StatementsDelivered(name("ch"), vec![(chat, StatementHash([7; 32]))]),
+        Command::StatementsRelayed(vec![(
+            ChainId::Chat(chat),
+            StatementHash([7; 32]),
+            [name("ch")].into(),
+        )]),
+        Command::StatementsDelivered(
+            name("ch"),
+            vec![(ChainId::Chat(chat), StatementHash([7; 32]))],
+        ),
     ];
     // A replacement must have what its `Pause` has fixed.
     let mut kv = MemKv::default();

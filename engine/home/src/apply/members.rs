@@ -12,7 +12,7 @@ use crate::limits::PRECEDENCE_MS;
 use crate::marks::{MarkEffect, effect};
 use crate::read;
 use crate::rows::{ChatRow, KvResult, PrecedenceRow, table};
-use quorate_authz::chain::{SequenceError, Source};
+use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
     self, ChatChange, ChatPayload, IssuedInvite, Member, MembershipContext, MembershipDelta,
@@ -190,14 +190,16 @@ fn append(
 
 pub(super) fn note_relayed(
     cx: &mut Context<'_>,
-    statements: &[(ChatId, StatementHash, BTreeSet<CustodianId>)],
+    statements: &[(ChainId, StatementHash, BTreeSet<CustodianId>)],
 ) -> KvResult<Reply> {
-    for (chat, hash, unsigned) in statements {
-        if table::UNRELAYED.get(cx.kv, chat)? == Some(*hash) {
+    for (chain, hash, unsigned) in statements {
+        if let ChainId::Chat(chat) = chain
+            && table::UNRELAYED.get(cx.kv, chat)? == Some(*hash)
+        {
             table::UNRELAYED.delete(cx.kv, chat)?;
         }
         for custodian in unsigned {
-            table::UNDELIVERED.put(cx.kv, (custodian, chat), hash)?;
+            table::UNDELIVERED.put(cx.kv, (custodian, chain), hash)?;
         }
     }
     Ok(Reply::Done)
@@ -206,11 +208,11 @@ pub(super) fn note_relayed(
 pub(super) fn note_delivered(
     cx: &mut Context<'_>,
     custodian: &CustodianId,
-    statements: &[(ChatId, StatementHash)],
+    statements: &[(ChainId, StatementHash)],
 ) -> KvResult<Reply> {
-    for (chat, hash) in statements {
-        if table::UNDELIVERED.get(cx.kv, (custodian, chat))? == Some(*hash) {
-            table::UNDELIVERED.delete(cx.kv, (custodian, chat))?;
+    for (chain, hash) in statements {
+        if table::UNDELIVERED.get(cx.kv, (custodian, chain))? == Some(*hash) {
+            table::UNDELIVERED.delete(cx.kv, (custodian, chain))?;
         }
     }
     Ok(Reply::Done)
@@ -319,7 +321,7 @@ fn write(
     }
     for (who, member) in &delta.members {
         table::CLOSURES.set_member(cx.kv, (chat, who), member.as_ref())?;
-        if let Some(member) = member {
+        if member.is_some() {
             let added_by = table::ACCOUNT.get(cx.kv, (who, chat))?.unwrap_or(signer);
             table::ACCOUNT.put(cx.kv, (who, chat), &added_by)?;
         } else {

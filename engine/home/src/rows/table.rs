@@ -17,6 +17,7 @@ use crate::deletion::rows::{
 use crate::limits::{METADATA_MS_MAX, SEALED_BYTES_MAX};
 use crate::moves::rows::{KeyClass, MoveRow, OldSharesRow};
 use crate::objects::{ObjectRef, ObjectRow, Placement, UploadRow};
+use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::envelope::{ENVELOPE_BYTES_MAX, Envelope};
@@ -157,10 +158,10 @@ quorate_core::tables! {
     pub UNRELAYED: Table<ChatId, StatementHash> = Table::new(0x4d, "unrelayed"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
-    /// The newest relayed statement of a chat that a custodian has not signed.
-    pub UNDELIVERED: Table<(CustodianId, ChatId), StatementHash> =
+    /// The newest relayed statement of a chain that a custodian has not signed.
+    pub UNDELIVERED: Table<(CustodianId, ChainId), StatementHash> =
         Table::new(0x4e, "undelivered"), {
-        owner: Owner::shard("it is not ordered by chat, and its queue skips deleted ones"),
+        owner: Owner::shard("it is ordered by custodian, and its queue skips ended chains"),
         backup: Backup::included(),
         expiry: Expiry::after_ms(METADATA_MS_MAX),
     };

@@ -13,6 +13,7 @@ use quorate_authz::identity::{AccountPayload, AccountStatement};
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::types::{AccountId, DeploymentId, StatementHash};
 use quorate_home::command::{NumberedStatement, Reply};
+use quorate_home::rows::table;
 use quorate_home::statements::{is_deliverable, is_replaceable};
 use quorate_home::{Command, read};
 use quorate_protocol::api::StatementAcks;
@@ -56,6 +57,22 @@ impl NumberAccountStatement {
             true => Ok(checked),
             false => Err(too_few(leader, checked)),
         }
+    }
+
+    /// Queues the account's newest statement for the custodians that have not signed it.
+    async fn queue_for_others(&self, leader: &Leader, replies: &StatementReplies) -> Result<()> {
+        let (chain, hash) =
+            (ChainId::Account(self.account), StatementHash(self.signed.envelope.hash()));
+        let newest = leader.shard.view(|kv| read::account_statement(kv, &self.account))?;
+        // Anybody can repeat a statement, and that must cause no write.
+        let mut unsigned = replies.unsigned();
+        unsigned.retain(|id| {
+            leader.shard.view(|kv| table::UNDELIVERED.get(kv, (id, chain))).ok() != Some(Some(hash))
+        });
+        if !unsigned.is_empty() && newest.is_some_and(|(_, s)| s.envelope.hash() == hash.0) {
+            leader.shard.propose(Command::StatementsRelayed(vec![(chain, hash, unsigned)])).await?;
+        }
+        Ok(())
     }
 
     /// Commits the statement unless it has its number already. Returns it with its vouchers.
@@ -114,7 +131,10 @@ impl LeaderOperation for NumberAccountStatement {
             }
         };
         let replies = broadcast(&leader.access, ChainId::Account(self.account), &statement).await;
-        if self.payload.is_none() && replies.accepted().is_empty() && replies.silent.is_empty() {
+        if !replies.accepted().is_empty() {
+            let queued = self.queue_for_others(leader, &replies).await;
+            queued.map_err(|e| OperationError::Unknown(e.to_string()))?;
+        } else if self.payload.is_none() && replies.silent.is_empty() {
             return Err(too_few(leader, replies));
         }
         Ok((0, replies.into_reply(&leader.cx.active_policy(), self.payload.is_some())?))

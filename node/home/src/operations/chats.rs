@@ -250,8 +250,11 @@ async fn create(
     match leader.shard.propose(created).await?.1 {
         Reply::Chat { repeated, .. } => {
             if !replies.unsigned().is_empty() {
-                let relayed =
-                    vec![(id, StatementHash(genesis.envelope.hash()), replies.unsigned())];
+                let relayed = vec![(
+                    ChainId::Chat(id),
+                    StatementHash(genesis.envelope.hash()),
+                    replies.unsigned(),
+                )];
                 leader.shard.propose(Command::StatementsRelayed(relayed)).await?;
             }
             let is_new = !repeated && replies.acks().all(|tip| tip.number == 0);

@@ -5,8 +5,8 @@ use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{AccessToken, Claims, Grant, GrantAction, GrantSecret};
 use quorate_authz::identity::{
-    AccountGenesis, AccountPayload, AuthorityKey, AuthorityRecord, Restrict, Restriction,
-    account_id, device_id,
+    AccountChange, AccountGenesis, AccountPayload, AccountStatement, AuthorityKey, AuthorityRecord,
+    Restrict, Restriction, account_id, device_id,
 };
 use quorate_authz::membership::{
     ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, chat_id,
@@ -85,6 +85,17 @@ impl Person {
             nonce: Nonce([self.0; 16]),
         });
         Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &genesis, &[&self.key(), &CLERK.key()])
+    }
+    pub fn renewal(self, number: u64, previous: &Envelope) -> Envelope {
+        let expires_ms = began_ms() + (1 + number) * DAY_MS;
+        let statement = AccountPayload::Statement(AccountStatement {
+            account: self.account(),
+            number,
+            previous: StatementHash(previous.hash()),
+            at_ms: wall(),
+            change: AccountChange::Renew { device: self.device(), expires_ms },
+        });
+        Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &statement, &[&self.key(), &CLERK.key()])
     }
     /// Has the authority revoke the account's device, which keeps its veto.
     pub fn revocation(self) -> Envelope {

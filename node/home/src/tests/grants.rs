@@ -302,12 +302,21 @@ async fn a_custodian_that_did_not_sign_gets_the_statements_without_a_further_req
     for change in [add(BORIS, 0), ChatChange::Remove { account: BORIS.account() }] {
         say(&w, ANNA, chat, next(&w, ANNA, chat, change)).await.unwrap();
     }
+    let (account, mut statement) = (ANNA.account(), ANNA.account_genesis());
+    for number in 1..=3 {
+        statement = ANNA.renewal(number, &statement);
+        let body = PostStatement { statement: Statement::from(&statement) };
+        w.home().perform(caller(), SubmitAccountStatement { account, body }).await.unwrap();
+    }
     w.wait_for_relay(chat).await;
     w.net.set(&["sg"], Mode::Honest);
-    let shard = w.home().parts.cx.shard(&chat);
-    let is_empty = || !shard.view(|kv| table::UNDELIVERED.all().any(kv)).unwrap();
-    until("the queue is empty", 60_000, is_empty).await;
+    for shard in &w.home().parts.cx.shards {
+        let is_empty = || !shard.view(|kv| table::UNDELIVERED.all().any(kv)).unwrap();
+        until("the queue is empty", 60_000, is_empty).await;
+    }
     assert_eq!(w.net.get("sg").tip(&chat), Some(2));
+    let state = quorate_custody::account(&w.net.get("sg").state().0, &account).unwrap();
+    assert_eq!(state.unwrap().tip.number, 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

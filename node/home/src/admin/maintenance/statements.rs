@@ -1,4 +1,4 @@
-//! Gives every custodian each chat's newest statement.
+//! Gives every custodian the newest statement of each chat and account.
 //!
 //! A client can end its request between the commit and the relay. Without the worker, it could
 //! leave a chat at the home and still get keys. Custodians that do not sign then get the statement
@@ -8,7 +8,7 @@ use crate::context::LedShard;
 use crate::data_keys::DataKeys;
 use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
-use crate::relay::{Purpose, Relayed, ask_in_order, relay_tip};
+use crate::relay::{Purpose, Relayed, ask_in_order, relay_tip, stored};
 use futures::future::join_all;
 use quorate_core::types::{ChatId, StatementHash};
 use quorate_home::rows::table;
@@ -39,7 +39,8 @@ async fn relay_all((data_keys, shard): LedShard<DataKeys>) -> WorkResult {
         let mut relayed = Vec::new();
         for ((chat, _), result) in rows.into_iter().zip(results) {
             match result {
-                Ok(done) => relayed.extend(done.map(|(hash, unsigned)| (chat, hash, unsigned))),
+                Ok(done) => relayed
+                    .extend(done.map(|(hash, unsigned)| (ChainId::Chat(chat), hash, unsigned))),
                 // Backing off would let one chat delay all others.
                 Err(e) => {
                     quorate_net::warn_throttled!(%chat, "cannot relay a statement: {e}");
@@ -59,12 +60,12 @@ async fn relay(data_keys: &DataKeys, chat: ChatId) -> Result<Option<Relayed>> {
     Ok(Option::clone(&relayed))
 }
 
-/// The chats whose newest statement a custodian has not signed.
+/// The chains whose newest statement a custodian has not signed.
 pub struct Undelivered;
 
 impl Queue for Undelivered {
-    type Item = (ChatId, StatementHash);
-    type Cursor = ChatId;
+    type Item = (ChainId, StatementHash);
+    type Cursor = Option<ChainId>;
     const PAGE: usize = 32;
 
     /// Each refusal can cost the custodian a log entry.
@@ -72,20 +73,21 @@ impl Queue for Undelivered {
         (1_000, 600_000)
     }
 
-    fn read(&mut self, to: &Recipient, after: &mut ChatId) -> Result<Page<Self::Item>> {
+    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Page<Self::Item>> {
         let active = to.cx.active_policy();
         if !active.all().any(|p| (&p.custodians() - &active.lost).contains(&to.custodian)) {
             return Ok(Page::last(Vec::new()));
         }
-        let rest = table::UNDELIVERED.under(&to.custodian).after((&to.custodian, *after));
+        let rest =
+            table::UNDELIVERED.under(&to.custodian).resume(after.map(|id| (&to.custodian, id)));
         let rows = to.shard.view(|kv| rest.rows(kv, Self::PAGE))?;
-        let page = Vec::from_iter(rows.into_iter().map(|((_, chat), hash)| (chat, hash)));
-        *after = page.last().map_or(*after, |(chat, _)| *chat);
+        let page = Vec::from_iter(rows.into_iter().map(|((_, chain), hash)| (chain, hash)));
+        *after = page.last().map(|(chain, _)| *chain).or(*after);
         Ok(Page::up_to(Self::PAGE, page))
     }
 
     async fn send(&mut self, to: &Recipient, page: Vec<Self::Item>) -> Result<Sent> {
-        let results = join_all(Vec::from_iter(page.iter().map(|(chat, _)| deliver(to, *chat))));
+        let results = join_all(Vec::from_iter(page.iter().map(|(chain, _)| deliver(to, *chain))));
         let (mut sent, mut done) = (Sent::default(), Vec::new());
         for (item, result) in page.into_iter().zip(results.await) {
             match result {
@@ -100,14 +102,16 @@ impl Queue for Undelivered {
     }
 }
 
-async fn deliver(to: &Recipient, chat: ChatId) -> Result<()> {
+async fn deliver(to: &Recipient, chain: ChainId) -> Result<()> {
     let Recipient { cx, shard, custodian } = to;
-    let newest = shard.view(|kv| match read::chat(kv, &chat)? {
-        Some(row) => table::STATEMENT.get(kv, (chat, row.summary.tip.number)),
-        None => Ok(None),
+    let number = shard.view(|kv| match chain {
+        ChainId::Chat(id) => Ok(read::chat(kv, &id)?.map(|row| row.summary.tip.number)),
+        ChainId::Account(id) => Ok(read::account_statement(kv, &id)?.map(|(number, _)| number)),
     })?;
-    let Some(newest) = newest else { return Ok(()) };
-    match ask_in_order(cx, custodian, Purpose::Store, ChainId::Chat(chat), &newest).await {
+    let Some(number) = number else { return Ok(()) };
+    let newest = stored(cx, chain, number).await?.pop();
+    let newest = newest.ok_or_else(|| not_done("no custodian that has a statement answers"))?;
+    match ask_in_order(cx, custodian, Purpose::Store, chain, &newest).await {
         Some(Ok(_)) => Ok(()),
         // Its peers or its officers end a fork.
         Some(Err(why)) if matches!(why.code, StatementCode::Fork | StatementCode::Forked) => Ok(()),
