@@ -350,6 +350,36 @@ fn devices_renew_themselves_and_names_and_logins_change() {
     assert_eq!(lost.start("recover finish").refusal(), "statement_no_recovery");
 }
 
+#[test]
+fn the_code_ends_slow_recoveries_and_drops_an_authority() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let [_first, (_second, second)] = [0, 1].map(|n| serve(&world, n));
+    let [anna, staff, new] = ["anna", "staff", "new"].map(|name| Machine::new(&world, name));
+    let login = anna.run("login --trial anna");
+    let (account, code) = (text(&login, "account"), text(&login, "recovery_code"));
+    anna.run(&format!("account add-authority {second} --trial anna"));
+    let begin = format!("recover begin --name anna --account {account}");
+    anna.with_code("recover code-only on", code).done();
+    assert_eq!(Machine::new(&world, "early").start(&begin).refusal(), "statement_code_only");
+    anna.with_code("recover code-only off", code).done();
+    staff.run(&begin);
+
+    let dropped = &world.d.layout.authorities[1];
+    let recover = format!("login --recover --trial anna --drop-authority {}", dropped.name);
+    let recovered = new.with_code(&recover, code).done();
+    let revoke = |n: usize| {
+        let (dir, device) =
+            (world.d.layout.authorities[n].dir.display(), text(&recovered, "device"));
+        staff.start(&format!(
+            "identity revoke --authority {dir} --account {account} --device {device}"
+        ))
+    };
+    revoke(1).refusal();
+    new.run("chat list");
+    // The control: the remaining authority can revoke the device.
+    revoke(0).done();
+}
+
 /// Answers one request to a hostile sign-in service. `reply` gets its body.
 fn answer_one(listener: &TcpListener, reply: impl FnOnce(&[u8]) -> String) {
     let mut reader = BufReader::new(eventually(WAIT, || Ok(listener.accept()?.0)).unwrap());

@@ -125,7 +125,7 @@ async fn read_reply(reply: hyper::Response<hyper::body::Incoming>) -> Option<(u1
 /// Fills a route's parameters, with the ids that a statement names if it has them.
 fn path_for(route: &str, target: &Target, payload: &str) -> String {
     let payload: Value = serde_json::from_str(payload).unwrap_or_default();
-    let fields = payload.get("statement").unwrap_or(&payload);
+    let fields = payload.get("statement").or(payload.get("restriction")).unwrap_or(&payload);
     let path = route
         .replace("{chat}", fields["chat"].as_str().unwrap_or(&target.chat))
         .replace("{account}", fields["account"].as_str().unwrap_or(&target.account))
