@@ -1,11 +1,11 @@
 //! Who may do what with an account's record.
 
 use crate::api::{Login, LoginId};
-use crate::directory::{self, AccountRecord, LogEntry};
+use crate::directory::{self, AccountRecord, DAY_MS, LogEntry};
 use crate::refusal::{Refusal, SignInCode};
-use crate::standing::{Standing, find_device, is_live};
-use quorate_authz::identity::device_id;
-use quorate_core::types::{AccountId, Kv, KvRead, PublicKey, WallMs};
+use crate::standing::{Standing, find_device, is_due, is_live};
+use quorate_authz::identity::{DEVICE_LIFE_MS_MAX, Intent, device_id};
+use quorate_core::types::{AccountId, AuthorityId, Kv, KvRead, PublicKey, WallMs};
 use quorate_protocol::api::registry::Account;
 
 /// The verified facts of one call about one account.
@@ -15,6 +15,8 @@ pub struct Caller {
     pub device: PublicKey,
     /// The fresh login of this device, whichever account it belongs to.
     pub login: Option<Login>,
+    /// Whether that login came by a code.
+    pub by_code: bool,
     pub account: AccountId,
     pub standing: Standing,
     pub now_ms: WallMs,
@@ -75,6 +77,43 @@ impl Caller {
         Ok(record)
     }
 
+    /// Whether the device may renew without a fresh login, up to `days_max` after its last one.
+    pub(crate) fn may_renew(
+        &self,
+        kv: &dyn KvRead,
+        record: &AccountRecord,
+        days_max: Option<u16>,
+    ) -> Result<bool, Refusal> {
+        let is_recent = |at_ms: Option<&WallMs>, extra_ms: u64| {
+            // A clock that was ahead must not extend the time.
+            let age_ms = at_ms.map_or(u64::MAX, |at_ms| self.now_ms.abs_diff(*at_ms));
+            days_max.is_none_or(|days| age_ms < u64::from(days) * DAY_MS + extra_ms)
+        };
+        let Some(owner) = record.owner else {
+            let last_ms = record.logged_in.get(&device_id(&self.device));
+            return Ok(record.bot || (self.is_live() && is_recent(last_ms, 0)));
+        };
+        // The owner need not log in again before the last renewal runs out.
+        let logged_in = directory::record(kv, &owner)?.logged_in;
+        let is_present = is_recent(logged_in.values().max(), DEVICE_LIFE_MS_MAX);
+        let absent = "the bot's owner has not logged in for too long";
+        SignInCode::LoginRequired.unless(is_present, absent).map(|()| true)
+    }
+
+    /// Records the time of a fresh login of the account, and forgets devices that are not live.
+    pub(crate) fn note_login(&self, kv: &mut dyn Kv) -> Result<(), Refusal> {
+        let Some(login) = &self.login else { return Ok(()) };
+        let devices = self.standing.iter().flat_map(|state| &state.devices);
+        let live = devices.filter(|d| d.revoked_ms.is_none() && self.now_ms < d.expires_ms);
+        let live = Vec::from_iter(live.map(|device| device.id.clone()));
+        Ok(directory::update(kv, &self.account, |record| {
+            if record.logins.iter().any(|own| own.id == login.id) {
+                record.logged_in.retain(|device, _| live.contains(&device.to_string()));
+                record.logged_in.insert(device_id(&self.device), self.now_ms);
+            }
+        })?)
+    }
+
     pub(crate) fn entry(&self, event: &str) -> LogEntry {
         LogEntry {
             at_ms: self.now_ms,
@@ -95,14 +134,26 @@ impl Caller {
         Ok(directory::log(kv, LogEntry { note: Some(other.id.to_string()), ..self.entry("link") })?)
     }
 
-    /// Removes a login, unless it is the last.
-    pub fn unlink(&self, kv: &mut dyn Kv, login: &LoginId) -> Result<(), Refusal> {
+    /// Removes a login at this `authority` after an announcement, unless it is the last.
+    pub fn unlink(
+        &self,
+        kv: &mut dyn Kv,
+        login: &LoginId,
+        authority: AuthorityId,
+    ) -> Result<(), Refusal> {
         // A repeated call may have removed its own login.
         if !self.authorize(kv, Need::Device)?.has_login(login) {
             return self.fresh_login().map(drop);
         }
-        let others = self.authorize(kv, Need::DeviceAndLogin)?.logins.len() - 1;
-        SignInCode::LastLogin.unless(others > 0, "this is the account's only login")?;
+        let logins = self.authorize(kv, Need::DeviceAndLogin)?.logins;
+        SignInCode::LastLogin.unless(logins.len() > 1, "this is the account's only login")?;
+        let linked_ms = logins.iter().find(|l| l.id == *login).and_then(|l| l.linked_ms);
+        let intent = Intent::Unlink { authority, linked_ms: linked_ms.unwrap_or(0) };
+        let device = device_id(&self.device);
+        let mut own = self.open_account()?.announced.iter().filter(|a| a.device == device);
+        let is_ripe = own.any(|a| a.intent == intent && is_due(a.ready_ms, self.now_ms));
+        let early = "removing a login needs the recovery code, or an announcement 14 days before";
+        SignInCode::Unannounced.unless(is_ripe, early)?;
         directory::unlink(kv, &self.account, login)?;
         Ok(directory::log(kv, LogEntry { note: Some(login.to_string()), ..self.entry("unlink") })?)
     }

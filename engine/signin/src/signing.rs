@@ -42,6 +42,11 @@ fn require(condition: bool, detail: &str) -> Result<(), Refusal> {
     SignInCode::Statement.unless(condition, detail)
 }
 
+/// Two stolen logins would otherwise end a device's veto.
+fn never_signed() -> Refusal {
+    SignInCode::Statement.because("a device signs revocations and vetoes without an authority")
+}
+
 impl Proposal {
     pub fn read(envelope: &Envelope, deployment: &DeploymentId) -> Result<Self, Refusal> {
         let payload: AccountPayload = envelope.read("account statement")?;
@@ -54,6 +59,7 @@ impl Proposal {
                 account_id(envelope)
             }
             AccountPayload::Statement(statement) => statement.account,
+            AccountPayload::Restriction(_) => return Err(never_signed()),
         };
         Ok(Self { account, payload, hash: StatementHash(envelope.hash()), signers })
     }
@@ -67,6 +73,7 @@ impl Proposal {
         match &self.payload {
             AccountPayload::Genesis(_) => "genesis",
             AccountPayload::Statement(statement) => statement.change.name(),
+            AccountPayload::Restriction(restriction) => restriction.change.name(),
         }
     }
 
@@ -81,6 +88,7 @@ impl Proposal {
     }
 
     fn log(&self, kv: &mut dyn Kv, caller: &Caller) -> Result<(), Refusal> {
+        caller.note_login(kv)?;
         let entry = caller.entry(self.kind());
         let entry = LogEntry { account: self.account, statement: Some(self.hash), ..entry };
         Ok(directory::log(kv, entry)?)
@@ -92,6 +100,7 @@ impl Proposal {
         kv: &mut dyn Kv,
         caller: &Caller,
         authorities: &Authorities,
+        renew_without_login_days: Option<u16>,
     ) -> Result<(), Refusal> {
         require(caller.account == self.account, "it is about another account")?;
         let unsigned = "the calling device has not signed the statement";
@@ -107,6 +116,7 @@ impl Proposal {
                     directory::update(kv, &self.account, |record| record.claim = Some(claim))?;
                 }
             }
+            AccountPayload::Restriction(_) => return Err(never_signed()),
             AccountPayload::Statement(statement) => {
                 check_date(statement.at_ms, caller.now_ms)?;
                 match &statement.change {
@@ -116,6 +126,12 @@ impl Proposal {
                     }
                     change => {
                         self.check_change(change, &record, caller, &authorities.own)?;
+                        let is_renewal = matches!(change, AccountChange::Renew { .. });
+                        if !(is_renewal
+                            && caller.may_renew(kv, &record, renew_without_login_days)?)
+                        {
+                            caller.require_login(&record)?;
+                        }
                         self.note_leaving(kv, change, &authorities.own)?;
                     }
                 }
@@ -193,17 +209,11 @@ impl Proposal {
         let unknown = "this service has no login of the account";
         SignInCode::UnknownAccount.unless(record.is_served(), unknown)?;
         match change {
-            AccountChange::Revoke { .. } | AccountChange::Veto => {
-                return require(false, "a live device signs this without an authority");
-            }
             AccountChange::Renew { device, .. } => {
                 let is_own = *device == device_id(&caller.device)
                     && find_device(state, &caller.device).is_some();
                 SignInCode::Device
                     .unless(is_own, "only an unrevoked device renews, and only itself")?;
-                if record.bot || caller.is_live() {
-                    return Ok(());
-                }
             }
             AccountChange::AddDevice { public, .. } => {
                 require_caller(caller, public)?;
@@ -220,19 +230,22 @@ impl Proposal {
             }
             AccountChange::RecoverBegin { public, providers } => {
                 require_caller(caller, public)?;
+                // Another authority can show this service's code as its own.
+                let by_code = "a login with a code begins no recovery";
+                SignInCode::BrowserRequired.unless(!caller.by_code, by_code)?;
                 let is_named = providers.get(own) == Some(&caller.fresh_login()?.issuer);
                 require(is_named, "it must name the issuer of this login for this authority")?;
             }
             AccountChange::RecoverFinish { public, .. } => require_caller(caller, public)?,
             AccountChange::SetCode { .. }
-            | AccountChange::AnnounceCode { .. }
-            | AccountChange::SetSecret { .. }
+            | AccountChange::Announce { .. }
+            | AccountChange::SetRecovery { .. }
             | AccountChange::SetAuthorities { .. }
             | AccountChange::SetInactivity { .. }
             | AccountChange::SetRestricted { .. }
             | AccountChange::Close => caller.require_live()?,
         }
-        caller.require_login(record)
+        Ok(())
     }
 
     fn note_leaving(
@@ -271,13 +284,14 @@ impl Proposal {
             }
             _ if !bots.contains(&self.account) => require(false, "it is not about a bot of yours")?,
             AccountPayload::Genesis(_) => {}
+            AccountPayload::Restriction(_) => return Err(never_signed()),
             AccountPayload::Statement(AccountStatement { at_ms, change, .. }) => {
                 check_date(*at_ms, owner.now_ms)?;
                 let is_recovery = matches!(
                     change,
                     AccountChange::RecoverBegin { .. } | AccountChange::RecoverFinish { .. }
                 );
-                require(!change.restricts() && !is_recovery, "it is not signed for a bot")?;
+                require(!is_recovery, "it is not signed for a bot")?;
                 self.require_live_signer(bot)?;
                 self.note_leaving(kv, change, &authorities.own)?;
             }

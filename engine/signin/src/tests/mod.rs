@@ -88,14 +88,15 @@ fn state() -> Account {
     ];
     let state = json!({
         "id": ACCOUNT, "number": 3, "hash": TIP, "at_ms": 0, "fork": [], "authorities": ["bank", "post"],
-        "devices": devices, "secret": false, "code": public(CODE), "inactivity_months": 18, "restricted": false,
+        "devices": devices, "code_only": false, "code": public(CODE), "inactivity_months": 18, "restricted": false,
+        "announced": [], "restrictions": {"revoked": {device_id(&public(REVOKED)).to_string(): true}, "vetoed": []},
     });
     serde_json::from_value(state).unwrap()
 }
 
 fn caller(device: u8, subject: Option<&str>) -> Caller {
     let (device, login) = (public(device), subject.map(login));
-    Caller { device, login, account: ACCOUNT, standing: Some(state()), now_ms: NOW }
+    Caller { device, login, by_code: false, account: ACCOUNT, standing: Some(state()), now_ms: NOW }
 }
 
 fn signed(payload: &AccountPayload, signers: &[u8]) -> Envelope {
@@ -119,7 +120,6 @@ fn genesis(device: u8, nonce: u8) -> AccountGenesis {
         authorities: [authority("bank")].into(),
         device: public(device),
         expires_ms: NOW + 1,
-        secret: None,
         code: None,
         created_ms: NOW,
         nonce: Nonce([nonce; 16]),
@@ -152,7 +152,7 @@ impl Records {
     }
 
     fn approve(&mut self, proposal: &Proposal, caller: &Caller) -> Result<(), SignInCode> {
-        self.write(|kv| proposal.approve(kv, caller, &authorities()))
+        self.write(|kv| proposal.approve(kv, caller, &authorities(), None))
     }
 
     fn get(&self, account: &AccountId) -> directory::AccountRecord {

@@ -1,26 +1,27 @@
 use super::*;
+use crate::directory::DAY_MS;
 use crate::signing::BOTS_MAX;
 use AccountChange::*;
 use SignInCode::{Device, LoginRequired, LoginTaken, Statement, TooMany, WrongLogin};
+use quorate_authz::identity::{Intent, Restrict, Restriction};
 
 const HOUR_MS: u64 = 3_600_000;
 
 /// Lists one change of each kind about `device`, each with the other keys that sign it.
 fn changes(device: u8) -> Vec<(AccountChange, Vec<u8>)> {
     let (code, next_code, expires_ms) = (public(CODE), public(9), NOW + 1);
+    let (by, revoke, drop) = (device_id(&public(LIVE)), [].into(), [].into());
     let (public, device) = (public(device), device_id(&public(device)));
     let providers = [(authority("bank"), ISSUER.to_owned())].into();
     vec![
-        (AddDevice { public, expires_ms }, vec![LIVE]),
-        (RecoverWithCode { public, expires_ms, code, next_code, revoke: [].into() }, vec![CODE]),
+        (AddDevice { public, expires_ms, by }, vec![LIVE]),
+        (RecoverWithCode { public, expires_ms, code, next_code, revoke, drop }, vec![CODE]),
         (RecoverBegin { public, providers }, vec![]),
         (RecoverFinish { public, expires_ms }, vec![]),
         (Renew { device, expires_ms }, vec![]),
-        (Revoke { device }, vec![]),
-        (Veto, vec![]),
         (SetCode { code: Some(code), next_code }, vec![CODE]),
-        (AnnounceCode { device, code: Some(code), next_code }, vec![]),
-        (SetSecret { public: None }, vec![]),
+        (Announce { device, intent: Intent::Close, code: None }, vec![]),
+        (SetRecovery { code_only: true }, vec![CODE]),
         (SetAuthorities { authorities: [authority("bank")].into() }, vec![]),
         (SetInactivity { months: 6 }, vec![]),
         (SetRestricted { restricted: true }, vec![]),
@@ -51,7 +52,6 @@ fn the_service_signs_exactly_what_the_protocol_lists() {
                     let expected = match (kind, proposal.kind()) {
                         ("bot", "renew") => matches!(device, LIVE | EXPIRED),
                         ("person", "renew") => device == LIVE || (device == EXPIRED && is_owner),
-                        ("person", "revoke" | "veto") => false,
                         ("person", "add_device" | "recover_with_code") => is_owner,
                         ("person", "recover_begin" | "recover_finish") => is_owner,
                         ("person", _) => device == LIVE && is_owner,
@@ -70,6 +70,14 @@ fn the_service_signs_exactly_what_the_protocol_lists() {
         }
     }
     assert_eq!(signed, 36);
+
+    let device = device_id(&public(EXPIRED));
+    let revoke = |ends_veto| Restrict::Revoke { device, keeps: [].into(), ends_veto };
+    for change in [revoke(false), revoke(true), Restrict::Veto { statement: TIP }] {
+        let restriction = Restriction { account: ACCOUNT, at_ms: NOW, change };
+        let envelope = super::signed(&AccountPayload::Restriction(restriction), &[LIVE]);
+        assert_eq!(Proposal::read(&envelope, &DEPLOYMENT).unwrap_err().code, Statement);
+    }
 }
 
 #[test]
@@ -86,8 +94,14 @@ fn a_login_alone_gets_into_no_existing_account() {
         assert_eq!(attempt(recover, &[NEW, other]), Err(Statement));
     }
     let (public, code, next_code) = (public(NEW), public(ROGUE), public(9));
-    let own_code =
-        RecoverWithCode { public, expires_ms: NOW + 1, code, next_code, revoke: [].into() };
+    let own_code = RecoverWithCode {
+        public,
+        expires_ms: NOW + 1,
+        code,
+        next_code,
+        revoke: [].into(),
+        drop: [].into(),
+    };
     assert_eq!(attempt(&own_code, &[NEW, ROGUE]), Err(Statement));
 }
 
@@ -119,6 +133,49 @@ fn a_live_device_gets_no_renewal_for_later() {
         let proposal = propose(AccountStatement { at_ms, ..renew.clone() }, &[LIVE]);
         assert_eq!(Records::of_anna().approve(&proposal, &caller(LIVE, None)).is_ok(), expected);
     }
+}
+
+#[test]
+fn a_login_with_a_code_begins_no_recovery() {
+    let by_code = Caller { by_code: true, ..caller(NEW, Some("anna")) };
+    let results = changes(NEW).into_iter().take(4).map(|(change, others)| {
+        let proposal = propose(statement(change), &[&others[..], &[NEW]].concat());
+        Records::of_anna().approve(&proposal, &by_code).err()
+    });
+    assert_eq!(Vec::from_iter(results), [None, None, Some(SignInCode::BrowserRequired), None]);
+}
+
+#[test]
+fn devices_and_bots_renew_only_for_the_set_time_after_a_login() {
+    let (mut records, bot) = (Records::of_anna(), AccountId([0xb7; 32]));
+    directory::update(&mut records.0, &bot, |r| (r.bot, r.owner) = (true, Some(ACCOUNT))).unwrap();
+    let mut standing = state();
+    standing.devices.iter_mut().for_each(|device| device.expires_ms = 2 * NOW);
+    for (account, device, subject, day, limit, expected) in [
+        (ACCOUNT, LIVE, None, 0, 7, Err(LoginRequired)),
+        (bot, LIVE, None, 0, 7, Err(LoginRequired)),
+        (ACCOUNT, LIVE, Some("anna"), 0, 7, Ok(())),
+        (ACCOUNT, LIVE, None, 0, 0, Err(LoginRequired)),
+        // Neither another device's login nor another person's counts.
+        (ACCOUNT, EXPIRED, None, 0, 7, Err(LoginRequired)),
+        (ACCOUNT, LIVE, Some("bo"), 6, 7, Ok(())),
+        (ACCOUNT, LIVE, None, 7, 7, Err(LoginRequired)),
+        (ACCOUNT, LIVE, Some("bo"), 7, 7, Err(WrongLogin)),
+        (bot, LIVE, None, 36, 7, Ok(())),
+        (bot, LIVE, None, 37, 7, Err(LoginRequired)),
+        (ACCOUNT, EXPIRED, Some("anna"), 37, 0, Ok(())),
+        (bot, LIVE, None, 37, 0, Ok(())),
+    ] {
+        let (now_ms, standing) = (NOW + day * DAY_MS, Some(standing.clone()));
+        let renew = statement(Renew { device: device_id(&public(device)), expires_ms: now_ms + 1 });
+        let renew = propose(AccountStatement { account, at_ms: now_ms, ..renew }, &[device]);
+        let by = Caller { account, standing, now_ms, ..caller(device, subject) };
+        let result = records.write(|kv| renew.approve(kv, &by, &authorities(), Some(limit)));
+        assert_eq!(result, expected, "{account} {device} {subject:?} {day}");
+    }
+    assert_eq!(records.get(&ACCOUNT).logged_in.len(), 2);
+    records.write(|kv| caller(LIVE, Some("anna")).note_login(kv)).unwrap();
+    assert_eq!(records.get(&ACCOUNT).logged_in.len(), 1);
 }
 
 fn sign_up(genesis: AccountGenesis, device: u8, subject: Option<&str>) -> (Proposal, Caller) {
@@ -227,7 +284,8 @@ fn a_bot_is_always_a_new_account_of_a_person_who_has_logged_in() {
     };
     assert_eq!(for_bot(&mut records, &about(Close, LIVE), &owner), Ok(()));
     assert_eq!(for_bot(&mut records, &about(Close, NEW), &owner), Err(Statement));
-    assert_eq!(for_bot(&mut records, &about(Veto, LIVE), &owner), Err(Statement));
+    let finish = RecoverFinish { public: public(NEW), expires_ms: NOW + 1 };
+    assert_eq!(for_bot(&mut records, &about(finish, LIVE), &owner), Err(Statement));
     let stranger = Caller { account: AccountId([0xb0; 32]), ..caller(LIVE, Some("bo")) };
     assert_eq!(for_bot(&mut records, &about(Close, LIVE), &stranger), Err(Statement));
 
