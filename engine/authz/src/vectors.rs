@@ -68,7 +68,7 @@ fn expected() -> Value {
             expires_ms,
             code: public(7),
             next_code: public(8),
-            revoke: [device_id(&public(1))].into(),
+            revoke_others: true,
             drop: [authorities[1].clone()].into(),
         },
         AccountChange::Announce {

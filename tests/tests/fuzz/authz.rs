@@ -56,7 +56,7 @@ fn accounts() -> Vec<Vec<u8>> {
             expires_ms,
             code: public,
             next_code: public,
-            revoke: [device].into(),
+            revoke_others: true,
             drop: genesis.authorities.clone(),
         },
         AccountChange::Announce { device, intent: Intent::Code { next_code: public }, code: None },

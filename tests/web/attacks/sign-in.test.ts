@@ -255,7 +255,7 @@ describe("the sign-in service", () => {
     const add_device = { ...adding, by: owner.device.id };
     const intent = { code: { next_code: code.public } };
     const codes = { code: owner.code.public, next_code: code.public };
-    const recovery = { ...adding, ...codes, revoke: [owner.device.id], drop: [] };
+    const recovery = { ...adding, ...codes, revoke_others: true, drop: [] };
     const attempts: [string, object, Device[]][] = [
       ["add its device", { add_device }, []],
       ["approve its device with another", { add_device: { ...adding, by: helper.id } }, [helper]],
@@ -297,7 +297,7 @@ describe("the sign-in service", () => {
     const approved = thief.sign(await owner.next({ add_device }), [owner.device]);
     await owner.submit(await countersign(first, thief, login.proof, approved));
     await eventually(() => thief.listChats(account));
-    const recover_with_code = { ...recovery, public: helper.public, revoke: [] };
+    const recover_with_code = { ...recovery, public: helper.public, revoke_others: false };
     const recovered = helper.sign(await owner.next({ recover_with_code }), [owner.code, code]);
     // The code is no use with another person's login.
     const wrong = await helper.logIn(first, other.name, "eve");

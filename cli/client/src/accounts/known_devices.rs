@@ -47,7 +47,6 @@ impl KnownDevices {
                 if let AccountChange::AddDevice { public, by, .. } = s.change {
                     self.added_by.insert(device_id(&public), by);
                 }
-                self.revoked.extend(s.change.revoked());
             }
             Ok(AccountPayload::Restriction(r)) => self.revoked.extend(r.change.device()),
             _ => {}

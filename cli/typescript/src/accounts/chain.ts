@@ -99,7 +99,7 @@ interface ChangeFields {
   by?: string;
   code?: unknown;
   next_code?: string;
-  revoke?: string[];
+  revoke_others?: boolean;
   drop?: string[];
   authorities?: string[];
   intent?: Intent;
@@ -112,7 +112,7 @@ const CHANGES = new Map<string, s.Shape<ChangeFields>>([
   ["renew", struct({ device: spelledId, expires_ms: s.count })],
   ["recover_begin", struct({ public: spelledId })],
   ["recover_finish", struct(addition)],
-  ["recover_with_code", struct({ ...addition, ...codes, revoke: s.list(spelledId), drop: names })],
+  ["recover_with_code", struct({ ...addition, ...codes, revoke_others: s.flag, drop: names })],
   ["announce", struct({ device: spelledId, intent: intentShape, code: s.anything })],
   ["set_authorities", struct({ authorities: names })],
   ["set_recovery", struct({ code_only: s.flag })],
@@ -262,7 +262,9 @@ export class AccountChain {
   /** In the order of their addition. */
   devices(): Device[] {
     const own = deviceId(this.#signer.key.publicKey);
-    const recovered = new Set(this.links.flatMap((link) => link.revoke ?? []));
+    const cut = this.links.filter((link) => link.revoke_others).at(-1)?.number ?? 0;
+    const earlier = this.links.slice(0, cut).filter(({ change }) => ADDITIONS.has(change));
+    const recovered = new Set(earlier.map(({ device }) => device));
     const devices = new Map<string, Device>();
     for (const { change, device: id, by: approver, atMs, expires_ms: expiresMs } of this.links) {
       if (!id || expiresMs === undefined) continue;

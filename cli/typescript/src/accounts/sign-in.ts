@@ -31,7 +31,6 @@ import {
 } from "./login.ts";
 import { requestPairing } from "./pairing.ts";
 import { renew } from "./renewal.ts";
-import { signRevocation } from "./restrict.ts";
 import {
   DEVICE_LIFE_MS,
   countersign,
@@ -44,8 +43,6 @@ import {
 } from "./statements.ts";
 
 const CANDIDATE = "candidate";
-/** Most devices that one recovery can revoke. */
-const REVOKED_MAX = 64;
 
 /** A key that no account has yet, and the statement that may have added it to one. */
 interface Candidate {
@@ -237,21 +234,12 @@ class Enrolment {
     const { authority } = await d.service.info();
     const attempt = async (next: DeviceKey) => {
       const { state } = await readAccount(d, caller);
-      // An expired device could be renewed, and one that an authority revoked could still veto.
-      const lost = state.devices.filter(
-        ({ id }) => !keepDevices && !state.restrictions.revoked[id],
-      );
-      const latest = lost.sort((a, b) => b.expires_ms - a.expires_ms).slice(0, REVOKED_MAX);
-      const [revoke, expires_ms] = [
-        latest.map(({ id }) => id).sort(),
-        d.clock.now() + DEVICE_LIFE_MS,
-      ];
       const fields = {
         public: key.publicKey,
-        expires_ms,
+        expires_ms: d.clock.now() + DEVICE_LIFE_MS,
         code: code.publicKey,
         next_code: next.publicKey,
-        revoke,
+        revoke_others: !keepDevices,
         drop: state.authorities.filter((name) => dropOtherAuthorities && name !== authority),
       };
       const signed = await signChange(d, account, state, { recover_with_code: fields }, [
@@ -265,22 +253,7 @@ class Enrolment {
       );
     };
     await withNextCode(d, code, this.#options, (next) => racing(() => attempt(next)));
-    if (!keepDevices) await this.#revokeOthers(caller);
     return account;
-  }
-
-  /** Revokes the devices that the verified chain still has. The service may have left one out. */
-  async #revokeOthers({ account, key, signal }: Caller & Signer): Promise<void> {
-    const d = this.#d;
-    const chain = new AccountChain(d, connectHomes(d, { account, key }, undefined), {
-      account,
-      key,
-    });
-    await chain.refresh(signal);
-    for (const { id, current, mayVeto } of chain.devices()) {
-      if (!current && mayVeto)
-        await submit(d, await signRevocation(d, { account, key }, chain, id), signal);
-    }
   }
 
   /** Saves a statement, so that a later `signIn` can submit the same one, and submits it. */

@@ -33,7 +33,7 @@ export type AccountChange =
   | { set_code: Codes }
   | { set_recovery: { code_only: boolean } }
   | { announce: { device: string; intent: object; code: string | null } }
-  | { recover_with_code: Addition & Codes & { revoke: string[]; drop: string[] } };
+  | { recover_with_code: Addition & Codes & { revoke_others: boolean; drop: string[] } };
 
 const accountShape = s.object({
   state: s.object({

@@ -52,9 +52,12 @@ impl Submission<'_> {
         // This custodian may have told its peers that the account is due to close.
         require(self.ctx.now_ms < self.history.closes_ms(), IdentityRefusal::Closed)?;
         self.check_rate()?;
-        self.step_in(self.history).check(&self.statement.change)?;
+        let checked = self.step_in(self.history).check(&self.statement.change);
+        checked.clone().or_else(|refusal| require(self.is_overtaken(), refusal))?;
         let next = self.append();
-        self.require_effect(&next)?;
+        if checked.is_ok() {
+            self.require_effect(&next)?;
+        }
         // Two clients that continue the same statement merely race, and the second can sign again.
         if self.ctx.source == Source::Client && next.disputed().any(|d| d.hash == self.hash) {
             let was_forked = self.history.disputed().next().is_some();
@@ -65,6 +68,23 @@ impl Submission<'_> {
             });
         }
         Ok(next)
+    }
+
+    /// Whether another custodian may have accepted the statement before its device was revoked.
+    ///
+    /// A refusal would leave the two with different tips. The revocation still applies, so these
+    /// changes give the device nothing.
+    fn is_overtaken(&self) -> bool {
+        use AccountChange::{AddDevice, Announce, Renew};
+        let Self { history, statement: AccountStatement { change, .. }, .. } = *self;
+        let (AddDevice { by: device, .. } | Announce { device, .. } | Renew { device, .. }) =
+            change
+        else {
+            return false;
+        };
+        self.ctx.source == Source::Attested
+            && history.revoked.contains_key(device)
+            && self.step_in(&history.most_permissive()).check(change).is_ok()
     }
 
     /// Accepts a statement that can have been valid when a quorum vouched for it.

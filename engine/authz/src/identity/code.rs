@@ -7,7 +7,7 @@
 //! of the account therefore cannot put them in dispute, or bring a used code back.
 
 use super::{ANNOUNCEMENTS_MAX, AccountStep, IdentityRefusal, Intent};
-use super::{AUTHORITIES_MAX, REVOCATIONS_MAX, check_authorities, check_lifetime, require_signed};
+use super::{AUTHORITIES_MAX, check_authorities, check_lifetime, require_signed};
 use quorate_core::refusal::require;
 use quorate_core::types::{AuthorityId, DeviceId, PublicKey, WallMs};
 use std::collections::BTreeSet;
@@ -26,16 +26,14 @@ impl AccountStep<'_> {
         &self,
         (public, expires_ms): (&PublicKey, WallMs),
         (code, next_code): (&PublicKey, &PublicKey),
-        (revoke, drop): (&BTreeSet<DeviceId>, &BTreeSet<AuthorityId>),
+        drop: &BTreeSet<AuthorityId>,
     ) -> Decision {
         require(self.state.closed_ms.is_none(), IdentityRefusal::Closed)?;
-        let id = self.check_new_device(public)?;
+        self.check_new_device(public)?;
         self.check_codes(Some(code), next_code)?;
         self.require_key(code, "the recovery code")?;
         self.require_key(next_code, "the next recovery code")?;
         self.require_key(public, "the new device")?;
-        let is_valid = revoke.len() <= REVOCATIONS_MAX && !revoke.contains(&id);
-        require(is_valid, IdentityRefusal::Revocations)?;
         require(drop.len() <= AUTHORITIES_MAX, IdentityRefusal::Authorities(drop.len()))?;
         let remains = self.by_authorities().iter().any(|a| !drop.contains(&a.id));
         require_signed(remains, "an authority that the recovery does not drop")?;

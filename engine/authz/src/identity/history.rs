@@ -401,9 +401,17 @@ impl<'a> Tree<'a> {
     /// Returns the devices that have lost their access, or with `of_veto` their veto.
     fn revoked(&self, set: &RestrictionSet, of_veto: bool) -> BTreeSet<DeviceId> {
         let mut additions = BTreeMap::<DeviceId, Vec<DeviceId>>::new();
-        let mut unwanted = Vec::new();
-        for (n, link) in self.links.iter().enumerate() {
+        let (mut all, mut unwanted) = (BTreeSet::new(), Vec::new());
+        let mut recoveries = Vec::<(u64, DeviceId)>::new();
+        for (n, link) in self.links.iter().enumerate().rev() {
             let Some((device, DeviceRecord { by, .. })) = link.added() else { continue };
+            // A recovery that was tried twice adds the same device on two branches.
+            if recoveries.iter().any(|(number, own)| *number > link.tip.number && *own != device) {
+                all.insert(device);
+            }
+            if let AccountChange::RecoverWithCode { revoke_others: true, .. } = link.change {
+                recoveries.push((link.tip.number, device));
+            }
             let keeps = by.and_then(|by| set.keeps.get(&(by, of_veto)));
             if self.is_void(n) || keeps.is_some_and(|keeps| !keeps.contains(&device)) {
                 unwanted.push(device);
@@ -412,7 +420,6 @@ impl<'a> Tree<'a> {
                 additions.entry(by).or_default().push(device);
             }
         }
-        let mut all = BTreeSet::from_iter(self.links.iter().flat_map(|l| l.change.revoked()));
         all.extend(set.keeps.keys().filter(|key| key.1 == of_veto).map(|key| key.0));
         while let Some(device) = unwanted.pop() {
             all.insert(device);

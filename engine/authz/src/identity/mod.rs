@@ -62,8 +62,6 @@ pub const ACCOUNT_STATEMENTS_MAX: usize = 16_384;
 pub const FORKED_STATEMENTS_MAX: usize = 64;
 /// Maximum number of authorities per account.
 pub const AUTHORITIES_MAX: usize = 8;
-/// Maximum number of devices that one recovery with the code revokes.
-pub const REVOCATIONS_MAX: usize = 64;
 /// Maximum length of the issuer URL that names a provider.
 pub const PROVIDER_BYTES_MAX: usize = 255;
 /// Default waiting period of a recovery.
@@ -151,8 +149,6 @@ pub enum IdentityRefusal {
     WrongCode,
     #[error("the next recovery code must be a new one")]
     SameCode,
-    #[error("a recovery can revoke up to {REVOCATIONS_MAX} devices, and not its own")]
-    Revocations,
     #[error("no recovery is pending for this device")]
     NoRecovery,
     #[error("the waiting period is not over; try again in {} h", .retry_ms.div_ceil(3_600_000))]
@@ -350,7 +346,7 @@ impl AccountStep<'_> {
             AccountChange::AddDevice { public, expires_ms, by } => {
                 self.check_new_device(public)?;
                 let has_room = self.state.devices.len() < DEVICES_MAX;
-                require(has_room || self.ctx.source.is_vouched(), IdentityRefusal::TooMany)?;
+                require(has_room || self.ctx.source != Source::Client, IdentityRefusal::TooMany)?;
                 self.require_authority()?;
                 require_signed(self.is_live_signer(by), "a live device of the account")?;
                 self.require_key(public, "the new device")?;
@@ -366,14 +362,9 @@ impl AccountStep<'_> {
                 self.recover_begin(public, providers)?
             }
             AccountChange::RecoverWithCode {
-                public,
-                expires_ms,
-                code,
-                next_code,
-                revoke,
-                drop,
+                public, expires_ms, code, next_code, drop, ..
             } => {
-                self.recover_with_code((public, *expires_ms), (code, next_code), (revoke, drop))?;
+                self.recover_with_code((public, *expires_ms), (code, next_code), drop)?;
             }
             AccountChange::Announce { device, intent, code } => {
                 self.announce(device, intent, code.as_ref())?;

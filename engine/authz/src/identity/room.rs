@@ -96,9 +96,7 @@ pub(super) fn price(change: &AccountChange) -> usize {
     let (ids, deposit) = match change {
         AddDevice { .. } | RecoverFinish { .. } => (2, DEVICE_BYTES),
         // It can make a closing void, after which the next one is free again.
-        RecoverWithCode { revoke, drop, .. } => {
-            (3 + revoke.len() + drop.len(), DEVICE_BYTES + statement_bytes(1))
-        }
+        RecoverWithCode { drop, .. } => (3 + drop.len(), DEVICE_BYTES + statement_bytes(1)),
         RecoverBegin { providers, .. } => {
             let ids = providers.values().map(|issuer| 3 + issuer.len() / ID_BYTES);
             (1 + ids.sum::<usize>(), VETO_BYTES)

@@ -208,10 +208,11 @@ pub enum AccountChange {
         expires_ms: WallMs,
         code: PublicKey,
         next_code: PublicKey,
-        /// Devices that are revoked in the same step, so that they cannot revoke the new one.
-        #[serde(with = "AtMost::<CHANGE_ITEMS_MAX>")]
-        revoke: BTreeSet<DeviceId>,
-        /// Authorities that are removed in the same step, for the same reason.
+        /// Whether all earlier devices are revoked, so that they cannot revoke the new one.
+        ///
+        /// It is no list, because a fork or a lying custodian can hide a device from the signer.
+        revoke_others: bool,
+        /// Authorities that are removed in the same step, so that they cannot revoke it either.
         #[serde(with = "AtMost::<CHANGE_ITEMS_MAX>")]
         drop: BTreeSet<AuthorityId>,
     },
@@ -258,14 +259,6 @@ impl AccountChange {
         }
     }
 
-    /// Returns the devices that the change names for revocation.
-    pub fn revoked(&self) -> BTreeSet<DeviceId> {
-        match self {
-            AccountChange::RecoverWithCode { revoke, .. } => revoke.clone(),
-            _ => BTreeSet::new(),
-        }
-    }
-
     /// Returns the recovery code that the change replaces, and the next one.
     pub fn replaced_code(&self) -> Option<(Option<PublicKey>, PublicKey)> {
         match *self {
@@ -291,6 +284,6 @@ impl AccountChange {
     }
 
     pub fn removes_rights(&self) -> bool {
-        *self == AccountChange::Close || !self.revoked().is_empty()
+        matches!(self, Self::Close | Self::RecoverWithCode { revoke_others: true, .. })
     }
 }

@@ -10,12 +10,12 @@ const HOUR_MS: u64 = 3_600_000;
 /// Lists one change of each kind about `device`, each with the other keys that sign it.
 fn changes(device: u8) -> Vec<(AccountChange, Vec<u8>)> {
     let (code, next_code, expires_ms) = (public(CODE), public(9), NOW + 1);
-    let (by, revoke, drop) = (device_id(&public(LIVE)), [].into(), [].into());
+    let (by, revoke_others, drop) = (device_id(&public(LIVE)), false, [].into());
     let (public, device) = (public(device), device_id(&public(device)));
     let providers = [(authority("bank"), ISSUER.to_owned())].into();
     vec![
         (AddDevice { public, expires_ms, by }, vec![LIVE]),
-        (RecoverWithCode { public, expires_ms, code, next_code, revoke, drop }, vec![CODE]),
+        (RecoverWithCode { public, expires_ms, code, next_code, revoke_others, drop }, vec![CODE]),
         (RecoverBegin { public, providers }, vec![]),
         (RecoverFinish { public, expires_ms }, vec![]),
         (Renew { device, expires_ms }, vec![]),
@@ -99,7 +99,7 @@ fn a_login_alone_gets_into_no_existing_account() {
         expires_ms: NOW + 1,
         code,
         next_code,
-        revoke: [].into(),
+        revoke_others: false,
         drop: [].into(),
     };
     assert_eq!(attempt(&own_code, &[NEW, ROGUE]), Err(Statement));

@@ -61,7 +61,7 @@ fn recover(w: &mut World, account: AccountId, n: u64) {
         expires_ms: w.now_ms + DAY_MS,
         code: public(n + 1),
         next_code: public(n + 3),
-        revoke: [device_id(&public(n))].into(),
+        revoke_others: true,
         drop: [].into(),
     };
     change_account(w, account, change, &[AUTHORITY, n + 1, n + 2, n + 3]);

@@ -6,7 +6,7 @@ use crate::commands::Context;
 use crate::commands::accounts::session::{Sent, Session, show, unverified};
 use crate::commands::accounts::{NewDevice, changes, restrict, secrets};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::identity::{AccountChange, REVOCATIONS_MAX};
+use quorate_authz::identity::AccountChange;
 use quorate_authz::unlock::Passphrase;
 use quorate_client::accounts::enrolment::{device_expiry_ms, sign_genesis_with_code};
 use quorate_client::accounts::submission::{Submitter, payload_of, refusal_code};
@@ -138,7 +138,7 @@ pub async fn run(
 
 /// Revokes the other devices that custodians still list after a recovery.
 ///
-/// The service chose the devices for the recovery itself, and may have left out a thief's.
+/// The recovery itself spares the device of another one that raced with it.
 /// Returns all other devices.
 async fn revoke_remaining(session: &mut Session<'_>) -> Result<Vec<DeviceId>, Failure> {
     let own = session.keystore.device()?;
@@ -300,10 +300,6 @@ impl Joining<'_> {
         code: &RecoveryCode,
         next: &RecoveryCode,
     ) -> Result<(Envelope, Acceptance), Failure> {
-        let mut others = Vec::from_iter(info.state.devices.iter().filter(|_| !args.keep_devices));
-        others.sort_by_key(|d| (d.revoked_ms.is_some(), std::cmp::Reverse(d.expires_ms)));
-        let others = others.iter().filter_map(|device| device.id.parse::<DeviceId>().ok());
-        let others = others.filter(|id| info.state.restrictions.revoked.get(id) != Some(&true));
         let listed = &info.state.authorities;
         if let Some(id) = args.drop_authority.iter().find(|id| !listed.contains(&id.to_string())) {
             let what = format!("{id} is not an identity authority of the account");
@@ -314,7 +310,7 @@ impl Joining<'_> {
             expires_ms: device_expiry_ms(),
             code: code.public(),
             next_code: next.public(),
-            revoke: others.take(REVOCATIONS_MAX).collect(),
+            revoke_others: !args.keep_devices,
             drop: args.drop_authority.iter().cloned().collect(),
         };
         show_new_code(next, " Keep the old one until this command has succeeded.", self.context);

@@ -17,20 +17,25 @@ impl World {
         &self,
         device: u8,
         [code, next]: [u8; 2],
-        revoke: &[u8],
+        revoke_others: bool,
     ) -> AccountChange {
         AccountChange::RecoverWithCode {
             public: public(device),
             expires_ms: self.now + DAY_MS,
             code: public(code),
             next_code: public(next),
-            revoke: revoke.iter().map(|n| id(*n)).collect(),
+            revoke_others,
             drop: [].into(),
         }
     }
 
-    pub(super) fn recover(&mut self, device: u8, codes: [u8; 2], revoke: &[u8]) -> &'static str {
-        self.act(self.recovery(device, codes, revoke), &[100, device, codes[0], codes[1]])
+    pub(super) fn recover(
+        &mut self,
+        device: u8,
+        codes: [u8; 2],
+        revoke_others: bool,
+    ) -> &'static str {
+        self.act(self.recovery(device, codes, revoke_others), &[100, device, codes[0], codes[1]])
     }
 }
 
@@ -46,33 +51,31 @@ pub(super) fn set(code: Option<u8>, next: u8) -> AccountChange {
 fn a_recovery_needs_an_authority_the_code_the_device_and_the_next_code() {
     let mut w = World::with_code();
     w.now += 200 * DAY_MS;
-    let change = w.recovery(2, [CODE, NEXT], &[]);
+    let change = w.recovery(2, [CODE, NEXT], false);
     assert_eq!(w.act(change.clone(), &[2, CODE, NEXT]), "stranger");
     for by in
         [&[1, 2, CODE, NEXT][..], &[100, 101, 1, 2, NEXT], &[100, CODE, NEXT], &[100, 2, CODE]]
     {
         assert_eq!(w.act(change.clone(), by), "unsigned", "{by:?}");
     }
-    assert_eq!(w.recover(2, [FORGED, NEXT], &[]), "wrong_code");
-    assert_eq!(w.act(w.recovery(2, [CODE, CODE], &[]), &[100, 2, CODE]), "same_code");
-    assert_eq!(w.recover(2, [CODE, NEXT], &[2]), "revocations");
-    assert_eq!(w.recover(2, [CODE, NEXT], &Vec::from_iter(30..95)), "revocations");
-    assert_eq!(World::new().recover(2, [CODE, NEXT], &[]), "wrong_code");
-    assert_eq!(w.recover(2, [CODE, NEXT], &[]), "ok");
+    assert_eq!(w.recover(2, [FORGED, NEXT], false), "wrong_code");
+    assert_eq!(w.act(w.recovery(2, [CODE, CODE], false), &[100, 2, CODE]), "same_code");
+    assert_eq!(World::new().recover(2, [CODE, NEXT], false), "wrong_code");
+    assert_eq!(w.recover(2, [CODE, NEXT], false), "ok");
     assert!(w.live(2) && w.state.devices.len() == 2);
 }
 
 #[test]
 fn a_used_code_works_on_no_branch() {
     let mut w = World::with_code();
-    let early = w.envelope(w.recovery(3, [CODE, FORGED], &[]), &[100, 3, CODE, FORGED]);
-    assert_eq!(w.recover(2, [CODE, NEXT], &[]), "ok");
-    assert_eq!(w.recover(3, [CODE, FORGED], &[]), "wrong_code");
+    let early = w.envelope(w.recovery(3, [CODE, FORGED], false), &[100, 3, CODE, FORGED]);
+    assert_eq!(w.recover(2, [CODE, NEXT], false), "ok");
+    assert_eq!(w.recover(3, [CODE, FORGED], false), "wrong_code");
     for source in [Source::Client, Source::Attested] {
         w.source = source;
         assert_eq!(w.offer(&early).unwrap_err(), IdentityRefusal::WrongCode);
     }
-    assert_eq!(w.recover(3, [NEXT, FORGED], &[]), "ok");
+    assert_eq!(w.recover(3, [NEXT, FORGED], false), "ok");
 }
 
 #[test]
@@ -86,8 +89,7 @@ fn a_thief_with_an_authority_cannot_stop_the_code() {
     while w.act(AccountChange::SetRestricted { restricted: true }, &[100, 1]) == "ok" {
         w.now += 1;
     }
-    let thieves = Vec::from_iter((30..61).chain([1]));
-    assert_eq!(w.recover(2, [CODE, NEXT], &thieves), "ok");
+    assert_eq!(w.recover(2, [CODE, NEXT], true), "ok");
     assert_eq!(Vec::from_iter(w.state.devices.keys()), [&id(2)]);
     assert!(w.state.recovery.is_none() && w.state.announced.is_empty());
     assert_eq!(w.act(revoke(2), &[1]), "unsigned");
@@ -148,7 +150,7 @@ fn a_veto_a_revocation_and_each_recovery_cancel_an_announcement() {
     let cancellations: [fn(&mut World) -> &'static str; 4] = [
         |w| w.act(w.veto(), &[1]),
         |w| w.act(revocation(id(1), &[], false), &[100]),
-        |w| w.recover(2, [CODE, NEXT], &[]),
+        |w| w.recover(2, [CODE, NEXT], false),
         |w| {
             w.begin(2, &[100, 101, 2]);
             w.now += RECOVERY_WAIT_MS_MAX;
@@ -186,7 +188,7 @@ fn a_recovery_with_the_code_wins_a_race_with_the_end_of_a_thiefs_wait() {
         assert_eq!(w.begin(7, &[100, 101, 7]), "ok");
         w.now += ANNOUNCEMENT_WAIT_MS;
         let finish = AccountChange::RecoverFinish { public: public(7), expires_ms: w.now + 1 };
-        let recovery = w.envelope(w.recovery(2, [CODE, NEXT], &[1]), &[100, 2, CODE, NEXT]);
+        let recovery = w.envelope(w.recovery(2, [CODE, NEXT], true), &[100, 2, CODE, NEXT]);
         let tip = StatementHash(recovery.hash());
         let by_thief = [w.envelope(change, &[100, 1]), w.envelope(finish, &[100, 7]), w.adds(1, 3)];
         let state = w.after_every_order(&[&by_thief[..], &[recovery]].concat());
@@ -213,7 +215,7 @@ fn only_the_code_switches_other_recoveries_off_and_on() {
 #[test]
 fn a_recovery_drops_an_authority_that_revokes_every_new_device() {
     let mut w = World::with_code();
-    let mut change = w.recovery(2, [CODE, NEXT], &[]);
+    let mut change = w.recovery(2, [CODE, NEXT], false);
     let AccountChange::RecoverWithCode { drop, .. } = &mut change else { unreachable!() };
     drop.insert(name("bank"));
     assert_eq!(w.act(change.clone(), &[100, 2, CODE, NEXT]), "unsigned");
@@ -224,8 +226,8 @@ fn a_recovery_drops_an_authority_that_revokes_every_new_device() {
 #[test]
 fn vouchers_replace_neither_the_authorities_nor_the_wait_nor_the_present_code() {
     let mut w = World { source: Source::Held, ..World::with_code() };
-    assert_eq!(w.recover(2, [CODE, NEXT], &[1]), "ok");
-    assert_eq!(w.recover(3, [CODE, FORGED], &[]), "wrong_code");
+    assert_eq!(w.recover(2, [CODE, NEXT], true), "ok");
+    assert_eq!(w.recover(3, [CODE, FORGED], false), "wrong_code");
     assert_eq!([w.add(3, &[2, 3]), w.add(3, &[100, 1, 3]), w.begin(3, &[100, 3])], ["unsigned"; 3]);
     assert_eq!(w.begin(3, &[100, 101, 3]), "ok");
     w.now += RECOVERY_WAIT_MS_MIN - 1;
@@ -246,16 +248,25 @@ fn a_dispute_neither_blocks_a_recovery_nor_brings_a_code_back() {
     }
     w.source = Source::Client;
     assert_eq!(w.add(3, &[100, 1, 3]), "forked");
-    assert_eq!(w.recover(2, [CODE, FORGED], &[1]), "wrong_code");
-    assert_eq!(w.recover(2, [NEXT, FORGED], &[1]), "ok");
+    assert_eq!(w.recover(2, [CODE, FORGED], true), "wrong_code");
+    assert_eq!(w.recover(2, [NEXT, FORGED], true), "ok");
     assert!(w.live(2) && !w.live(1));
+}
+
+#[test]
+fn a_recovery_revokes_a_device_that_a_dispute_has_hidden() {
+    let mut w = World { source: Source::Vouched, ..World::with_code() };
+    w.accept(&[w.adds(1, 3), w.adds(1, 4)]);
+    assert!(w.state.devices.len() == 1 && w.state.revoked.is_empty());
+    assert_eq!(w.recover(2, [CODE, NEXT], true), "ok");
+    assert_eq!(Vec::from_iter(w.state.devices.keys()), [&id(2)]);
 }
 
 #[test]
 fn a_closed_account_is_not_recovered() {
     let mut w = World::with_code();
     assert_eq!(w.act(Close, &[100, 1, CODE]), "ok");
-    assert_eq!(w.recover(2, [CODE, NEXT], &[]), "closed");
+    assert_eq!(w.recover(2, [CODE, NEXT], false), "closed");
 }
 
 #[test]

@@ -97,3 +97,21 @@ fn a_revoked_or_expired_device_revokes_only_through_peers_that_hold_it() {
         assert_eq!(w.act(revoke(1), &[100, 77]), "unsigned");
     }
 }
+
+#[test]
+fn a_statement_that_a_revocation_has_overtaken_moves_only_the_tip() {
+    let (mut w, device, expires_ms) = (World::new(), id(1), T0 + DAY_MS);
+    assert_eq!(w.act(revoke(1), &[1]), "ok");
+    for change in [
+        AccountChange::Renew { device, expires_ms },
+        AccountChange::AddDevice { public: public(2), expires_ms, by: device },
+        AccountChange::Announce { device, intent: Intent::Close, code: None },
+    ] {
+        w.source = Source::Client;
+        assert_ne!(w.act(change.clone(), &[100, 1, 2]), "ok");
+        w.source = Source::Attested;
+        assert_ne!(w.act(change.clone(), &[1, 2]), "ok");
+        assert_eq!(w.act(change, &[100, 1, 2]), "ok");
+    }
+    assert!(w.state.tip.number == 3 && w.state.devices.is_empty() && w.state.announced.is_empty());
+}

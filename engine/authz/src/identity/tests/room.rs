@@ -32,7 +32,7 @@ impl World {
         let (mut used, device) = (room.used(&self.state), id(1));
         while used < bytes {
             let (public, expires_ms) = (PublicKey(unique(self.state.links.len())), self.now);
-            let (code, next_code, revoke, drop) = (public, public, [].into(), [].into());
+            let (code, next_code, revoke_others, drop) = (public, public, false, [].into());
             let intent = Intent::Chat { tag: StatementHash(public.0) };
             let change = match room {
                 Room::Changes => AddDevice { public, expires_ms, by: device },
@@ -42,7 +42,7 @@ impl World {
                     expires_ms,
                     code,
                     next_code,
-                    revoke,
+                    revoke_others,
                     drop,
                 },
                 Room::Announced => Announce { device, intent, code: None },
@@ -65,13 +65,13 @@ fn each_recovery_works_when_all_other_signers_have_filled_their_rooms() {
     let by_thief = w.state.clone();
 
     w.fill(Room::Code, Room::Code.capacity());
-    assert_eq!((w.recover(2, [CODE, NEXT], &[1]), w.begin(2, &[100, 101, 2])), ("full", "ok"));
+    assert_eq!((w.recover(2, [CODE, NEXT], true), w.begin(2, &[100, 101, 2])), ("full", "ok"));
     w.now += RECOVERY_WAIT_MS;
     assert_eq!(w.finish(2, &[100, 2]), "ok");
 
     w.state = by_thief;
     w.fill(Room::Recoveries, Room::Recoveries.capacity());
-    assert_eq!((w.begin(2, &[100, 101, 2]), w.recover(2, [CODE, NEXT], &[1])), ("full", "ok"));
+    assert_eq!((w.begin(2, &[100, 101, 2]), w.recover(2, [CODE, NEXT], true)), ("full", "ok"));
 }
 
 #[test]
@@ -117,11 +117,10 @@ fn a_price_covers_the_statement_and_its_removal_on_another_branch() {
     let names = || (0..AUTHORITIES_MAX).map(|n| name(&format!("a{n:031}")));
     let providers = names().map(|id| (id, "x".repeat(PROVIDER_BYTES_MAX))).collect();
     let (key, device, expires_ms) = (public(2), id(2), u64::MAX);
-    let revoked = Vec::from_iter(3..3 + REVOCATIONS_MAX as u8);
     for change in [
         AddDevice { public: key, expires_ms, by: id(1) },
         RecoverBegin { public: key, providers },
-        World::new().recovery(2, [CODE, NEXT], &revoked),
+        World::new().recovery(2, [CODE, NEXT], true),
         AccountChange::SetAuthorities { authorities: names().collect() },
         announce(Intent::Authorities { authorities: names().collect() }, Some(CODE)),
         announce(Intent::Unlink { authority: names().next().unwrap(), linked_ms: T0 }, Some(CODE)),

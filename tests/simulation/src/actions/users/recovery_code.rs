@@ -6,7 +6,7 @@ use crate::model::DormantAccount;
 use crate::violation::Invariant;
 use crate::world::World;
 use quorate_authz::chain::ChainId;
-use quorate_authz::identity::{AccountChange, account_id, device_id};
+use quorate_authz::identity::{AccountChange, account_id};
 use quorate_client::accounts::Signer;
 use quorate_client::accounts::enrolment::{
     LocalAuthorities, device_expiry_ms, sign_genesis_with_code, sign_statement,
@@ -103,7 +103,7 @@ fn recovery(
         expires_ms: device_expiry_ms(),
         code: public(code),
         next_code: public(next),
-        revoke: [device_id(&public(&of.device))].into(),
+        revoke_others: true,
         drop: [].into(),
     };
     (of.account, change)
@@ -157,7 +157,7 @@ pub fn recover(w: &mut World) -> Option<()> {
     if let Err(failure) = submit(w, recovery(&owner, keys), &keys, 1)? {
         w.tell(format!("a recovery with the code fails: {:.100}", failure.what));
         // Faults, and revisions that withdraw an authority, explain other refusals.
-        let rules = ["wrong_code", "same_code", "revocations", "too_often", "too_many", "closed"];
+        let rules = ["wrong_code", "same_code", "too_often", "too_many", "closed"];
         if matches!(&failure.code, ErrorCode::Statement(code) if rules.contains(&code.to_string().as_str()))
         {
             w.violate(Invariant::Progress, None, format!("the code was refused: {}", failure.what));
