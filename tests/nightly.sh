@@ -13,7 +13,7 @@
 #   simulation    new seeds for 40 minutes, each the whole life of a deployment
 #   seeds         whole lives must repeat exactly, and random ones must find every planted fault
 #   readme        the two commands of the README, without optimisation and without real chats
-#   exhaustive    all schedules of leader crashes, and constant time for 36 secrets
+#   exhaustive    all schedules of leader crashes, the search for hostile parties, and constant time for 36 secrets
 #   attacks       the long tests of real processes
 #   typescript    all tests of the TypeScript SDK and of the chat app
 #   install       the Debian packages under systemd, the container image and the compose file
@@ -78,6 +78,7 @@ part_exhaustive() {
     cargo test --locked -p quorate-home --lib -- --ignored
     cargo test --locked -p quorate --test telegram -- --ignored
     QUORATE_RANDOM_SECRETS=32 run_tests constant_time
+    run_tests parties -- --ignored --nocapture with_more_statements
 }
 part_attacks() {
     # Tests with these words in their names measure time, so they run alone.
