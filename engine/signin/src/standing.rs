@@ -110,7 +110,7 @@ impl<'a> Copies<'a> {
             let rank = |d: &AccountDevice| (d.revoked_ms.is_some(), Reverse(d.expires_ms));
             a.devices.iter().map(move |d| ((&d.id, &d.public, &d.by), rank(d), d.clone()))
         });
-        // If only some have revoked a device, it counts as expired, so that a recovery revokes it.
+        // If only some have revoked a device, it counts as expired, so that its owner still sees it.
         let ids = BTreeSet::from_iter(revoked.iter().map(|(id, _)| id.to_string()));
         for device in devices.iter_mut().filter(|d| d.revoked_ms.is_some() && !ids.contains(&d.id))
         {
