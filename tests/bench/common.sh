@@ -68,6 +68,7 @@ resident_mib() {
 topology() { sed "s/^nodes = 3/nodes = ${NODES:-3}/" "$here/small.toml" && printf '[options]\nbase_port = %d\n' "$1"; }
 
 # quorate_up NAME PORT [CLUSTER...]: starts the deployment $dir/NAME, which is created if it is new.
+# A custodian stores and releases nothing until another one has confirmed its time, so `ch` needs `is` beside it.
 quorate_up() {
     local name=$1 clusters=${*:3} cluster config configs=()
     if [ ! -e "$dir/$name" ]; then

@@ -11,7 +11,7 @@ rounds=$(seq "${2:-5}") seconds=${3:-3}
 memory_keys=1000000 imported_chats=5000 clients=16 page=50 warm_up_s=1
 
 part_custodian() {
-    quorate_up q 11000 ch
+    quorate_up q 11000 ch is
     etcd_up http 2379
     etcd_up https 2479
     for _ in $rounds; do
@@ -166,13 +166,13 @@ part_memory() {
     etcd_rate 2379 500 3600 $memory_keys >/dev/null
     record "largest etcd node" resident_mib etcd
     stop etcd KILL
-    quorate_up q 11000 ch
+    quorate_up q 11000 ch is
     local stored=0
     while ((stored < memory_keys)); do
         stored=$("$bin/quorate" --json bench share-stores --clients 64 --batch 32 --time 1 2>>"$dir/logs/bench" |
             jq "$stored + .operations * 32")
     done
-    record memory resident_mib q-
+    record memory resident_mib q-ch
 }
 
 # Measures the checkout that contains the programs' directory.

@@ -46,7 +46,7 @@ profile() {
     ' "$dir/samples: $1"{,}
 }
 
-# start_over [CLUSTER]: starts a new deployment.
+# start_over [CLUSTER...]: starts a new deployment.
 start_over() {
     stop "" KILL
     rm -rf "$dir/q"
@@ -70,7 +70,7 @@ profile_home "" 16 512 writes reads pages
 jq -c '.chats.list[].messages[]' "$EXPORT" >"$dir/contents"
 profile_home ", 10,000 real chats" 10000 50 writes pages
 
-start_over ch
+start_over ch is
 for batch in 1 32; do
     profile "releases, $batch a request" bench releases --clients 64 --batch $batch --time $((seconds + 1))
 done

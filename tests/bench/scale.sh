@@ -13,11 +13,11 @@ jq -r '.[-1].cases | to_entries[] | .key as $case | .value[] | "\($case)\t\(.ms)
     "$dir/growth.json" >>"$dir/rows"
 record "home memory" resident_mib q-ae
 record "custodian memory" resident_mib q-ch
-for name in small q-ae q-is q-sg; do stop $name; done
+for name in small q-ae q-sg; do stop $name; done
 
 stores=(share-stores --clients 64 --batch 32 --time 2)
 for _ in 1 2 3 4 5; do
-    quorate_up empty 13000 ch
+    quorate_up empty 13000 ch is
     record "empty store" quorate_rate "${stores[@]}" --deployment "$dir/empty"
     stop empty KILL
     rm -r "$dir/empty"
