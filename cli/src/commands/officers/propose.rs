@@ -80,7 +80,7 @@ pub struct WaitsArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=720))]
     cool_off_hours: Option<u64>,
     /// Days that the recovery of an account waits before it can be finished, 3 to 10
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(3..=30))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(3..=10))]
     recovery_days: Option<u64>,
 }
 
