@@ -114,6 +114,8 @@ pub enum Command {
     SetQuota(crate::rows::QuotaSetting),
     /// Removes statements from a custodian's queue. Idempotent.
     StatementsDelivered(CustodianId, Vec<(ChainId, StatementHash)>),
+    /// Removes a chat's newest statement after every custodian has refused it for good.
+    UndoStatement(ChatId, StatementHash),
 }
 
 /// What the code around a command must know about the data in it.
@@ -148,6 +150,7 @@ impl Command {
             }
             Self::SetPolicy(_)
             | Self::AdoptStatements(..)
+            | Self::UndoStatement(..)
             | Self::StatementsDelivered(..)
             | Self::StatementsRelayed(_)
             | Self::SealSessions(_)

@@ -3,7 +3,7 @@
 use crate::access::Access;
 use crate::context::Context;
 use crate::context::moves::ActivePolicy;
-use crate::error::{OperationError, Result, no_chat, no_quorum, not_found};
+use crate::error::{OperationError, Result, no_chat, no_quorum, not_done, not_found};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_authz::chain::{Assurance, assurance, most_reported};
@@ -14,7 +14,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, ChatId, CustodianId, StatementHash};
 use quorate_home::rows::table;
 use quorate_home::statements::{ADOPTED_MAX, adoptable, ancestors, is_deliverable};
-use quorate_home::{Command, read};
+use quorate_home::{Command, Reply, read};
 use quorate_http::home_api::HomeError;
 use quorate_platform::join_few;
 use quorate_protocol::api::registry::{Account, Statement};
@@ -85,6 +85,14 @@ impl StatementReplies {
     /// Whether so many have refused that the silent custodians cannot outvote them.
     pub fn is_refused(&self, policy: &Policy) -> bool {
         !self.refused.is_empty() && !policy.satisfied_by(&(&self.accepted() | &self.silent))
+    }
+
+    /// Whether every custodian has refused, and none for a reason that passes.
+    pub fn is_refused_for_good(&self) -> bool {
+        use StatementCode::{Behind, Budget, Forked};
+        self.consents.is_empty()
+            && self.silent.is_empty()
+            && self.refused.values().all(|why| !matches!(why.code, Behind | Budget | Forked))
     }
 
     /// Explains why no quorum has accepted a statement that cannot take effect any more.
@@ -514,6 +522,8 @@ pub async fn adopt_lost(access: &Access, chat: ChatId, checked: &StatementReplie
 }
 
 /// Sends a stored statement of a chat. If it is the newest, and decided, notes that in `relayed`.
+///
+/// If no custodian will ever take it, this undoes it and fails, so that the request starts again.
 pub async fn relay_chat_statement(
     access: &Access,
     (chat, number): (ChatId, u64),
@@ -528,6 +538,16 @@ pub async fn relay_chat_statement(
         && row.summary.tip.number == number
         && (is_stored || replies.is_refused(&policy))
     {
+        // All its vouchers' keys are retired, or officers have kept another branch.
+        if replies.is_refused_for_good() {
+            let undo = Command::UndoStatement(chat, row.summary.tip.hash);
+            if shard.propose_checked(undo).await?.1 == Reply::Done {
+                tracing::warn!(%chat, number, "undid a statement that every custodian refuses");
+                *relayed = None;
+                adopt_lost(access, chat, &replies).await?;
+                return Err(not_done("every custodian refused the chat's newest statement"));
+            }
+        }
         // Ending a chat drops its statements, so the custodians must have them first.
         if is_stored && shard.view(|kv| read::is_orphaned(kv, &chat))? {
             shard.propose(Command::EndIfOrphaned(chat)).await?;

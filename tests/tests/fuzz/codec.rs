@@ -430,6 +430,7 @@ fn script() -> Vec<Command> {
     let policy = policy();
     let [genesis, opened] = chat_statements();
     let key = KeyRef { chat: genesis.chat(), key_id: KeyId([2; 16]) };
+    let undo = Command::UndoStatement(key.chat, StatementHash(opened.statement.hash()));
     let adopted = Command::AdoptStatements(
         key.chat,
         opened.deployment,
@@ -479,6 +480,7 @@ fn script() -> Vec<Command> {
         Command::Moderation(ModerationStep::TakeDown { chat, reason: "r".into(), by: "1".into() }),
         Command::Moderation(ModerationStep::LiftTakedown { chat }),
         adopted,
+        undo,
         Command::Moderation(ModerationStep::Block { by, account }),
         Command::Moderation(ModerationStep::Unblock { by: account, account: by }),
         Command::Moderation(ModerationStep::Ban { chat, by, account }),

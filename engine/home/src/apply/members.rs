@@ -1,7 +1,7 @@
 //! Applies statements about a chat's members, by the rules of `quorate_authz::membership`.
 //!
-//! A statement writes a bounded number of rows: itself, the chat, and the members and invites that it
-//! changes. Nothing undoes it, because custodians refuse no statement that a quorum has vouched for.
+//! A statement writes a bounded number of rows: itself, the chat, the members and invites that it
+//! changes, and their previous values.
 
 use crate::apply::context::Context;
 use crate::apply::deletions::pending::{deserts_too_soon, imposes_chat, note_losses, note_removal};
@@ -182,6 +182,14 @@ fn append(
 ) -> KvResult<()> {
     let hash = delta.summary.tip.hash;
     note_removal(cx, s)?;
+    let mut undo = MembershipDelta { summary: row.summary, ..delta.clone() };
+    for (account, member) in &mut undo.members {
+        *member = table::MEMBER.get(cx.kv, (s.chat, *account))?;
+    }
+    for (key, invite) in &mut undo.invites {
+        *invite = read::invite(cx.kv, &s.chat, key)?;
+    }
+    table::UNDO.put(cx.kv, s.chat, &(s.account, s.device, undo))?;
     table::UNRELAYED.put(cx.kv, s.chat, &hash)?;
     table::SIGNED.insert(cx.kv, (s.account, s.device, s.chat, s.number, hash))?;
     store_statement(cx, &s.chat, c, delta)?;
@@ -288,6 +296,20 @@ fn take_turn(cx: &mut Context<'_>, s: &membership::ChatStatement) -> KvResult<bo
     }
     table::PRECEDENCE.delete(cx.kv, s.chat)?;
     Ok(true)
+}
+
+/// Removes the newest statement. Only one step can be undone.
+pub(super) fn undo(cx: &mut Context<'_>, chat: &ChatId, hash: StatementHash) -> KvResult<Reply> {
+    let row = cx.chat(chat)?.filter(|row| row.summary.tip.hash == hash);
+    let Some((row, (account, device, undo))) = row.zip(table::UNDO.get(cx.kv, chat)?) else {
+        return Ok(Reply::NotFound);
+    };
+    write(cx, chat, &undo, account)?;
+    table::SIGNED.delete(cx.kv, (account, device, chat, row.summary.tip.number, hash))?;
+    table::STATEMENT.delete(cx.kv, (chat, row.summary.tip.number))?;
+    table::UNDO.delete(cx.kv, chat)?;
+    table::UNRELAYED.delete(cx.kv, chat)?;
+    cx.put_chat(chat, &ChatRow { summary: undo.summary, ..row }).map(|()| Reply::Done)
 }
 
 fn store_statement(

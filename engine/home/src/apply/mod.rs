@@ -133,6 +133,7 @@ fn decide(cx: &mut Context<'_>, proposal: Proposal) -> KvResult<Reply> {
         Command::CloseAccount(account) => accounts::close(cx, &account)?,
         Command::StatementsRelayed(list) => members::note_relayed(cx, &list)?,
         Command::StatementsDelivered(to, list) => members::note_delivered(cx, &to, &list)?,
+        Command::UndoStatement(chat, hash) => members::undo(cx, &chat, hash)?,
         Command::EndIfOrphaned(chat) => accounts::end_if_orphaned(cx, &chat)?,
         Command::SetMarks(c) => marks::set(cx, &c)?,
         Command::Unsubscribe { chat, account } => marks::unsubscribe(cx, &chat, &account)?,

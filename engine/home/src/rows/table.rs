@@ -21,7 +21,7 @@ use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::envelope::{ENVELOPE_BYTES_MAX, Envelope};
-use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, Succession};
+use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, RowLimits, Table};
 use quorate_core::types::{
@@ -153,6 +153,11 @@ quorate_core::tables! {
     pub SIGNED: Table<(AccountId, DeviceId, ChatId, u64, StatementHash), Nothing> =
         Table::new(0x14, "signed"), {
         owner: Owner::account(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The signer of a chat's newest statement, and what reverts that statement.
+    pub UNDO: Table<ChatId, (AccountId, DeviceId, MembershipDelta)> =
+        Table::new(0x4f, "undo").up_to(64 << 10), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// A chat's newest statement, until custodians have answered it.
     pub UNRELAYED: Table<ChatId, StatementHash> = Table::new(0x4d, "unrelayed"), {

@@ -205,7 +205,7 @@ fn a_join_in_a_chat_of_ten_thousand_is_one_small_entry() {
     assert!(matches!(shard.apply(NOW, command), Reply::Chained { .. }));
     let written = |(key, value): &(&Vec<u8>, &Vec<u8>)| before.0.get(*key) != Some(*value);
     let changed: Vec<_> = shard.kv.0.iter().filter(written).collect();
-    assert!(changed.len() <= 8, "{} rows", changed.len());
+    assert!(changed.len() <= 9, "{} rows", changed.len());
     let bytes: usize = changed.iter().map(|(k, v)| k.len() + v.len()).sum();
     assert!(bytes < 4_096, "{bytes} bytes");
     assert_eq!(listed(&shard, 2), [chat]);
@@ -289,6 +289,24 @@ fn group() -> (Shard, ChatId) {
         assert!(change(&mut shard, chat, 1, step));
     }
     (shard, chat)
+}
+
+#[test]
+fn only_the_newest_statement_is_undone_with_its_members_and_invites() {
+    let (mut shard, chat) = group();
+    let invite = Invite { from_epoch: 3, history: true, expires_ms: NOW + 1_000, uses: 1 };
+    assert!(change(&mut shard, chat, 2, ChatChange::Invite { key: public(8), invite }));
+    let state = |shard: &Shard| {
+        let summary = read::chat(&shard.kv, &chat).unwrap().unwrap().summary;
+        let signed = table::SIGNED.all().keys(&shard.kv, 99).unwrap();
+        (summary, accounts(shard, chat), read::invites(&shard.kv, &chat).unwrap(), signed)
+    };
+    let before = state(&shard);
+    assert!(change(&mut shard, chat, 1, remove(2)));
+    let hashes = [before.0.tip.hash, state(&shard).0.tip.hash, before.0.tip.hash];
+    let replies = hashes.map(|hash| shard.apply(NOW, Command::UndoStatement(chat, hash)));
+    assert_eq!(replies, [Reply::NotFound, Reply::Done, Reply::NotFound]);
+    assert_eq!(state(&shard), before);
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! The operations that submit signed statements about chats.
 //!
 //! A quorum vouches for a statement, the shard commits it, and only then do custodians store it. So
-//! an honest home never relays two with the same number, and nobody refuses one that it relays.
+//! an honest home never relays two with the same number, and no liar can get one refused.
 //! The client need not trust the home: it counts the custodians' signed acknowledgements.
 
 use crate::access;
 use crate::deletion::await_hand_over;
-use crate::error::{Result, invalid, no_chat, rejected};
+use crate::error::{Result, invalid, no_chat, not_done, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::members::{check_next, require_member, require_visible_tip};
 use crate::relay::{Purpose, adopt_lost, collect, relay_chat_statement, relay_tip};
@@ -89,6 +89,10 @@ impl LeaderOperation for SubmitChatStatement {
             false => Vec::new(),
         };
         let mut relayed = leader.data_keys.chains.get(chat).lock_owned().await;
+        let signers = vouchers.iter().map(|voucher| voucher.tip.custodian.clone()).collect();
+        if !leader.cx.current_policy().satisfied_by(&signers) && s.number > visible_tip()?.number {
+            return Err(not_done("the statement's number has become free again"));
+        }
         // An epoch that is being opened has the expiry of the former timer.
         let no_opening = match s.change {
             ChatChange::SetTimer { .. } => {
@@ -127,6 +131,17 @@ async fn collect_vouchers(
     let policy = leader.cx.current_policy();
     let is_taken = s.number <= leader.shard.chat(&s.chat)?.summary.tip.number;
     if !is_taken && !policy.satisfied_by(&checked.accepted()) {
+        // Officers may have discarded the tip after it was relayed.
+        if checked.is_refused_for_good() && s.number > 1 {
+            let mut relayed = leader.data_keys.chains.get(s.chat).lock_owned().await;
+            let tip = relay_chat_statement(&leader.access, (s.chat, s.number - 1), &mut relayed);
+            if tip.await?.is_refused_for_good() {
+                let reason = "the custodians have discarded several of this home's statements; \
+                              create a new chat, or have the home restored from before the fork";
+                let code = StatementCode::Forked;
+                return Err(StatementRefused { code, reason: reason.into(), have: None }.into());
+            }
+        }
         return Err(checked.into_error(&policy));
     }
     Ok(checked.vouchers().cloned().collect())

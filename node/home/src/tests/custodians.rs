@@ -62,6 +62,8 @@ pub struct Faults {
     pub attestations: u64,
     /// Refuses every statement of a chat with this code, without passing it on.
     pub refuses: Option<&'static str>,
+    /// Refuses a chat statement without signed vouchers. These custodians cannot verify any.
+    pub needs_vouchers: bool,
     /// Number of upcoming mandate releases that lose their reply.
     pub loses_mandates: u64,
     /// Refuses with this code to vouch for a chat statement that its signer pays for.
@@ -203,6 +205,12 @@ impl TestCustodian {
         use {CustodianReply as Reply, CustodianRequest as Request};
         if let (Request::ChatStatement(_), Some(code)) = (&request, self.faults().refuses) {
             return Reply::Statement(Err(refusal(code)));
+        }
+        if let Request::ChatStatement(r) = &request
+            && self.faults().needs_vouchers
+            && r.vouchers.iter().all(|voucher| voucher.tip.signature.is_empty())
+        {
+            return Reply::Statement(Err(refusal("bad_date")));
         }
         match request {
             Request::Lookup(_) => self.lookups.fetch_add(1, Ordering::Relaxed),

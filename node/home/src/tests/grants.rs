@@ -376,7 +376,7 @@ async fn a_statement_succeeds_only_when_enough_custodians_have_acknowledged_it()
     let (w, chat) = ready().await;
     let added = next(&w, ANNA, chat, add(BORIS, 0));
     let accept = |names: &[&str]| {
-        w.net.all().for_each(|c| c.faults().refuses = Some("refused"));
+        w.net.all().for_each(|c| c.faults().refuses = Some("budget"));
         names.iter().for_each(|name| w.net.get(name).faults().refuses = None);
         say(&w, ANNA, chat, added.clone())
     };
@@ -386,7 +386,7 @@ async fn a_statement_succeeds_only_when_enough_custodians_have_acknowledged_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_numbered_statement_stays_although_every_custodian_refuses_it() {
+async fn a_numbered_statement_stays_while_its_chat_is_forked() {
     let (w, chat) = ready().await;
     w.net.all().for_each(|c| c.faults().refuses = Some("forked"));
     assert_eq!(

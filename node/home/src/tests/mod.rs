@@ -17,6 +17,7 @@ mod receipts;
 mod search;
 mod services;
 mod sync;
+mod vouchers;
 pub mod world;
 
 use accounts::ANNA;
