@@ -72,18 +72,19 @@ impl Submission<'_> {
 
     /// Whether another custodian may have accepted the statement before its device was revoked.
     ///
-    /// A refusal would leave the two with different tips. The revocation still applies, so these
-    /// changes give the device nothing.
+    /// A refusal would leave the two with different tips. The device gains nothing: either the
+    /// revocation cancels the change, or its other signers could recover the account anyway.
     fn is_overtaken(&self) -> bool {
         use AccountChange::{AddDevice, Announce, Renew};
         let Self { history, statement: AccountStatement { change, .. }, .. } = *self;
-        let (AddDevice { by: device, .. } | Announce { device, .. } | Renew { device, .. }) =
-            change
-        else {
-            return false;
+        let is_cancelled = match change {
+            AddDevice { by: device, .. } | Announce { device, .. } | Renew { device, .. } => {
+                history.revoked.contains_key(device)
+            }
+            _ => false,
         };
         self.ctx.source == Source::Attested
-            && history.revoked.contains_key(device)
+            && (is_cancelled || self.step_in(history).is_signed_by_code())
             && self.step_in(&history.most_permissive()).check(change).is_ok()
     }
 

@@ -434,14 +434,27 @@ fn check_statement(
         return Err(e.into());
     }
     let actor = ctx.reads.member(&s.account)?;
+    let joins = matches!(s.change, ChatChange::Join { .. });
+    // Any member can make custodians disagree about its own account, and must not stop the chain
+    // with that. Each release still checks the account.
+    let is_ordinary =
+        joins || (s.change == ChatChange::Leave && !actor.is_some_and(|a| a.administers()));
     // Checked before a fork is reported: a conflict signed by an outsider proves nothing.
-    if needs_account(&s.change, actor, ctx.source) {
-        check_signer(s.account, s.device, s.at_ms, &signers, ctx)?;
-    } else {
+    if is_ordinary && ctx.source.is_vouched() {
         let has_signed = signers.iter().any(|key| device_id(&PublicKey(*key)) == s.device);
         require(has_signed, Refusal::Unsigned("the device it names"))?;
+    } else {
+        // One custodian's word excuses a revocation, but never proves whose key it is.
+        let is_excused = is_ordinary && ctx.source == Source::Attested;
+        let source = if is_excused { Source::Vouched } else { ctx.source };
+        check_signer(
+            s.account,
+            s.device,
+            s.at_ms,
+            &signers,
+            &MembershipContext { source, ..*ctx },
+        )?;
     }
-    let joins = matches!(s.change, ChatChange::Join { .. });
     require(actor.is_some() || joins, Refusal::NotAMember(s.account))?;
     position?;
     // Numbers order the chain. If dates had to ascend, a post-dated statement would block all others.
@@ -473,18 +486,6 @@ fn check_statement(
         require(ctx.reads.is_ripe(&s.account, &s.device, ctx.now_ms)?, Refusal::Unannounced)?;
     }
     Ok(delta)
-}
-
-/// Whether the signing device must be looked up in its account.
-///
-/// A member can make custodians disagree about its own account, and must not stop the chat's chain
-/// with that. Each release still checks the account.
-fn needs_account(change: &ChatChange, actor: Option<Member>, source: Source) -> bool {
-    match change {
-        ChatChange::Join { .. } => source == Source::Client,
-        ChatChange::Leave => source == Source::Client || actor.is_some_and(|a| a.administers()),
-        _ => true,
-    }
 }
 
 /// Whether the signer can lose the chat for good through this statement.

@@ -378,13 +378,28 @@ fn a_member_cannot_stop_the_chain_through_its_own_account() {
     for source in [Source::Attested, Source::Vouched] {
         let mut w = ChatWorld::new(true);
         assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
-        // This custodian knows only the creator's account.
-        w.rows.accounts = 2;
+        w.rows.revoked.extend([account(2), account(3)]);
         assert_eq!(w.act(3, join(None, 0)), "device");
         w.source = source;
         assert_eq!(w.act_signed(3, join(None, 0), &[4]), "unsigned");
         assert_eq!(w.act(3, join(None, 0)), "ok");
-        assert_eq!([3, 2].map(|n| w.act(n, ChatChange::Leave)), ["ok", "device"]);
+        assert_eq!(w.act(3, ChatChange::Leave), "ok");
+        assert_eq!(w.act(2, ChatChange::Leave) == "ok", source.is_vouched());
+    }
+}
+
+#[test]
+fn the_home_and_one_custodian_forge_no_join_and_no_leave() {
+    let mut w = ChatWorld::new(true);
+    assert_eq!([w.act(1, add(2, Role::Admin)), w.act(3, join(None, 0))], ["ok"; 2]);
+    for (who, change) in [(2, ChatChange::Leave), (3, ChatChange::Leave), (4, join(None, 0))] {
+        let s = ChatStatement { device: device_id(&public(9)), ..w.statement(who, change) };
+        let by_unknown_key = sign(&ChatPayload::Statement(s), &[9]);
+        w.source = Source::Attested;
+        assert_eq!(w.offer(&by_unknown_key).unwrap_err().code(), "device");
+        // An honest custodian of the quorum has looked the device up.
+        w.source = Source::Vouched;
+        assert_eq!(w.offer(&by_unknown_key).is_ok(), who != 2);
     }
 }
 

@@ -263,6 +263,17 @@ fn a_recovery_revokes_a_device_that_a_dispute_has_hidden() {
 }
 
 #[test]
+fn a_revocation_that_overtakes_a_new_code_does_not_block_that_code() {
+    let mut w = World::with_code();
+    assert_eq!(w.act(revoke(1), &[1]), "ok");
+    assert_eq!(w.act(set(Some(CODE), NEXT), &[100, 1, CODE, NEXT]), "unsigned");
+    w.source = Source::Attested;
+    assert_eq!(w.act(set(Some(CODE), NEXT), &[100, 1, CODE, NEXT]), "ok");
+    assert_eq!(w.act(Close, &[100, 1, CODE]), "unsigned", "that code is used");
+    assert_eq!(w.recover(2, [NEXT, FORGED], true), "ok");
+}
+
+#[test]
 fn a_closed_account_is_not_recovered() {
     let mut w = World::with_code();
     assert_eq!(w.act(Close, &[100, 1, CODE]), "ok");

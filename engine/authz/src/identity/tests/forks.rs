@@ -63,8 +63,10 @@ fn a_branch_from_an_old_statement_revives_no_right() {
     for source in [Source::Client, Source::Attested] {
         let mut w = World { source, ..World::with(Some(9)) };
         let begin = AccountChange::RecoverBegin { public: public(7), providers: [].into() };
-        let old =
-            [w.envelope(begin, &[100, 101, 7]), w.envelope(AccountChange::Close, &[1, 100, 9])];
+        let old = [
+            w.envelope(begin, &[100, 101, 7]),
+            w.envelope(AccountChange::SetInactivity { months: 6 }, &[1, 100]),
+        ];
         assert_eq!(w.act(AccountChange::SetRecovery { code_only: true }, &[1, 100, 9]), "ok");
         w.accept(&[w.revokes(1, 1)]);
         assert_eq!(old.map(|s| w.offer(&s).unwrap_err().code()), ["code_only", "unsigned"]);
