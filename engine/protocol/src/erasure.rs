@@ -114,6 +114,7 @@ impl KeptReason {
             self,
             Self::Statement(_)
                 | Self::CancelledByAdmin
+                | Self::Unannounced
                 | Self::OtherKey
                 | Self::SuccessorExpiresLater
                 | Self::HomeNotApproved

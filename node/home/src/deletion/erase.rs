@@ -50,7 +50,9 @@ enum Progress {
 fn progress(outcome: &EraseOutcome) -> Progress {
     match outcome {
         EraseOutcome::Kept(KeptReason::Statement(_) | KeptReason::NoCause) => Progress::Refused,
-        EraseOutcome::Kept(KeptReason::CancelledByAdmin) => Progress::Refused,
+        EraseOutcome::Kept(KeptReason::CancelledByAdmin | KeptReason::Unannounced) => {
+            Progress::Refused
+        }
         EraseOutcome::Kept(KeptReason::Cancelled) => Progress::Cancelled,
         EraseOutcome::Kept(KeptReason::Pending { .. }) => Progress::Pending,
         EraseOutcome::Kept(KeptReason::Budget) => Progress::OverBudget,

@@ -325,7 +325,10 @@ fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> Com
             "this statement cannot destroy all of it; an admin does that with `quorate deletion retry {chat} --yes`, and the --since that it asks for"
         )
     } else if deletion.keys.iter().flat_map(|key| key.shares.values()).any(needs_retry) {
-        format!("sign it again with `quorate deletion retry {chat} {}`", deletion.id)
+        format!(
+            "sign it again with `quorate deletion retry {chat} {}`; for a whole chat or history, run `quorate chat announce {chat}` first",
+            deletion.id
+        )
     } else {
         format!(
             "the deletion continues; follow it with `quorate deletion show {chat} {} --wait {level}`",

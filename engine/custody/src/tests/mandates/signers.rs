@@ -541,3 +541,20 @@ fn a_deletion_needs_no_announcement_if_the_second_admin_left_after_it() {
     let after = s.sign(1, Chat);
     assert_eq!([s.hand_over(&before), s.hand_over(&after)], [true, false]);
 }
+
+#[test]
+fn an_announced_retry_repairs_a_deletion_that_arrived_after_the_second_admin_closed() {
+    let mut s = Scene::new(ChatKind::Group);
+    s.join(Role::Admin, 0);
+    let (old, second) = (s.new_key(), s.w.accounts[1]);
+    s.w.b.clock += ANNOUNCEMENT_WAIT_MS;
+    let late = s.sign(1, Chat);
+    tables::CLOSURES.close(&mut s.w.b.kv, &second).unwrap();
+    tables::CLOSURES.update(&mut s.w.b.kv, &s.chat, &second).unwrap();
+    s.w.b.clock += DAY;
+    assert_eq!(s.ask(&late, old).filter(|why| why.is_refusal()), Some(KeptReason::Unannounced));
+    s.announce(true);
+    let first: Deletion = late.read("deletion").unwrap();
+    let retry = Deletion { retry: true, at_ms: s.w.b.clock, ..first }.sign(&signer(1)).unwrap();
+    assert_eq!(s.erase(&retry, old), Ok(()));
+}
