@@ -750,3 +750,26 @@ fn the_statement_budget_stops_growth_but_no_removal_and_no_catching_up() {
     w.b.clock += HOUR;
     assert!(accepts(&mut w, many(), Source::Client));
 }
+
+#[test]
+fn a_closing_that_a_recovery_overrides_is_not_logged_as_a_closing() {
+    for (is_recovered, change) in [(false, "close"), (true, "void_close")] {
+        let mut w = World::new();
+        let withheld = w.account_next(AccountChange::Close, &[1, 100, CODE]);
+        if is_recovered {
+            let recovery = AccountChange::RecoverWithCode {
+                public: public(3),
+                expires_ms: T0 + DAY,
+                code: public(CODE),
+                next_code: public(78),
+                revoke_others: true,
+                drop: [].into(),
+            };
+            w.b.effect(of_account(w.account_next(recovery, &[3, 100, CODE, 78]), Source::Client));
+        }
+        assert_eq!(w.b.effect(of_account(withheld, Source::Vouched)).into_acceptance(), Ok(true));
+        let link = ChainLink { number: 1, change: change.into() };
+        assert_eq!(w.b.last_entry().event, Event::AccountStatement(link));
+        assert_eq!(is_due_to_close(&w.b.kv, &w.accounts[0], T0).unwrap(), !is_recovered);
+    }
+}

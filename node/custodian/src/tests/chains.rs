@@ -6,6 +6,7 @@ use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantRefusal;
 use quorate_authz::identity::{AccountChange, AuthorityKeys, AuthorityRecord};
+use quorate_authz::membership::ChatChange;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels::SIGN_AUTHORITY;
 use quorate_core::crypto::seal::{parts_info, seal_parts};
@@ -344,6 +345,36 @@ fn delivery(from: &Policy, to: &Custodian) -> Delivery {
     Delivery { dealings: from.custodians().into_iter().map(deal).collect(), batch }
 }
 
+/// Returns the policy that needs both other custodians.
+fn pair_without(name: &str) -> Policy {
+    let mut identities = policy().identities().clone();
+    identities.remove(&custodian_id(name));
+    let children = identities.keys().cloned().map(Structure::Leaf).collect();
+    Policy::new(Structure::Gate { threshold: 2, children }, identities).unwrap()
+}
+
+#[tokio::test]
+async fn the_old_custodians_of_a_move_are_believed_only_once_the_officers_approve_it() {
+    let (world, chain) = (Arc::new(World::default()), ChainId::Chat(chat()));
+    let ch = Site::start(&world, "ch", T0).await;
+    // Only one peer is in this policy, so the peers are no blocking set here.
+    decide(&ch.c, kit::approve_policy(&pair_without("br"))).await.unwrap();
+    let old = [Site::start(&world, "br", T0).await, Site::start(&world, "is", T0).await];
+    for site in &old {
+        site.tell("account", &founded(1)).await.unwrap();
+        site.tell("chat", &chat_of(1)).await.unwrap();
+    }
+    let from = pair_without("ch");
+    let check = CustodianRequest::Reshare(Box::new(ReshareRequest::Check(delivery(&from, &ch.c))));
+    ch.c.answer(&home_node(), check.clone()).await;
+    ch.c.exchange.exchange_round().await.unwrap();
+    assert_eq!(ch.tip(chain), None);
+
+    decide(&ch.c, kit::approve_policy(&policy()).moving_from(from.id())).await.unwrap();
+    ch.c.answer(&home_node(), check).await;
+    ch.bench.until(|| ch.tip(chain).is_some()).await;
+}
+
 #[tokio::test]
 async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
     let (world, mut old) = (Arc::new(World::default()), Vec::new());
@@ -356,10 +387,7 @@ async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
     world.cut.write().unwrap().insert(custodian_id("br"));
     let ch = Site::start(&world, "ch", T0 + 2 * HOUR).await;
     ch.bench.until(|| ch.c.trust.approved_peers().len() == 2).await;
-    let mut identities = policy().identities().clone();
-    identities.remove(&custodian_id("ch"));
-    let children = identities.keys().cloned().map(Structure::Leaf).collect();
-    let from = Policy::new(Structure::Gate { threshold: 2, children }, identities).unwrap();
+    let from = pair_without("ch");
     let (request, home) = (Box::new(ReshareRequest::Check(delivery(&from, &ch.c))), home_node());
     let check = || ch.c.answer(&home, CustodianRequest::Reshare(request.clone()));
     let refused = ReshareReply::Refused(MoveRefusal::NotApproved);
@@ -577,6 +605,45 @@ async fn a_vouched_statement_is_accepted_after_the_revocation_of_its_signer() {
     assert_eq!(ch.deliver("chat", &added(2), forged).await.unwrap_err().code.to_string(), "device");
     let tip = ch.deliver("chat", &added(2), vouchers).await.unwrap();
     assert_eq!(ch.vouch(chain, &added(2)).await, Some(Voucher { tip, is_held: true }));
+}
+
+/// Checks that after `trouble`, only a removal gets a voucher. The others are refused for `why`.
+async fn check_that_only_a_removal_is_vouched(trouble: impl AsyncFnOnce(&mut Site), why: &str) {
+    let mut ch = Site::start(&Arc::new(World::default()), "ch", T0 + HOUR / 2).await;
+    ch.tell("account", &founded(1)).await.unwrap();
+    ch.tell("chat", &chat_of(1)).await.unwrap();
+    ch.tell("chat", &added(2)).await.unwrap();
+    let [addition, removal] = [people::adds(3, 0), ChatChange::Remove { account: account_of(2) }]
+        .map(|change| people::of_chat(&chat_of(1), &added(2), 2, change));
+    let chain = ChainId::Chat(chat());
+    assert!(ch.vouch(chain, &addition).await.is_some(), "control");
+
+    trouble(&mut ch).await;
+    let request = VouchRequest { chain, request: request_for(&addition, Vec::new()) };
+    let reply = ch.c.answer(&home_node(), CustodianRequest::Vouch(request)).await;
+    assert!(
+        matches!(&reply, CustodianReply::Busy { reason, .. } if reason.contains(why)),
+        "{reply:?}"
+    );
+    assert!(!ch.vouch(chain, &removal).await.unwrap().is_held);
+    assert!(ch.vouch(chain, &added(2)).await.unwrap().is_held);
+}
+
+#[tokio::test]
+async fn a_custodian_with_a_wrong_time_vouches_only_for_a_removal() {
+    let set_back = async |ch: &mut Site| ch.bench.set_clocks(T0);
+    check_that_only_a_removal_is_vouched(set_back, "time is in the future").await;
+}
+
+#[tokio::test]
+async fn a_home_at_its_limit_of_storage_gets_a_voucher_only_for_a_removal() {
+    let restart = async |ch: &mut Site| {
+        ch.bench.storage.bytes_max = Some(1);
+        ch.bench.start(1);
+        ch.bench.elect(1).await;
+        ch.c = ch.bench.node(1);
+    };
+    check_that_only_a_removal_is_vouched(restart, "limits.home_storage_bytes_max").await;
 }
 
 impl Custodian {

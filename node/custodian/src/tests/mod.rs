@@ -93,6 +93,8 @@ struct Bench {
     shared: Arc<SharedLog>,
     wire: Arc<Wire>,
     clocks: BTreeMap<NodeId, Arc<AtomicU64>>,
+    /// For the nodes that start from now on.
+    storage: quorate_custody::StorageLimit,
     stop: CancellationToken,
     stops: Mutex<BTreeMap<NodeId, CancellationToken>>,
 }
@@ -175,6 +177,7 @@ impl Bench {
             shared: Arc::new(shared),
             wire: Arc::default(),
             clocks: (1..=9).map(|n| (n, Arc::new(AtomicU64::new(T0)))).collect(),
+            storage: Default::default(),
             stop: CancellationToken::new(),
             stops: Mutex::default(),
         }
@@ -254,6 +257,7 @@ impl Bench {
             options: CustodianOptions {
                 tick: Duration::from_millis(20),
                 first_statements: self.first_statements(node),
+                storage: self.storage,
                 rewraps_per_tick: REWRAPS_PER_TICK,
                 drop_after: Duration::from_millis(200),
                 ..CustodianOptions::default()
