@@ -62,7 +62,8 @@ impl AccountStep<'_> {
             Intent::Close | Intent::Unlink { .. } | Intent::Chat { .. } => {}
         }
         let open = self.state.open_announcements(self.ctx.now_ms).filter(|a| a.device == *device);
-        let has_room = open.count() < ANNOUNCEMENTS_MAX || self.ctx.source.is_vouched();
+        let has_room =
+            open.count() < ANNOUNCEMENTS_MAX || code.is_some() || self.ctx.source.is_vouched();
         require(has_room, IdentityRefusal::TooManyAnnouncements)
     }
 

@@ -70,7 +70,7 @@ pub const RECOVERY_WAIT_MS_MIN: u64 = 3 * DAY_MS;
 pub const RECOVERY_WAIT_MS_MAX: u64 = 10 * DAY_MS;
 /// The wait of an announcement. It is longer than that of any recovery, which cancels it.
 pub const ANNOUNCEMENT_WAIT_MS: u64 = 14 * DAY_MS;
-/// Maximum number of open announcements per device.
+/// Maximum number of open announcements per device. Those with the code can exceed it.
 pub const ANNOUNCEMENTS_MAX: usize = 64;
 /// How long a recovery or an announcement can still be used after its waiting period.
 pub const RECOVERY_OPEN_MS: u64 = 30 * DAY_MS;
@@ -173,7 +173,7 @@ pub enum IdentityRefusal {
     #[error("this cannot be undone; use the recovery code, or announce it and wait 14 days")]
     Unannounced,
     #[strum(serialize = "too_many")]
-    #[error("the device has {ANNOUNCEMENTS_MAX} open announcements; veto one")]
+    #[error("the device has {ANNOUNCEMENTS_MAX} open announcements; use the recovery code")]
     TooManyAnnouncements,
     #[error("the owner has switched off recoveries without the code; use the recovery code")]
     CodeOnly,
@@ -227,12 +227,21 @@ fn require_signed(signed: bool, signer: &'static str) -> Result<(), IdentityRefu
     require(signed, IdentityRefusal::Unsigned(signer))
 }
 
+/// Parses a payload. Padding is refused, because the account pays only for the contents.
+fn read_unpadded(envelope: &Envelope) -> Result<AccountPayload, EnvelopeError> {
+    let what = "account statement";
+    let payload: AccountPayload = envelope.read(what)?;
+    let compact = serde_json::to_vec(&payload).map_or(0, |json| json.len());
+    let padded = EnvelopeError::Payload { what, reason: "it is padded; write compact JSON".into() };
+    require(envelope.payload.len() <= 2 * compact, padded).map(|()| payload)
+}
+
 /// Creates an account from its genesis statement.
 pub fn genesis(
     envelope: &Envelope,
     ctx: &IdentityContext<'_>,
 ) -> Result<(AccountId, AccountHistory), IdentityRefusal> {
-    let AccountPayload::Genesis(g) = envelope.read("account statement")? else {
+    let AccountPayload::Genesis(g) = read_unpadded(envelope)? else {
         return Err(IdentityRefusal::Expected("the genesis of an account"));
     };
     let signers = envelope.signers(SIGN_ACCOUNT, ctx.deployment)?;
@@ -265,7 +274,7 @@ pub fn advance(
         let is_known = ctx.source.is_vouched() || has_known_signer(history, &signers, ctx);
         require(is_known, IdentityRefusal::Stranger).map(|()| signers)
     };
-    match envelope.read("account statement")? {
+    match read_unpadded(envelope)? {
         AccountPayload::Genesis(_) => {
             Err(IdentityRefusal::Expected("a later statement of an account"))
         }

@@ -43,7 +43,7 @@ pub use timer::{ADMIN_KEY_MS_MAX, CHAT_TTL_S_MAX, SignedTimer, key_slack_ms};
 use self::MembershipRefusal as Refusal;
 use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
 use super::envelope::{Envelope, EnvelopeError};
-use super::identity::device_id;
+use super::identity::{ANNOUNCEMENT_WAIT_MS, device_id};
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::planted::{Fault, planted};
@@ -83,12 +83,22 @@ pub struct Member {
     pub since: u64,
     /// Whether it joined a channel without an invite. Anybody can, so it never inherits the channel.
     pub is_audience: bool,
+    /// When it was made an admin, unless the chat was new then.
+    pub appointed_ms: Option<WallMs>,
 }
 
 impl Member {
     /// Creates a member who did not use an invite, and whom no date limits.
     pub fn new(role: Role, from_epoch: EpochNo) -> Self {
-        Self { role, from_epoch, since_ms: 0, invite: None, since: 0, is_audience: false }
+        Self {
+            role,
+            from_epoch,
+            since_ms: 0,
+            invite: None,
+            since: 0,
+            is_audience: false,
+            appointed_ms: None,
+        }
     }
 
     pub fn standing(&self) -> MemberStanding {
@@ -99,6 +109,11 @@ impl Member {
     /// Whether the member may read no epoch. Only `add_bot` makes such a member.
     pub fn is_bot(&self) -> bool {
         self.from_epoch >= NO_EPOCH
+    }
+
+    /// Whether its announcements allow no deletion yet. A thief can appoint an account of its own.
+    pub fn is_new_admin(&self, now_ms: WallMs) -> bool {
+        self.appointed_ms.is_some_and(|at_ms| now_ms < at_ms.saturating_add(ANNOUNCEMENT_WAIT_MS))
     }
 
     /// Whether the member may sign the statements of an admin.
@@ -215,8 +230,8 @@ pub trait MembershipReads {
         device: &DeviceId,
         now_ms: WallMs,
     ) -> Result<bool, KvError>;
-    /// See [`ClosureTables::is_orphaned_without`].
-    fn is_orphaned_without(&self, chat: &ChatSummary, _: &AccountId) -> Result<bool, KvError> {
+    /// See [`ClosureTables::depends_on`].
+    fn depends_on(&self, chat: &ChatSummary, _: &AccountId) -> Result<bool, KvError> {
         Ok(chat.members == 1)
     }
 }
@@ -445,7 +460,9 @@ fn check_statement(
         require(has_signed, Refusal::Unsigned("the device it names"))?;
     } else {
         // One custodian's word excuses a revocation, but never proves whose key it is.
-        let is_excused = is_ordinary && ctx.source == Source::Attested;
+        let is_excused = is_ordinary
+            && ctx.source == Source::Attested
+            && (joins || !ctx.reads.depends_on(chat, &s.account)?);
         let source = if is_excused { Source::Vouched } else { ctx.source };
         check_signer(
             s.account,
@@ -479,6 +496,12 @@ fn check_statement(
     {
         after.admins_changed_ms = Some(at_ms);
     }
+    if after.admins > before.admins
+        && chat.is_established(at_ms)
+        && let Some((_, Some(appointed))) = delta.members.last_mut()
+    {
+        appointed.appointed_ms = Some(at_ms);
+    }
     if !ctx.source.is_vouched()
         && chat.is_established(ctx.now_ms)
         && is_final(&s, &before, after, ctx)?
@@ -497,9 +520,9 @@ fn is_final(
 ) -> Result<bool, KvError> {
     Ok(match s.change {
         // It may be declining a request. Only the home knows that, so the home decides.
-        ChatChange::Leave if before.kind.partner() == Some(s.account) => false,
+        ChatChange::Leave if before.founder != s.account => false,
         ChatChange::Leave => {
-            before.creator != after.creator || ctx.reads.is_orphaned_without(before, &s.account)?
+            before.creator != after.creator || ctx.reads.depends_on(before, &s.account)?
         }
         // Without a creator, nobody can overrule a new admin.
         _ => {

@@ -71,8 +71,8 @@ impl ClosureTables {
         Ok(chat.members == 0 || (chat.public_from.is_none() && self.is_deserted(kv, &chat.chat)?))
     }
 
-    /// Whether the chat would be orphaned once the member `account` has left.
-    pub fn is_orphaned_without(
+    /// Whether the chat would be orphaned, or pass to an ordinary member, if `account` left.
+    pub fn depends_on(
         &self,
         kv: &dyn KvRead,
         chat: &ChatSummary,
@@ -80,7 +80,10 @@ impl ClosureTables {
     ) -> Result<bool, KvError> {
         let ranked = self.ranks.under(&chat.chat).keys(kv, 2)?;
         let is_alone = matches!(ranked[..], [(_, _, only)] if only == *account);
-        Ok(chat.members == 1 || (chat.public_from.is_none() && is_alone))
+        let has_heir = matches!(ranked[..], [_, (_, 1..AUDIENCE_RANK, _)]);
+        let acts =
+            self.succession(kv, &chat.chat)?.is_some_and(|s| s.acting_admin == Some(*account));
+        Ok(chat.members == 1 || (acts && has_heir) || (chat.public_from.is_none() && is_alone))
     }
 
     /// Whether a large deletion needs an announcement, because no second admin could cancel it.

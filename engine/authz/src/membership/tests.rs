@@ -417,7 +417,8 @@ fn handing_a_chat_over_and_leaving_it_last_need_an_announcement() {
         (2, role(4, Role::Admin), true),
         (2, remove(4), false),
         (3, ChatChange::Leave, false),
-        (2, ChatChange::Leave, true),
+        // The home judges the last leave of anybody but the founder.
+        (2, ChatChange::Leave, false),
     ] {
         w.rows.announced.clear();
         if waits {
@@ -458,11 +459,19 @@ fn a_chat_is_guarded_unless_two_open_admins_have_been_there_for_14_days() {
         w.now += 20 * DAY;
         assert_eq!((w.act(1, change), guarded(&w)), ("ok", [true, true, false]));
     }
+    let is_new = |n, days: u64| w.rows.members[&account(n)].is_new_admin(T0 + days * DAY);
+    assert_eq!([is_new(1, 40), is_new(3, 53), is_new(3, 54)], [false, true, false]);
+    assert_eq!(w.act(3, add(4, Role::Member)), "ok");
+    let needed = |w: &ChatWorld| {
+        [3, 4].map(|n| TABLES.depends_on(&stored(w), &w.summary, &account(n)).unwrap())
+    };
+    assert_eq!(needed(&w), [false; 2]);
+    w.rows.closed.insert(account(1));
+    assert_eq!(needed(&w), [true, false]);
     assert_eq!(guarded(&ChatWorld::of_kind(ChatKind::Settings, false)), [false; 3]);
 
     let mut w = ChatWorld::of_kind(ChatKind::Dialogue { with: account(2) }, false);
-    let is_last =
-        |w: &ChatWorld| TABLES.is_orphaned_without(&stored(w), &w.summary, &account(1)).unwrap();
+    let is_last = |w: &ChatWorld| TABLES.depends_on(&stored(w), &w.summary, &account(1)).unwrap();
     assert_eq!((guarded(&w), is_last(&w)), ([false; 3], false));
     w.rows.closed.insert(account(2));
     assert_eq!((guarded(&w), is_last(&w)), ([false, true, true], true));

@@ -68,6 +68,15 @@ fn genesis(kv: &dyn KvRead, chat: &ChatId) -> Result<Option<ChatGenesis>, KvErro
     })
 }
 
+/// Whether the account became an admin too recently for its announcements to count.
+pub fn is_new_admin(
+    kv: &dyn KvRead,
+    member: (&ChatId, &AccountId),
+    now_ms: WallMs,
+) -> Result<bool, KvError> {
+    Ok(tables::MEMBER.get(kv, member)?.is_some_and(|member| member.is_new_admin(now_ms)))
+}
+
 pub fn member(
     kv: &dyn KvRead,
     id: &ChatId,

@@ -144,19 +144,19 @@ pub fn must_announce(
     Ok(is_much && is_guarded_admin(kv, (&s.chat, &s.account), now_ms)?)
 }
 
-/// Whether leaving needs a ripe announcement, because it would destroy a dialogue.
+/// Whether leaving needs a ripe announcement, because it would destroy or hand over the chat.
 ///
-/// Anybody may decline a request. Only the home knows of that, so custodians cannot judge this.
+/// Anybody may decline a request. Only the home knows of that, so custodians judge only founders.
 pub fn must_announce_leaving(
     kv: &dyn KvRead,
     (chat, account): (&ChatId, &AccountId),
     now_ms: WallMs,
 ) -> KvResult<bool> {
     let Some(row) = read::chat(kv, chat)? else { return Ok(false) };
-    Ok(row.summary.kind.partner() == Some(*account)
+    Ok(row.summary.founder != *account
         && row.summary.is_established(now_ms)
         && mark(kv, chat, account)?.is_some()
-        && table::CLOSURES.is_orphaned_without(kv, &row.summary, account)?)
+        && table::CLOSURES.depends_on(kv, &row.summary, account)?)
 }
 
 /// Whether `account` may cancel a deletion in `chat` that is dated `signed_ms`.

@@ -274,13 +274,13 @@ impl Chains {
             let log = quorate_log::Log::load(kv)?;
             let entry_ms = log.time_for(now);
             let announcer = account.as_ref().filter(|s| is_time_right && !s.announced.is_empty());
-            let is_ripe = |chat: &ChatId| {
-                announcer.is_some_and(|s| {
+            let is_ripe = |chat: &ChatId| -> Result<bool, KvError> {
+                Ok(announcer.is_some_and(|s| {
                     s.is_ripe(&r.device, &Intent::chat(&r.account, chat), entry_ms)
-                })
+                }) && !quorate_custody::is_new_admin(kv, (chat, &r.account), entry_ms)?)
             };
             Ok(LookupReply {
-                ripe: r.chats.iter().map(is_ripe).collect(),
+                ripe: r.chats.iter().map(is_ripe).collect::<Result<_, _>>()?,
                 veto_key: account.as_ref().and_then(|state| state.veto_key(&r.device)),
                 expires_ms: record.map_or(0, |record| record.expires_ms),
                 position: log.size(),

@@ -72,8 +72,8 @@ impl MembershipReads for Reads<'_> {
         Ok(chains::account(self.kv, id)?
             .is_some_and(|state| state.is_ripe(device, &intent, now_ms)))
     }
-    fn is_orphaned_without(&self, chat: &ChatSummary, id: &AccountId) -> Result<bool, KvError> {
-        tables::CLOSURES.is_orphaned_without(self.kv, chat, id)
+    fn depends_on(&self, chat: &ChatSummary, id: &AccountId) -> Result<bool, KvError> {
+        tables::CLOSURES.depends_on(self.kv, chat, id)
     }
 }
 

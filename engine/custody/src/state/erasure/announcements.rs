@@ -41,8 +41,9 @@ pub(super) fn was_allowed(
     let intent = Intent::chat(&d.account, &d.chat);
     Ok(!tables::CLOSURES.is_guarded(kv, &chat, at_ms)?
         || had_second_admin(kv, &chat, at_ms)?
-        || account_history(kv, &d.account)?
-            .is_some_and(|account| account.was_ripe(&d.device, &intent, at_ms, now_ms)))
+        || (!chains::is_new_admin(kv, (&d.chat, &d.account), at_ms)?
+            && account_history(kv, &d.account)?
+                .is_some_and(|account| account.was_ripe(&d.device, &intent, at_ms, now_ms))))
 }
 
 /// Whether only a change of its admins after `at_ms` has made the chat guarded.

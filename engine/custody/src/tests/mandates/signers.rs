@@ -558,3 +558,21 @@ fn an_announced_retry_repairs_a_deletion_that_arrived_after_the_second_admin_clo
     let retry = Deletion { retry: true, at_ms: s.w.b.clock, ..first }.sign(&signer(1)).unwrap();
     assert_eq!(s.erase(&retry, old), Ok(()));
 }
+
+#[test]
+fn an_account_that_a_thief_appoints_waits_although_its_own_announcement_is_ripe() {
+    let mut s = Scene::new(ChatKind::Group);
+    let (device, intent) = (device_id(&public(2)), Intent::chat(&s.w.accounts[1], &s.chat));
+    // `account_next` continues the first account.
+    s.w.accounts.swap(0, 1);
+    let signed =
+        s.w.account_next(AccountChange::Announce { device, intent, code: None }, &[2, 100]);
+    s.w.accounts.swap(0, 1);
+    assert_eq!(s.w.b.effect(of_account(signed, Source::Client)).into_acceptance(), Ok(true));
+    s.w.b.clock += ANNOUNCEMENT_WAIT_MS;
+    s.join(Role::Admin, 0);
+    s.w.b.clock += ANNOUNCEMENT_WAIT_MS - 1;
+    assert!(!s.hand_over(&s.sign(2, Clear)));
+    s.w.b.clock += 1;
+    assert!(s.hand_over(&s.sign(2, Clear)));
+}

@@ -218,7 +218,7 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
         }
         Ok(plan) if !c.is_announced && must_announce(cx.kv, &selection, &plan, cx.now)? => {
             let why = "deleting or editing this much cannot be undone, and the chat has no long-standing \
-                       second admin; run `quorate chat announce` first";
+                       second admin; run `quorate chat announce` first; a newly appointed admin must also wait 14 days";
             (StatementCode::Unannounced, why.into())
         }
         Ok(plan) if !plan.needs_ms.is_empty() && d.what != DeletionScope::Rekey => {
