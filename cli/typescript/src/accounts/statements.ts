@@ -41,8 +41,7 @@ const accountShape = s.object({
     at_ms: s.optional(s.count),
     code: s.optional(s.id),
     authorities: s.list(s.name),
-    restrictions: s.object({ revoked: s.record }),
-    devices: s.list(s.object({ id: s.id, expires_ms: s.count }), 24_000),
+    devices: s.list(s.object({ id: s.id }), 24_000),
   }),
   logins: s.list(s.object({ id: s.id, provider: s.text(), linked_ms: s.optional(s.count) })),
 });

@@ -360,7 +360,11 @@ export interface Session {
    * Of the devices that it has approved, only those that `devices` lists now stay.
    */
   revokeDevice(device: string): Promise<Outcome & FromHomes>;
-  /** Lists what these devices have signed in chats, the latest first. Show it after a revocation. */
+  /**
+   * Lists what these devices have signed in chats, the latest first. Show it after a revocation.
+   *
+   * Of a home in `missingHomes`, it has only the part that was read.
+   */
   changesOf(devices: readonly string[], options?: Abortable): Promise<DeviceChange[] & FromHomes>;
   /** Gets the notices that were not dismissed on this device. */
   notices(): Promise<Notice[]>;

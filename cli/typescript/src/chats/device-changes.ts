@@ -1,6 +1,7 @@
 // Lists what a device has signed in chats, so that its owner can undo a thief's changes.
 
 import type { DeviceChange } from "../api/accounts.ts";
+import { QuorateError } from "../api/errors.ts";
 import { spelledId, struct, variant } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
 import { mapLimited } from "../core/tasks.ts";
@@ -8,7 +9,7 @@ import { NO_CHAT } from "../net/home.ts";
 import { askAll } from "../net/homes.ts";
 import type { Context } from "./context.ts";
 
-/** A hostile home could list more without end. */
+/** For each device. A thief or a hostile home chooses how many there are. */
 const PAGES_MAX = 1024;
 
 const _ = s.anything;
@@ -47,9 +48,14 @@ function ofDeletion({ payload }: { payload: string }) {
   return { chat, atMs, kind: "deletion", accounts: [] };
 }
 
-async function readChanges(cx: Context, device: string, signal: AbortSignal | undefined) {
+/** Adds each page to `all`, so that a later failure loses nothing. */
+async function readChanges(
+  cx: Context,
+  device: string,
+  all: DeviceChange[],
+  signal: AbortSignal | undefined,
+) {
   const path = `/v1/accounts/${cx.account}/devices/${device}/changes`;
-  const all: DeviceChange[] = [];
   for (let pages = 0, after: string | undefined; pages < PAGES_MAX; pages++) {
     const call = { path, query: { after }, access: NO_CHAT, signal };
     const page: s.Of<typeof pageShape> = await cx.home.call(call, pageShape);
@@ -58,9 +64,14 @@ async function readChanges(cx: Context, device: string, signal: AbortSignal | un
       ...page.pending_deletions.map(ofDeletion),
     ];
     for (const change of changes) all.push({ ...change, device, home: cx.name });
-    if (!(after = page.next)) return all;
+    if (!(after = page.next)) return;
   }
-  throw s.malformed("the device's changes do not end");
+  throw new QuorateError(
+    "limit",
+    "too_many_changes",
+    `device ${device} has too many changes to list`,
+    { nextStep: "check the members of your chats" },
+  );
 }
 
 export async function changesOf(
@@ -69,8 +80,19 @@ export async function changesOf(
   signal: AbortSignal | undefined,
 ) {
   for (const device of devices) s.givenId(device, "a device");
-  const ask = (cx: Context) => mapLimited(devices, 4, (device) => readChanges(cx, device, signal));
+  const all: DeviceChange[] = [];
+  const ask = async (cx: Context) => {
+    const read = (device: string) =>
+      readChanges(cx, device, all, signal).catch((error: QuorateError) => error);
+    return (await mapLimited(devices, 4, read)).find(Boolean);
+  };
   const { answers, missingHomes } = await askAll(homes, ask, { signal });
-  const changes = answers.flatMap(({ value }) => value.flat()).sort((a, b) => b.atMs - a.atMs);
-  return Object.assign(changes, { missingHomes });
+  for (const { home, value: error } of answers) {
+    if (error) missingHomes.push({ home: home.name, error });
+  }
+  if (all.length === 0 && missingHomes.length === homes.length) throw missingHomes[0]!.error;
+  return Object.assign(
+    all.toSorted((a, b) => b.atMs - a.atMs),
+    { missingHomes },
+  );
 }

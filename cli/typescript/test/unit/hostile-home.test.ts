@@ -359,3 +359,18 @@ test("a login by code shows only the page of the device's own service", async ()
     message: "https://id.test/code?provider=p",
   });
 });
+
+test("a list of changes that is too long or breaks off keeps what was read", async () => {
+  const payload = JSON.stringify({ statement: { chat: CHAT, at_ms: 1, change: "leave" } });
+  const page = { statements: [{ payload }], pending_deletions: [], next: "00" };
+  for (const [length, code] of [
+    [1024, "too_many_changes"],
+    [1, "refused"],
+  ] as const) {
+    const { me } = await sessionAt(({ query }) =>
+      code === "refused" && query.has("after") ? problem(403, code) : page,
+    );
+    const changes = await me.changesOf([OTHER]);
+    assert.deepEqual([changes.length, changes.missingHomes[0]?.error.code], [length, code]);
+  }
+});

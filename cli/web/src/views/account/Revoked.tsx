@@ -1,5 +1,6 @@
 import { shortId, type DeviceChange } from "@quorate/sdk";
 import { useState } from "preact/hooks";
+import { explain } from "../../lib/errors.ts";
 import { dateTime, list } from "../../lib/format.ts";
 import { regionsOf } from "../../lib/regions.ts";
 import { isolate } from "../../lib/text.ts";
@@ -50,7 +51,8 @@ function Review({ result, close }: { result: string | undefined; close: () => vo
       <Problem error={error} />
       {!!changes?.missingHomes.length && (
         <p class="note warning">
-          No answer from {regionsOf(changes.missingHomes)}. Look again later.
+          The list is incomplete for {regionsOf(changes.missingHomes)}.{" "}
+          {explain(changes.missingHomes[0]!.error)}
         </p>
       )}
       {changes?.length === 0 && <p>No changes in chats were found.</p>}
