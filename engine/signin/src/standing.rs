@@ -32,9 +32,11 @@ pub fn agreed(
         let devices =
             devices.map(|d| (&d.id, &d.public, &d.by, d.expires_ms, d.revoked_ms.is_some()));
         let recovery = a.recovery.as_ref();
-        let recovery = recovery.map(|r| (&r.statement, &r.public, is_due(r.ready_ms, now_ms)));
+        let recovery =
+            recovery.map(|r| (&r.statement, &r.public, &r.providers, is_due(r.ready_ms, now_ms)));
         let open = open_announcements(a, now_ms).map(|(key, n)| (key, is_due(n.ready_ms, now_ms)));
-        json!([Vec::from_iter(devices), a.restrictions, recovery, Vec::from_iter(open)]).to_string()
+        let rest = (&a.restrictions, &a.fork, a.inactivity_months, a.restricted);
+        json!([Vec::from_iter(devices), recovery, Vec::from_iter(open), rest]).to_string()
     };
     let mut groups = BTreeMap::<_, BTreeSet<CustodianId>>::new();
     for (custodian, standing) in answers {
@@ -95,14 +97,25 @@ impl<'a> Copies<'a> {
         chosen.collect()
     }
 
+    /// Returns the lowest value of a field that a quorum does not exceed.
+    fn value<T: Ord + Copy>(&self, field: impl Fn(&Account) -> T) -> Option<T> {
+        self.common(|a| std::iter::once(((), field(a), field(a)))).pop()
+    }
+
+    /// Takes no text and no item from fewer than a quorum, or one custodian could inflate the result.
     fn merge(&self, now_ms: WallMs) -> Standing {
-        let first = self.copies.first()?.1;
+        // `agreed` has compared these fields.
+        let Account { id, number, hash, at_ms, authorities, code, code_only, .. } =
+            self.copies.first()?.1.clone();
+        let closed_ms = self.value(|a| a.closed_ms)?;
         let revoked = self.common(|a| {
             a.restrictions.revoked.iter().map(|(&id, &ends_veto)| (id, !ends_veto, (id, ends_veto)))
         });
         let vetoed = self.common(|a| a.restrictions.vetoed.iter().map(|&hash| (hash, (), hash)));
         let recovery = self.common(|a| {
-            a.recovery.iter().map(|r| ((&r.statement, &r.public), r.ready_ms, r.clone()))
+            a.recovery
+                .iter()
+                .map(|r| ((&r.statement, &r.public, &r.providers), r.ready_ms, r.clone()))
         });
         let announced = self
             .common(|a| open_announcements(a, now_ms).map(|(key, n)| (key, n.ready_ms, n.clone())));
@@ -114,12 +127,29 @@ impl<'a> Copies<'a> {
         let ids = BTreeSet::from_iter(revoked.iter().map(|(id, _)| id.to_string()));
         for device in devices.iter_mut().filter(|d| d.revoked_ms.is_some() && !ids.contains(&d.id))
         {
-            (device.revoked_ms, device.expires_ms) = (first.closed_ms, 0);
+            (device.revoked_ms, device.expires_ms) = (closed_ms, 0);
         }
         let (revoked, vetoed) = (revoked.into_iter().collect(), vetoed.into_iter().collect());
         let (restrictions, recovery) =
             (Restrictions { revoked, vetoed }, recovery.first().cloned());
-        Some(Account { devices, restrictions, recovery, announced, ..first.clone() })
+        Some(Account {
+            id,
+            number,
+            hash,
+            at_ms,
+            authorities,
+            code,
+            code_only,
+            devices,
+            restrictions,
+            recovery,
+            announced,
+            closed_ms,
+            fork: self.common(|a| a.fork.iter().map(|s| (s, (), s.clone()))),
+            inactivity_months: self.value(|a| a.inactivity_months)?,
+            restricted: self.value(|a| a.restricted)?,
+            homes: Vec::new(),
+        })
     }
 }
 

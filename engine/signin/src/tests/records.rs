@@ -216,3 +216,26 @@ fn different_revocations_at_each_custodian_do_not_stop_the_service() {
         assert_eq!(find_device(&merged, &public(REVOKED)), None);
     }
 }
+
+#[test]
+fn one_custodian_adds_nothing_to_the_account_that_the_service_passes_on() {
+    let mut honest = state();
+    honest.devices.sort_by_key(|device| device.id.clone());
+    let recovery = |providers: serde_json::Value| json!({"statement": TIP, "public": public(NEW), "begun_ms": 1, "ready_ms": 2, "providers": providers});
+    honest.recovery = serde_json::from_value(recovery(json!({}))).unwrap();
+    for (field, value) in [
+        ("homes", json!(["junk"])),
+        ("fork", json!([{"number": 1, "hash": "junk", "change": "renew", "status": "disputed"}])),
+        ("recovery", recovery(json!({"bank": "junk"}))),
+        ("inactivity_months", json!(6)),
+        ("restricted", json!(true)),
+    ] {
+        let mut lie = json!(honest);
+        lie[field] = value;
+        let (lie, truth) =
+            (Some(serde_json::from_value::<Standing>(lie).unwrap()), Some(Some(honest.clone())));
+        let early = agree([lie.clone(), truth.clone(), None], false);
+        assert!(early.is_none() || early == truth, "{field}");
+        assert_eq!(agree([lie, truth.clone(), truth.clone()], true), truth, "{field}");
+    }
+}
