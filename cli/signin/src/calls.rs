@@ -306,9 +306,8 @@ impl Exchange {
                 Some(owner) => proposed.approve_for_bot(kv, owner, &caller, &signer.authorities)?,
                 None => proposed.approve(kv, &caller, &signer.authorities, days)?,
             }
-            // Keys cost nothing, so calls with a login are also counted for the login.
             shared.count(Rate::Changes, &caller.device.0)?;
-            caller.login.iter().try_for_each(|login| shared.count(Rate::Changes, &login.id.0))?;
+            proposed.payer(&caller).iter().try_for_each(|id| shared.count(Rate::Changes, id))?;
             if is_new { shared.count(Rate::Accounts, &address) } else { Ok(()) }
         });
         approved.await?;

@@ -103,7 +103,7 @@ pub struct Limits {
     pub accounts_per_hour: u32,
     /// Logins of one person at one provider. Default: 60.
     pub logins_per_hour: u32,
-    /// Signatures and other changes of one device; also signatures with one login. Default: 60.
+    /// Signatures and other changes of one device; also signatures with one login, and separately one account's recoveries with the code. Default: 60.
     pub changes_per_hour: u32,
     /// Lookups of names by one device. Default: 60.
     pub lookups_per_minute: u32,

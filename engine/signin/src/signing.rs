@@ -77,6 +77,21 @@ impl Proposal {
         }
     }
 
+    /// Returns whose rate limit pays besides the device's, because device keys cost nothing.
+    ///
+    /// A thief who has the login can use up its limit, so a recovery with the code has its own.
+    /// Other statements of the code do not share that: any device could present them again.
+    pub fn payer(&self, caller: &Caller) -> Option<Vec<u8>> {
+        if let AccountPayload::Statement(s) = &self.payload
+            && let AccountChange::RecoverWithCode { code, .. } = &s.change
+            && caller.standing.as_ref().is_some_and(|state| state.code == Some(code.to_string()))
+            && self.is_signed_by(code)
+        {
+            return Some([&self.account.0[..], b"code"].concat());
+        }
+        caller.login.as_ref().map(|login| login.id.0.to_vec())
+    }
+
     fn is_signed_by(&self, key: &PublicKey) -> bool {
         self.signers.contains(&key.0)
     }

@@ -299,3 +299,15 @@ fn a_bot_is_always_a_new_account_of_a_person_who_has_logged_in() {
     records.staff(ACCOUNT, StaffChange::Suspend("spam".into())).unwrap();
     assert_eq!(records.approve(&renew, &bot), Err(SignInCode::Suspended));
 }
+
+#[test]
+fn nothing_that_a_thief_signs_counts_against_a_recovery_with_the_code() {
+    let caller = caller(NEW, Some("anna"));
+    let of_login = Some(login("anna").id.0.to_vec());
+    for (change, _) in changes(NEW) {
+        let payer = |signers: &[u8]| propose(statement(change.clone()), signers).payer(&caller);
+        assert_eq!(payer(&[NEW, LIVE]), of_login);
+        let is_recovery = matches!(change, RecoverWithCode { .. });
+        assert_eq!(Some(payer(&[NEW, CODE]).unwrap()) != of_login, is_recovery, "{change:?}");
+    }
+}
