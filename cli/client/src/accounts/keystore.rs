@@ -33,8 +33,10 @@ pub const DEVICE_FILE: &str = "device.json";
 pub(crate) const HOME_FILE: &str = "home.json";
 /// The file with [`Keystore::known`], which can outgrow a key file.
 const KNOWN_FILE: &str = "known-devices.json";
-/// Most statements that are stored. The oldest one after the genesis is dropped first.
-const STATEMENTS_MAX: usize = 64;
+/// Room for about a hundred statements. The oldest one after the genesis is dropped first.
+///
+/// It counts bytes, because a stolen device chooses the size of its statements.
+const STATEMENTS_BYTES_MAX: usize = 192 << 10;
 
 /// The device's key in the file, in hex: plain, or encrypted under a passphrase.
 #[derive(Clone, Serialize, Deserialize)]
@@ -237,10 +239,12 @@ impl Keystore {
             None => StoredKey::Seed(SecretText(hex::encode(self.key()?.seed().expose()))),
         };
         // Preallocate: reallocation would leave copies of the key in memory.
-        let room = self.statements.iter().map(|s| 2 * s.payload.len() + 8_192);
-        let mut text = Zeroizing::new(Vec::with_capacity(16_384 + room.sum::<usize>()));
+        let mut text = Zeroizing::new(Vec::with_capacity(16_384 + self.statements_bytes()));
         let content = DeviceFile { format: FORMAT, device, keystore: self };
         serde_json::to_writer(&mut *text, &content).map_err(Failure::internal)?;
+        if text.len() as u64 > files::FILE_BYTES_MAX {
+            return Err(Failure::internal("the keystore would be too large to be read again"));
+        }
         files::make_dir(&self.dir).map_err(|e| file(&e))?;
         // Another process may have learned more meanwhile.
         let mut known = known_in(&self.dir);
@@ -354,9 +358,14 @@ impl Keystore {
             return;
         }
         self.statements.push(statement.clone());
-        if self.statements.len() > STATEMENTS_MAX {
+        while self.statements.len() > 2 && self.statements_bytes() > STATEMENTS_BYTES_MAX {
             self.statements.remove(1);
         }
+    }
+
+    /// Returns a bound for the statements' size in the file, where each payload is escaped.
+    fn statements_bytes(&self) -> usize {
+        self.statements.iter().map(|s| 2 * s.payload.len() + 256 * (s.signatures.len() + 1)).sum()
     }
 
     /// Starts again at the genesis, to follow another branch of a forked account.

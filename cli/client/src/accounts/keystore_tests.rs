@@ -98,3 +98,18 @@ fn under_a_passphrase_the_key_is_not_in_the_file() {
     again.open(&passphrase("correct horse battery")).unwrap();
     assert_eq!(again.key().unwrap().public(), key().public());
 }
+
+#[test]
+fn large_statements_do_not_make_it_unreadable() {
+    let tmp = tempfile::tempdir().unwrap();
+    let mut w = keystore(tmp.path());
+    let padded = |bytes| Envelope { payload: "\n".repeat(bytes), signatures: Vec::new() };
+    for number in 1..=64 {
+        w.keep(number, &padded(16_000));
+    }
+    w.save().unwrap();
+    w.keep(65, &padded(1 << 20));
+    assert!(w.save().is_err());
+    let again = Keystore::load(tmp.path()).unwrap();
+    assert_eq!((again.tip.0, again.genesis()), (64, w.genesis()));
+}
