@@ -3,13 +3,14 @@
 use super::session::Session;
 use crate::commands::homes::require_all;
 use crate::output::{list, time};
+use parking_lot::Mutex;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatPayload};
 use quorate_authz::standing::Role;
 use quorate_client::accounts::registry::agreed_view;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::{Client, ClientError, MissingHomes};
+use quorate_client::{Client, ClientError};
 use quorate_core::types::{ChatId, DeviceId};
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{DeviceChangesQuery, ListDeviceChanges};
@@ -77,39 +78,51 @@ fn of_deletion(statement: &Statement) -> Option<DeviceChange> {
     Some(DeviceChange { chat: d.chat, device: d.device, change: "deletion", at_ms: d.at_ms, undo })
 }
 
-/// Asks every home. The newest change comes first.
+/// Asks every home. Returns the changes, the newest first, and why they may be incomplete.
+///
+/// A thief chooses the length of the list, so the pages before a failure still count.
 async fn read(
     session: &Session<'_>,
     devices: &[DeviceId],
-) -> Result<(Vec<DeviceChange>, MissingHomes), Failure> {
-    let account = session.keystore.account;
+    wait: Duration,
+) -> (Vec<DeviceChange>, Result<(), Failure>) {
+    let (account, found) = (session.keystore.account, &Mutex::new(Vec::<DeviceChange>::new()));
     let ask = |client: Client| async move {
-        let (client, mut all) = (client.collector(), Vec::new());
+        let client = client.collector();
         for &device in devices {
             let mut next = Some(DeviceChangesQuery::default());
             while let Some(query) = next {
                 let page = client.call(&ListDeviceChanges { account, device, query }).await?;
-                all.extend(page.statements.iter().filter_map(of_statement));
-                all.extend(page.pending_deletions.iter().filter_map(of_deletion));
+                found.lock().extend(page.statements.iter().filter_map(of_statement));
+                found.lock().extend(page.pending_deletions.iter().filter_map(of_deletion));
                 next = page.next.map(|after| DeviceChangesQuery { after: Some(after) });
             }
         }
-        Ok::<Vec<DeviceChange>, ClientError>(all)
+        Ok::<(), ClientError>(())
     };
-    let answers = session.homes()?.ask_all(ask).await?;
-    let mut all = Vec::from_iter(answers.answered.into_values().flatten());
+    let (what, next) = ("the list is incomplete", "try again later");
+    let asked = async { require_all(&session.homes()?.ask_all(ask).await?.missing, what, next) };
+    let late = |_| Err(Failure::new(Exit::Unavailable, "timeout", what, next));
+    let ended = timeout(wait, asked).await.unwrap_or_else(late);
+    let mut all = std::mem::take(&mut *found.lock());
     all.sort_by_key(|change| std::cmp::Reverse(change.at_ms));
-    Ok((all, answers.missing))
+    (all, ended)
 }
 
 /// `quorate device changes`.
 pub(super) async fn show(session: &Session<'_>, device: DeviceId) -> CommandResult {
-    let (all, missing) = read(session, &[device]).await?;
-    session.context.show(&json!({"changes": all}), || match all.is_empty() {
-        true => "No home reports a change by this device".to_owned(),
-        false => Vec::from_iter(all.iter().map(ToString::to_string)).join("\n"),
-    })?;
-    require_all(&missing, "the list is incomplete", "try again later").map(|()| Exit::Ok)
+    let (all, ended) = read(session, &[device], Duration::MAX).await;
+    if all.is_empty() {
+        ended.clone()?;
+    }
+    session.context.show(
+        &json!({"changes": all, "changes_complete": ended.is_ok()}),
+        || match all.is_empty() {
+            true => "No home reports a change by this device".to_owned(),
+            false => Vec::from_iter(all.iter().map(ToString::to_string)).join("\n"),
+        },
+    )?;
+    ended.map(|()| Exit::Ok)
 }
 
 /// Adds to a command's result what the owner should check after `devices` were revoked.
@@ -120,18 +133,16 @@ pub(super) async fn append(
     text: &mut String,
 ) {
     let logins = async { session.online()?.service.read_account().await };
-    let (changes, logins) = tokio::join!(
-        timeout(LIST_WAIT, Box::pin(read(session, devices))),
+    let ((all, ended), logins) = tokio::join!(
+        Box::pin(read(session, devices, LIST_WAIT)),
         timeout(LIST_WAIT, Box::pin(logins))
     );
-    match changes {
-        Ok(Ok((all, missing))) if missing.is_empty() => {
-            *text += &list("Changes in chats by the revoked devices", all.iter());
-            value["changes"] = json!(all);
-        }
-        _ => {
-            *text += "\nNot every home has listed the changes in chats; run `quorate device changes DEVICE`."
-        }
+    *text += &list("Changes in chats by the revoked devices", all.iter());
+    value["changes"] = json!(all);
+    value["changes_complete"] = json!(ended.is_ok());
+    if ended.is_err() {
+        *text +=
+            "\nThe list of changes in chats is incomplete; run `quorate device changes DEVICE`.";
     }
     if let Some(view) = agreed_view(&session.views) {
         *text += &list("Identity authorities", view.authorities.iter());
