@@ -15,7 +15,7 @@ use crate::api::{Login, LoginId, Name};
 use crate::names;
 use crate::refusal::{Refusal, SignInCode};
 use quorate_core::types::{
-    AccountId, AuthorityId, DeviceId, Kv, KvError, KvRead, PublicKey, StatementHash, WallMs,
+    AccountId, DeviceId, Kv, KvError, KvRead, PublicKey, StatementHash, WallMs,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -35,8 +35,15 @@ pub const FREED_NAMES_MAX: usize = 8;
 pub enum Claim {
     /// It has signed the genesis.
     Genesis { at_ms: WallMs },
-    /// It has signed a `set_authorities`, after `device` and the authorities `by`.
-    Introduced { device: PublicKey, by: Vec<AuthorityId>, statement: StatementHash, at_ms: WallMs },
+    /// It has signed a `set_authorities`, after `device` and another authority.
+    Introduced { device: PublicKey, statement: StatementHash, at_ms: WallMs },
+}
+
+/// The last device that used a login at a second authority, and the recovery code of that time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sponsor {
+    pub device: PublicKey,
+    pub code: Option<PublicKey>,
 }
 
 /// The default is the record of an account that the service does not know.
@@ -46,6 +53,8 @@ pub struct AccountRecord {
     pub logins: Vec<Login>,
     /// Until this is settled, the logins give no rights, and another account can take them.
     pub claim: Option<Claim>,
+    /// Set only if a `set_authorities` brought the first login.
+    pub sponsor: Option<Sponsor>,
     /// When the service last signed for each live device with a fresh login.
     pub logged_in: BTreeMap<DeviceId, WallMs>,
     /// Whether it renews without a login.
@@ -184,7 +193,10 @@ pub(crate) fn unlink(kv: &mut dyn Kv, account: &AccountId, login: &LoginId) -> R
     if account_of(kv, login)? == Some(*account) {
         kv.delete(&key(b'l', &login.0))?;
     }
-    update(kv, account, |record| record.logins.retain(|other| other.id != *login))
+    update(kv, account, |record| {
+        record.logins.retain(|other| other.id != *login);
+        record.sponsor = record.sponsor.filter(|_| !record.logins.is_empty());
+    })
 }
 
 fn free_name(kv: &mut dyn Kv, account: AccountId, name: &str, now_ms: u64) -> Result<(), KvError> {

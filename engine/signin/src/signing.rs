@@ -5,7 +5,7 @@
 //! transaction; the caller signs only after the commit.
 
 use crate::access::{Caller, Need, require_not_suspended};
-use crate::directory::{self, AccountRecord, Claim, LogEntry};
+use crate::directory::{self, AccountRecord, Claim, LogEntry, Sponsor};
 use crate::refusal::{Refusal, SignInCode};
 use crate::standing::{find_device, is_live};
 use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, STATEMENT_AHEAD_MS_MAX};
@@ -92,7 +92,7 @@ impl Proposal {
         caller.login.as_ref().map(|login| login.id.0.to_vec())
     }
 
-    fn is_signed_by(&self, key: &PublicKey) -> bool {
+    pub(crate) fn is_signed_by(&self, key: &PublicKey) -> bool {
         self.signers.contains(&key.0)
     }
 
@@ -148,6 +148,7 @@ impl Proposal {
                             caller.require_login(&record)?;
                         }
                         self.note_leaving(kv, change, &authorities.own)?;
+                        note_sponsor(kv, change, &record, caller)?;
                     }
                 }
             }
@@ -209,7 +210,7 @@ impl Proposal {
         }
         directory::link(kv, &self.account, login, caller.now_ms)?;
         let at_ms = caller.now_ms + STATEMENT_AHEAD_MS_MAX;
-        let claim = Claim::Introduced { device: caller.device, by, statement: self.hash, at_ms };
+        let claim = Claim::Introduced { device: caller.device, statement: self.hash, at_ms };
         Ok(directory::update(kv, &self.account, |record| record.claim = Some(claim))?)
     }
 
@@ -250,6 +251,9 @@ impl Proposal {
                 SignInCode::BrowserRequired.unless(!caller.by_code, by_code)?;
                 let is_named = providers.get(own) == Some(&caller.fresh_login()?.issuer);
                 require(is_named, "it must name the issuer of this login for this authority")?;
+                let has_lapsed = record.sponsor.is_some_and(|sponsor| sponsor.has_lapsed(state));
+                let lapsed = "no device has used a login here since the recovery code changed";
+                SignInCode::WrongLogin.unless(!has_lapsed, lapsed)?;
             }
             AccountChange::RecoverFinish { public, .. } => require_caller(caller, public)?,
             AccountChange::SetCode { .. }
@@ -313,6 +317,26 @@ impl Proposal {
         }
         self.log(kv, owner)
     }
+}
+
+/// Replaces the record's sponsor, if a live device or the recovery code comes with a login.
+fn note_sponsor(
+    kv: &mut dyn Kv,
+    change: &AccountChange,
+    record: &AccountRecord,
+    caller: &Caller,
+) -> Result<(), Refusal> {
+    if record.sponsor.is_none() || caller.require_login(record).is_err() {
+        return Ok(());
+    }
+    let sponsor = match change {
+        AccountChange::RecoverWithCode { next_code, .. } => {
+            Sponsor { device: caller.device, code: Some(*next_code) }
+        }
+        _ if caller.is_live() => Sponsor::new(caller.device, caller.open_account()?),
+        _ => return Ok(()),
+    };
+    Ok(directory::update(kv, &caller.account, |record| record.sponsor = Some(sponsor))?)
 }
 
 fn require_caller(caller: &Caller, device: &PublicKey) -> Result<(), Refusal> {

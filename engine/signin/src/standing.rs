@@ -1,6 +1,6 @@
 //! What the custodians say about an account, and what follows from it for the service's records.
 
-use crate::directory::{self, AccountRecord, Claim, LogEntry};
+use crate::directory::{self, AccountRecord, Claim, LogEntry, Sponsor};
 use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, STATEMENT_AHEAD_MS_MAX};
 use quorate_authz::identity::{Announcement, Restrictions};
 use quorate_core::policy::Policy;
@@ -163,11 +163,26 @@ pub fn is_live(state: &Account, key: &PublicKey, now_ms: WallMs) -> bool {
     state.closed_ms.is_none() && find_device(state, key).is_some_and(|d| now_ms < d.expires_ms)
 }
 
+impl Sponsor {
+    pub(crate) fn new(device: PublicKey, state: &Account) -> Self {
+        Self { device, code: state.code.as_ref().and_then(|code| code.parse().ok()) }
+    }
+
+    /// Whether the owner may have taken the account back from this device.
+    ///
+    /// A revocation alone is not enough: a thief or one authority could then prevent a recovery.
+    pub(crate) fn has_lapsed(&self, state: &Account) -> bool {
+        find_device(state, &self.device).is_none() && *self != Self::new(self.device, state)
+    }
+}
+
 /// A change of a record that follows from the account's standing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlement {
-    /// The record's [`Claim`] is true.
+    /// The record's [`Claim::Genesis`] is true.
     Confirm,
+    /// The record's [`Claim::Introduced`] is true.
+    Introduce(Sponsor),
     /// The account is closed, has left this authority, or was never created.
     Erase,
 }
@@ -192,21 +207,24 @@ impl Settlement {
             let is_due = record.suspended.is_none() && *record != AccountRecord::default();
             return is_due.then_some(Self::Erase);
         }
-        let is_true = match record.claim.as_ref()? {
+        match record.claim.as_ref()? {
             // If the device is gone, a new genesis must be able to take the login.
-            Claim::Genesis { .. } => caller.is_some_and(|key| find_device(state, key).is_some()),
-            Claim::Introduced { device, by, statement, .. } => {
-                let is_named = by.iter().any(|a| state.authorities.contains(&a.to_string()));
-                state.devices.iter().any(|d| d.public == device.to_string())
-                    && (is_named || state.hash == statement.to_string())
+            Claim::Genesis { .. } => find_device(state, caller?).map(|_| Self::Confirm),
+            // Only a statement in the chain gives the other devices a notice.
+            Claim::Introduced { device, statement, .. } => {
+                let is_true =
+                    state.hash == statement.to_string() && find_device(state, device).is_some();
+                is_true.then(|| Self::Introduce(Sponsor::new(*device, state)))
             }
-        };
-        is_true.then_some(Self::Confirm)
+        }
     }
 
     pub fn apply(self, kv: &mut dyn Kv, account: AccountId, now_ms: WallMs) -> Result<(), KvError> {
         match self {
             Self::Confirm => directory::update(kv, &account, |record| record.claim = None),
+            Self::Introduce(sponsor) => directory::update(kv, &account, |record| {
+                (record.claim, record.sponsor) = (None, Some(sponsor));
+            }),
             Self::Erase => {
                 directory::erase(kv, &account, now_ms)?;
                 let event = "forget".into();

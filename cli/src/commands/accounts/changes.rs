@@ -146,6 +146,10 @@ pub(super) async fn append(
     }
     if let Some(view) = agreed_view(&session.views) {
         *text += &list("Identity authorities", view.authorities.iter());
+        if view.authorities.len() > 1 {
+            *text += "\nIf the recovery code has changed, confirm your login at each further \
+                      authority: `quorate account add-authority URL`.";
+        }
         value["authorities"] = json!(view.authorities);
     }
     if let Ok(Ok((_, info))) = logins {

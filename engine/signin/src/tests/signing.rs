@@ -238,6 +238,12 @@ fn a_second_authority_takes_a_login_only_on_the_word_of_the_first() {
         let _ = records.approve(&proposal, &by);
         assert!(!records.get(&ACCOUNT).is_served());
         records.settle(ACCOUNT, &Some(state()), None, NOW);
+        assert!(!records.get(&ACCOUNT).is_served(), "the statement is not in the chain");
+        // Without a standing, only the custodians can tell that `rogue` is a stranger.
+        if by.standing.is_some() || !proposal.is_signed_by(&public(ROGUE)) {
+            let state = Account { hash: proposal.hash.to_string(), ..state() };
+            records.settle(ACCOUNT, &Some(state), None, NOW);
+        }
         records.get(&ACCOUNT).has_login(&login("anna").id)
     };
     // Without a standing, the account does not name this authority yet.
@@ -255,6 +261,37 @@ fn a_second_authority_takes_a_login_only_on_the_word_of_the_first() {
     let (mut records, proposal) = (Records::default(), propose(named(), &[LIVE, POST]));
     (0..2).for_each(|_| records.approve(&proposal, &caller(LIVE, Some("anna"))).unwrap());
     assert_eq!(records.approve(&proposal, &caller(LIVE, Some("thief"))), Err(WrongLogin));
+}
+
+#[test]
+fn a_login_that_a_stolen_phone_introduced_begins_no_recovery_after_one_with_the_code() {
+    let named =
+        || statement(SetAuthorities { authorities: ["bank", "post"].map(authority).into() });
+    let (mut records, proposal) = (Records::default(), propose(named(), &[LIVE, POST]));
+    records.approve(&proposal, &caller(LIVE, Some("anna"))).unwrap();
+    let mut state = Account { hash: proposal.hash.to_string(), ..state() };
+    records.settle(ACCOUNT, &Some(state.clone()), None, NOW);
+    let mut sign = |statement: AccountStatement, device: u8, state: &Account| {
+        let caller = Caller { standing: Some(state.clone()), ..caller(device, Some("anna")) };
+        records.approve(&propose(statement, &[device]), &caller)
+    };
+    let begin = || {
+        let providers = [(authority("bank"), ISSUER.to_owned())].into();
+        statement(RecoverBegin { public: public(NEW), providers })
+    };
+
+    let code = Some(public(9).to_string());
+    assert_eq!(sign(begin(), NEW, &Account { code: code.clone(), ..state.clone() }), Ok(()));
+    state.devices[0].revoked_ms = Some(NOW);
+    assert_eq!(sign(begin(), NEW, &state), Ok(()), "the owner has only lost the phone");
+    state.code = code;
+    let finish = statement(RecoverFinish { public: public(NEW), expires_ms: NOW + 1 });
+    sign(finish, NEW, &state).unwrap();
+    assert_eq!(sign(begin(), NEW, &state), Err(WrongLogin));
+
+    state.devices[1].expires_ms = NOW + 1;
+    sign(named(), EXPIRED, &state).unwrap();
+    assert_eq!(sign(begin(), NEW, &state), Ok(()), "a live device has used the login");
 }
 
 #[test]

@@ -13,6 +13,7 @@ use quorate_client::names::{clean, pin_username};
 use quorate_client::signin::api::{Call, Login, LoginId, Logins, Name};
 use quorate_client::signin::{SignIn, SignInCode, SignInRecord, is_refused};
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::StatementHash;
 use serde_json::json;
 use std::path::Path;
 use tokio::time::Instant;
@@ -139,6 +140,12 @@ async fn add_authority(mut online: Online<'_>, url: &str, options: &LoginOptions
     let statement = other.countersign(&online.service.countersign(&statement).await?).await?;
     let answer = session.submitter()?.submit(&statement, Instant::now()).await?;
     let sent: Sent = session.accept(&statement, &answer)?;
+    // The service takes the login only when it sees the statement as the tip.
+    other.account = Some(session.keystore.account);
+    if other.read_account().await?.1.state.hash != StatementHash(statement.hash()).to_string() {
+        let what = format!("{authority} may not have taken the login");
+        return Err(Failure::new(Exit::Unavailable, "unavailable", what, "repeat the command"));
+    }
     show(&sent, &format!("Added authority {authority}"), context)
 }
 
