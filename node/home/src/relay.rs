@@ -38,6 +38,9 @@ const STATEMENT_MS_MAX: u64 = 5_000;
 /// Timeout for a question without whose answer a statement can go on.
 const OPTIONAL_MS_MAX: u64 = 1_000;
 
+/// The JSON of an account's views and statements in one reply. Clients read up to 16 MiB.
+const CHAIN_BYTES_MAX: usize = 15 << 20;
+
 /// A chat's statement that was relayed, with the custodians that have not signed it.
 pub type Relayed = (StatementHash, BTreeSet<CustodianId>);
 
@@ -245,8 +248,8 @@ pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Resul
         from,
     });
     let mut silent = cx.current_policy().custodians();
-    let (mut replies, mut chains) = (StatementReplies::default(), Vec::new());
-    let mut custodians = BTreeMap::new();
+    let (mut replies, mut chains) = (StatementReplies::default(), BTreeMap::new());
+    let (mut custodians, mut sizes) = (BTreeMap::new(), BTreeMap::new());
     let mut asked = FuturesUnordered::from_iter(cx.ask_all(&request, STATEMENT_MS_MAX));
     let mut late = None;
     while let Some((custodian, reply)) = next_before(late, &mut asked).await {
@@ -260,19 +263,31 @@ pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Resul
             continue;
         }
         let homes = reply.homes.iter().map(ToString::to_string).collect();
-        custodians.insert(custodian.to_string(), Account { homes, ..Account::from(&*reply.state) });
-        chains.push(((reply.tip.number, reply.tip.hash), reply.statements));
+        let view = Account { homes, ..Account::from(&*reply.state) };
+        sizes.insert(custodian.clone(), (json_bytes(&view), json_bytes(&reply.statements)));
+        custodians.insert(custodian.to_string(), view);
+        chains.insert(custodian.clone(), ((reply.tip.number, reply.tip.hash), reply.statements));
         replies.consents.insert(custodian, Some(Voucher { tip: reply.tip, is_held: true }));
-        let agree = chains.iter().all(|chain| *chain == chains[0]);
+        while let Some(largest) = oversized(&sizes) {
+            quorate_net::warn_throttled!(%largest, "left out a custodian's large view of an account");
+            sizes.remove(&largest);
+            chains.remove(&largest);
+            custodians.remove(largest.as_str());
+            replies.consents.remove(&largest);
+            silent.insert(largest);
+            late = None;
+        }
+        let agree = chains.values().all(|chain| Some(chain) == chains.values().next());
         if late.is_none() && agree && replies.is_effective(&cx.current_policy()) {
             late = Some(Instant::now() + Duration::from_millis(LATE_MS));
         }
     }
     replies.silent = silent;
-    let tip = most_reported(chains.iter().map(|(tip, _)| *tip));
+    let tip = most_reported(chains.values().map(|(tip, _)| *tip));
     // A liar can sign the right tip, and send other statements.
-    let candidates = chains.iter().filter(|chain| Some(chain.0) == tip);
-    let best = candidates.max_by_key(|chain| chains.iter().filter(|other| other == chain).count());
+    let candidates = chains.values().filter(|chain| Some(chain.0) == tip);
+    let best =
+        candidates.max_by_key(|chain| chains.values().filter(|other| other == chain).count());
     let Some((tip, statements)) = best else {
         return Err(match replies.silent.is_empty() {
             true => not_found(format!("account {account}")),
@@ -288,6 +303,18 @@ pub async fn account_chain(cx: &Context, account: AccountId, from: u64) -> Resul
         custodians,
         unreachable: shown.unreachable,
     })
+}
+
+fn json_bytes(value: &impl serde::Serialize) -> usize {
+    serde_json::to_vec(value).map_or(CHAIN_BYTES_MAX, |json| json.len())
+}
+
+/// Returns the custodian with the largest answer, unless all views fit beside anybody's statements.
+fn oversized(sizes: &BTreeMap<CustodianId, (usize, usize)>) -> Option<CustodianId> {
+    let views: usize = sizes.values().map(|(view, _)| view).sum();
+    let fits = sizes.values().all(|(_, statements)| views + statements <= CHAIN_BYTES_MAX);
+    let (largest, _) = sizes.iter().max_by_key(|(_, (view, statements))| view + statements)?;
+    (!fits).then(|| largest.clone())
 }
 
 /// Fails if custodians that form a quorum and a blocking set do not know the account.

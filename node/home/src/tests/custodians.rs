@@ -44,7 +44,7 @@ pub enum Mode {
     #[default]
     Honest,
     Down,
-    /// Releases wrong shares, and signs attestations with a wrong key.
+    /// Releases wrong shares, pads accounts' chains, and signs attestations with a wrong key.
     Lies,
 }
 
@@ -241,6 +241,11 @@ impl TestCustodian {
             (Request::MandateRelease(_), _) if faults.loses_mandates > 0 => {
                 faults.loses_mandates -= 1;
                 return Reply::Busy { reason: "the answer was lost".into(), retry_ms: 1 };
+            }
+            (_, Reply::AccountChain(Some(chain))) if lies => {
+                // JSON needs six bytes for each of these characters.
+                let padding = Envelope { payload: "\0".repeat(16_000), signatures: Vec::new() };
+                chain.statements.extend(vec![padding; 170]);
             }
             (_, Reply::Feed(feed)) => feed.rolled_back_ms = faults.rolled_back_ms,
             (_, Reply::Erased(outcomes)) => {

@@ -346,6 +346,16 @@ async fn a_home_that_has_lost_a_statement_adopts_it_and_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_custodians_huge_answer_is_left_out_of_an_accounts_chain() {
+    let w = World::new().await;
+    w.net.set(&["br"], Mode::Lies);
+    let get = GetAccountChain { account: ANNA.account(), query: Default::default() };
+    let chain = w.home().perform(caller(), get).await.unwrap().value;
+    assert!(chain.statements.len() == 1 && chain.acks.len() >= 3);
+    assert!(!chain.custodians.contains_key("br") && chain.unreachable.contains(&"br".into()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revoked_device_reads_only_its_accounts_chain_and_only_while_it_may_veto() {
     let (w, chat) = ready().await;
     for (who, revocation) in [(ANNA, ANNA.revocation()), (BORIS, BORIS.revoked_by(BORIS, true))] {

@@ -243,7 +243,10 @@ fn share_awaited(
         ShareStatus::Held => ("", " (held: the chat is on legal hold)"),
         ShareStatus::OverBudget => ("", " (the daily budget for erasures is used up)"),
         ShareStatus::Cancelled => ("", " (cancelled by its officers: retry the deletion)"),
-        ShareStatus::Refused => ("", " (refused the statement: retry the deletion)"),
+        ShareStatus::Refused => (
+            "",
+            " (refused the statement: retry the deletion; for a whole chat, run `quorate chat announce` first)",
+        ),
         ShareStatus::Lost => ("", " (lost or no longer trusted: never counted as purged)"),
         ShareStatus::Destroyed { .. } if level == DeletionLevel::Unreadable => {
             ("the wrapping and sealing keys of ", " to be replaced")
