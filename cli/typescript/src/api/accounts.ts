@@ -166,7 +166,7 @@ export interface Notice {
   atMs: number | undefined;
 }
 
-/** A statement that a device has signed in a chat, by the word of that chat's home. */
+/** A statement that a device has signed in a chat. That it took effect is the home's word. */
 export interface DeviceChange {
   device: string;
   chat: string;

@@ -4,6 +4,15 @@ import type { DeviceChange } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
 import { spelledId, struct, variant } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
+import {
+  DELETION,
+  MEMBERSHIP,
+  type Statement,
+  deviceId,
+  signedBytes,
+  statementShape,
+  verify,
+} from "../core/statement.ts";
 import { mapLimited } from "../core/tasks.ts";
 import { NO_CHAT } from "../net/home.ts";
 import { askAll } from "../net/homes.ts";
@@ -13,7 +22,7 @@ import type { Context } from "./context.ts";
 const PAGES_MAX = 1024;
 
 const _ = s.anything;
-const statementShape = s.object({
+const changeShape = s.object({
   statement: struct({
     chat: spelledId,
     number: _,
@@ -28,24 +37,32 @@ const deletionShape = struct({
   ...{ deployment: _, home: _, chat: spelledId, account: _, device: _, what: _, messages: _ },
   ...{ range: _, objects: _, epochs: _, old: _, pending: _, retry: _, at_ms: s.count },
 });
-const payloads = s.list(s.object({ payload: s.text(16 << 10) }), 4096);
 const pageShape = s.object({
-  statements: payloads,
-  pending_deletions: payloads,
+  statements: s.list(statementShape, 4096),
+  pending_deletions: s.list(statementShape, 4096),
   next: s.optional(s.text()),
 });
 
-function ofStatement({ payload }: { payload: string }) {
-  const { chat, at_ms: atMs, change } = s.parse(payload, statementShape, "statement").statement;
+function ofStatement({ payload }: Statement) {
+  const { chat, at_ms: atMs, change } = s.parse(payload, changeShape, "statement").statement;
   const [kind, about] = change;
   // In these changes, every id is an account.
   const ids = /^(add|remove|set_role)/.test(kind) && JSON.stringify(about).match(/[0-9a-f]{64}/gi);
   return { chat, atMs, kind, accounts: ids ? ids.map((id) => id.toLowerCase()) : [] };
 }
 
-function ofDeletion({ payload }: { payload: string }) {
+function ofDeletion({ payload }: Statement) {
   const { chat, at_ms: atMs } = s.parse(payload, deletionShape, "deletion");
   return { chat, atMs, kind: "deletion", accounts: [] };
+}
+
+/** Drops what the device has not signed: the user would "undo" an invented removal by an addition. */
+async function signedBy(cx: Context, device: string, label: string, statements: Statement[]) {
+  const valid = await mapLimited(statements, 4, async ({ payload, signatures }) => {
+    const own = signatures.find(({ key }) => deviceId(key) === device);
+    return own && verify(own.key, signedBytes(label, cx.trust.deployment, payload), own.signature);
+  });
+  return statements.filter((_, at) => valid[at]);
 }
 
 /** Adds each page to `all`, so that a later failure loses nothing. */
@@ -60,8 +77,8 @@ async function readChanges(
     const call = { path, query: { after }, access: NO_CHAT, signal };
     const page: s.Of<typeof pageShape> = await cx.home.call(call, pageShape);
     const changes = [
-      ...page.statements.map(ofStatement),
-      ...page.pending_deletions.map(ofDeletion),
+      ...(await signedBy(cx, device, MEMBERSHIP, page.statements)).map(ofStatement),
+      ...(await signedBy(cx, device, DELETION, page.pending_deletions)).map(ofDeletion),
     ];
     for (const change of changes) all.push({ ...change, device, home: cx.name });
     if (!(after = page.next)) return;

@@ -1,13 +1,21 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { accountId, deviceId, statementHash } from "../../src/core/statement.ts";
+import {
+  DELETION,
+  MEMBERSHIP,
+  accountId,
+  deviceId,
+  signStatement,
+  statementHash,
+} from "../../src/core/statement.ts";
 import { type Change, Quorate, memoryStore } from "../../src/index.ts";
 import { Quorate as NodeQuorate } from "../../src/node/index.ts";
 import {
   ACCOUNT,
   type Asked,
   CHAT,
+  DEPLOYMENT,
   OPENED,
   OTHER,
   accountViews,
@@ -15,6 +23,7 @@ import {
   chatAt,
   events,
   inbox,
+  logKey,
   problem,
   row,
   sessionAt,
@@ -360,9 +369,32 @@ test("a login by code shows only the page of the device's own service", async ()
   });
 });
 
+const stolen = await logKey("st");
+const REMOVAL = { statement: { chat: CHAT, at_ms: 1, change: { remove: { account: OTHER } } } };
+const removal = await signStatement(MEMBERSHIP, DEPLOYMENT, REMOVAL, [stolen]);
+
+test("a home cannot invent a change of a device", async () => {
+  const deletion = await signStatement(DELETION, DEPLOYMENT, { chat: CHAT, at_ms: 2 }, [stolen]);
+  const statements = [
+    removal,
+    deletion,
+    { ...removal, signatures: [] },
+    { ...removal, payload: removal.payload.replace(OTHER, ACCOUNT) },
+    await signStatement(MEMBERSHIP, DEPLOYMENT, REMOVAL, [await logKey("ho")]),
+  ];
+  const { me } = await sessionAt(() => ({ statements, pending_deletions: statements }));
+  const changes = await me.changesOf([deviceId(stolen.publicKey)]);
+  assert.deepEqual(
+    changes.map(({ kind, accounts }) => [kind, accounts]),
+    [
+      ["deletion", []],
+      ["remove", [OTHER]],
+    ],
+  );
+});
+
 test("a list of changes that is too long or breaks off keeps what was read", async () => {
-  const payload = JSON.stringify({ statement: { chat: CHAT, at_ms: 1, change: "leave" } });
-  const page = { statements: [{ payload }], pending_deletions: [], next: "00" };
+  const page = { statements: [removal], pending_deletions: [], next: "00" };
   for (const [length, code] of [
     [1024, "too_many_changes"],
     [1, "refused"],
@@ -370,7 +402,7 @@ test("a list of changes that is too long or breaks off keeps what was read", asy
     const { me } = await sessionAt(({ query }) =>
       code === "refused" && query.has("after") ? problem(403, code) : page,
     );
-    const changes = await me.changesOf([OTHER]);
+    const changes = await me.changesOf([deviceId(stolen.publicKey)]);
     assert.deepEqual([changes.length, changes.missingHomes[0]?.error.code], [length, code]);
   }
 });

@@ -19,7 +19,7 @@ const TEXTS = new Map([
   ["add", ADDED],
   ["add_many", ADDED],
   ["add_bot", ADDED],
-  ["remove", ["Removed", "To undo it, add them in Chat details."]],
+  ["remove", ["Removed", "If you know that they were a member, add them in Chat details."]],
   ["set_role", ["Changed the role of", "Change it back in Chat details."]],
   ["invite", ["Made an invite link", "It has ended. Check in Chat details who has joined."]],
   ["revoke_invite", ["Revoked an invite link", "Make a new one in Chat details."]],
@@ -45,7 +45,7 @@ function Review({ result, close }: { result: string | undefined; close: () => vo
     <Dialog title="What revoked devices changed" onClose={close}>
       {result && <p class="note">{result}</p>}
       <p class="muted">
-        This list is the server's word, and leaves out messages. If a device was stolen, check your
+        The server can leave changes out, and lists no messages. If a device was stolen, check your
         logins, too.
       </p>
       <Problem error={error} />
