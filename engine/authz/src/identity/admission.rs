@@ -16,9 +16,10 @@ use super::{
     DEVICE_LIFE_MS_MAX, FORKED_STATEMENTS_MAX, ForkStatus, IdentityContext, IdentityRefusal,
     Intent, Signers,
 };
-use crate::chain::{SequenceError, Source, Tip, check_date};
+use crate::chain::{STATEMENT_AGE_MS_MAX, SequenceError, Source, Tip, check_date};
 use quorate_core::refusal::require;
 use quorate_core::types::StatementHash;
+use std::collections::BTreeSet;
 
 type Decision<T = ()> = Result<T, IdentityRefusal>;
 
@@ -54,6 +55,7 @@ impl Submission<'_> {
         self.check_rate()?;
         let checked = self.step_in(self.history).check(&self.statement.change);
         checked.clone().or_else(|refusal| require(self.is_overtaken(), refusal))?;
+        require(!self.voids_history(), IdentityRefusal::Outdated)?;
         let next = self.append();
         if checked.is_ok() {
             self.require_effect(&next)?;
@@ -68,6 +70,21 @@ impl Submission<'_> {
             });
         }
         Ok(next)
+    }
+
+    /// Whether a recovery would make statements void that did not merely race with it.
+    ///
+    /// Its new device cannot read the chain yet, so a sign-in service can name an old tip.
+    fn voids_history(&self) -> bool {
+        let AccountStatement { previous, at_ms, ref change, .. } = *self.statement;
+        let is_old = |link: &Link| link.accepted_ms.saturating_add(STATEMENT_AGE_MS_MAX) < at_ms;
+        let branch = || self.history.branch(&previous).map(|b| BTreeSet::from_iter(b.hashes()));
+        let skips_old = |known: BTreeSet<StatementHash>| {
+            self.history.links.iter().any(|link| is_old(link) && !known.contains(&link.tip.hash))
+        };
+        matches!(change, AccountChange::RecoverWithCode { .. })
+            && previous != self.history.tip.hash
+            && (self.ctx.source == Source::Client || branch().is_none_or(skips_old))
     }
 
     /// Whether another custodian may have accepted the statement before its device was revoked.

@@ -41,7 +41,9 @@ pub use succession::{ClosureTables, Succession};
 pub use timer::{ADMIN_KEY_MS_MAX, CHAT_TTL_S_MAX, SignedTimer, key_slack_ms};
 
 use self::MembershipRefusal as Refusal;
-use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
+use super::chain::{
+    BadDate, STATEMENT_AGE_MS_MAX, SequenceError, Source, Tip, check_date, check_position,
+};
 use super::envelope::{Envelope, EnvelopeError};
 use super::identity::{ANNOUNCEMENT_WAIT_MS, device_id};
 use super::standing::{DeviceStanding, MemberStanding, Role};
@@ -245,6 +247,14 @@ pub struct MembershipContext<'a> {
     pub reads: &'a dyn MembershipReads,
 }
 
+impl MembershipContext<'_> {
+    /// Returns the time at which devices and invites must be valid. Backdating revives neither.
+    fn valid_ms(&self, at_ms: WallMs) -> WallMs {
+        let oldest_ms = self.now_ms.saturating_sub(STATEMENT_AGE_MS_MAX);
+        if self.source == Source::Attested { at_ms.max(oldest_ms) } else { at_ms }
+    }
+}
+
 /// Why a chat statement is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
@@ -386,6 +396,7 @@ fn check_signer(
     signers: &BTreeSet<[u8; 32]>,
     ctx: &MembershipContext<'_>,
 ) -> Checked {
+    let at_ms = ctx.valid_ms(at_ms);
     let why = match ctx.reads.device(&account, &device, at_ms, ctx.source.is_vouched())? {
         DeviceStanding::Live { public } if signers.contains(&public) => return Ok(()),
         DeviceStanding::Live { .. } => return Err(Refusal::Unsigned("the device it names").into()),
@@ -483,6 +494,7 @@ fn check_statement(
     {
         let issuer = ctx.reads.device(&invite.issuer, &invite.device, s.at_ms, false)?;
         require(issuer != DeviceStanding::Revoked, Refusal::INVITE_OF_REVOKED_DEVICE)?;
+        require(ctx.valid_ms(s.at_ms) < invite.limits.expires_ms, Refusal::INVITE_EXPIRED)?;
     }
     let at_ms = s.at_ms.max(chat.tip.at_ms);
     let summary = ChatSummary { tip: Tip { number: s.number, hash, at_ms }, ..*chat };

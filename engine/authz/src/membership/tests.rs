@@ -364,6 +364,8 @@ fn only_a_device_that_may_act_signs() {
     w.now += 2 * 60 * 60 * 1000;
     assert_eq!(w.offer(&back).unwrap_err().code(), "bad_date");
     w.source = Source::Attested;
+    assert_eq!(w.offer(&back).unwrap_err().code(), "device", "expired");
+    w.rows.expired.clear();
     assert!(w.offer(&back).is_ok());
     w.rows.revoked.insert(account(1));
     assert_eq!(w.offer(&back).unwrap_err().code(), "device", "revoked");
@@ -401,6 +403,17 @@ fn the_home_and_one_custodian_forge_no_join_and_no_leave() {
         w.source = Source::Vouched;
         assert_eq!(w.offer(&by_unknown_key).is_ok(), who != 2);
     }
+}
+
+#[test]
+fn one_voucher_revives_no_expired_invite() {
+    let mut w = ChatWorld::new(false);
+    assert_eq!(w.act(1, invite(90, 1, T0 + DAY)), "ok");
+    let backdated = sign(&ChatPayload::Statement(w.statement(2, join(Some(90), 4))), &[2, 90]);
+    (w.now, w.source) = (T0 + DAY, Source::Attested);
+    assert!(w.offer(&backdated).is_ok());
+    w.now += STATEMENT_AGE_MS_MAX;
+    assert_eq!(w.offer(&backdated), Err(MembershipRefusal::INVITE_EXPIRED));
 }
 
 #[test]
