@@ -11,7 +11,7 @@ use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::table::CLOSURES;
 use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, table};
-use quorate_authz::deletion::pending::PENDING_MS;
+use quorate_authz::deletion::pending::{FOREIGN_PER_DAY_MAX, PENDING_MS};
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::kv::KvRead;
@@ -43,6 +43,10 @@ pub struct Selection {
 }
 
 impl Selection {
+    fn is_old(&self, at_ms: WallMs) -> bool {
+        self.now_ms.saturating_sub(at_ms) > PENDING_MS
+    }
+
     /// Returns the date of an epoch's key, if the statement does not open it.
     fn closed_date(&self, kv: &dyn KvRead, epoch: EpochNo) -> KvResult<Option<WallMs>> {
         let dates = OpenDates::new(self.now_ms, self.old);
@@ -78,7 +82,7 @@ pub struct Plan {
     pub kept_by_others: bool,
     /// How many of the messages and objects other accounts wrote.
     pub foreign: usize,
-    /// How many of them are older than a day.
+    /// How many of them are older than a day. It includes the first that `me` hides in a group.
     pub old: usize,
     /// For a `clear` that was pending: where it ends, and how many later messages are deleted.
     pub clears: Option<(ClearedRow, u64)>,
@@ -249,7 +253,7 @@ impl Plan {
         self.bytes += row.bytes;
         self.epochs.insert(row.epoch);
         self.foreign += usize::from(row.account != s.account);
-        self.old += usize::from(s.now_ms.saturating_sub(row.sent_ms) > PENDING_MS);
+        self.old += usize::from(s.is_old(row.sent_ms));
     }
 
     /// Returns whether all named messages and objects exist.
@@ -263,7 +267,7 @@ impl Plan {
             let Some(row) = read::object(kv, &of)? else { return Ok(false) };
             self.epochs.insert(row.header.epoch);
             self.foreign += usize::from(row.header.account != s.account);
-            self.old += usize::from(s.now_ms.saturating_sub(row.at_ms) > PENDING_MS);
+            self.old += usize::from(s.is_old(row.at_ms));
         }
         Ok(true)
     }
@@ -279,6 +283,11 @@ impl Plan {
             }
             if !hides(kv, &s.chat, &s.account, (first, end - 1))? {
                 self.hidden.push((first, end - 1));
+                // Nothing shows them again, so the account loses them although others keep them.
+                if matches!(others, OtherReaders::FutureMembers) {
+                    let oldest = read::headers(kv, &s.chat, first..end, FOREIGN_PER_DAY_MAX + 1)?;
+                    self.old += oldest.iter().filter(|(_, row)| s.is_old(row.sent_ms)).count();
+                }
                 let own =
                     table::HIDDEN.between((s.chat, s.account, first), (s.chat, s.account, end));
                 self.spanned += own.raw(kv, DELETED_AT_ONCE_MAX + 1)?.len();

@@ -52,6 +52,15 @@ fn an_only_admin_deletes_or_edits_a_hundred_old_messages_a_day() {
 }
 
 #[test]
+fn hiding_old_messages_from_oneself_counts_in_a_guarded_group() {
+    let mut s = Scene::new(ChatKind::Group);
+    (1..=101).for_each(|id: u64| _ = s.write(1, &id.to_string()));
+    s.now += PENDING_MS + 1;
+    assert!(deletes(&mut s, Me, &Vec::from_iter(1..=100)));
+    assert!(!deletes(&mut s, Me, &[101]));
+}
+
+#[test]
 fn a_second_admin_counts_only_after_the_wait_and_while_its_account_is_open() {
     let mut s = Scene::new(ChatKind::Group);
     s.now += PENDING_MS;
