@@ -6,12 +6,14 @@ use crate::output::{list, time};
 use parking_lot::Mutex;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatChange, ChatPayload};
 use quorate_authz::standing::Role;
 use quorate_client::accounts::registry::agreed_view;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, ClientError};
-use quorate_core::types::{ChatId, DeviceId};
+use quorate_core::crypto::labels::{SIGN_DELETION, SIGN_MEMBERSHIP};
+use quorate_core::types::{ChatId, DeploymentId, DeviceId, PublicKey};
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{DeviceChangesQuery, ListDeviceChanges};
 use serde::Serialize;
@@ -38,13 +40,21 @@ impl std::fmt::Display for DeviceChange {
     }
 }
 
+/// Drops the statements that `device` has not signed, which the home has invented.
+fn keep_signed(all: &mut Vec<Statement>, label: &str, deployment: &DeploymentId, device: DeviceId) {
+    all.retain(|statement| {
+        let signers = Envelope::from(statement).signers(label, deployment).unwrap_or_default();
+        signers.into_iter().any(|key| device_id(&PublicKey(key)) == device)
+    });
+}
+
 fn of_statement(statement: &Statement) -> Option<DeviceChange> {
     let Ok(ChatPayload::Statement(s)) = Envelope::from(statement).read("statement about a chat")
     else {
         return None;
     };
     let chat = s.chat;
-    // The home could invent an entry, so no printed command gives anybody a right.
+    // The home and a thief could still invent an entry, so no printed command gives anybody a right.
     let undo = match s.change {
         ChatChange::Add { account, .. } | ChatChange::AddBot { account, .. } => {
             format!("quorate chat remove {chat} {account}")
@@ -87,12 +97,15 @@ async fn read(
     wait: Duration,
 ) -> (Vec<DeviceChange>, Result<(), Failure>) {
     let (account, found) = (session.keystore.account, &Mutex::new(Vec::<DeviceChange>::new()));
+    let deployment = &session.keystore.deployment;
     let ask = |client: Client| async move {
         let client = client.collector();
         for &device in devices {
             let mut next = Some(DeviceChangesQuery::default());
             while let Some(query) = next {
-                let page = client.call(&ListDeviceChanges { account, device, query }).await?;
+                let mut page = client.call(&ListDeviceChanges { account, device, query }).await?;
+                keep_signed(&mut page.statements, SIGN_MEMBERSHIP, deployment, device);
+                keep_signed(&mut page.pending_deletions, SIGN_DELETION, deployment, device);
                 found.lock().extend(page.statements.iter().filter_map(of_statement));
                 found.lock().extend(page.pending_deletions.iter().filter_map(of_deletion));
                 next = page.next.map(|after| DeviceChangesQuery { after: Some(after) });
@@ -151,5 +164,28 @@ pub(super) async fn append(
     if let Ok(Ok((_, info))) = logins {
         *text += &list("Logins", info.logins.iter().map(|l| format!("{} at {}", l.id, l.provider)));
         value["logins"] = json!(info.logins);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::crypto::sign::SigningKey;
+
+    #[test]
+    fn only_what_the_device_has_signed_is_listed() {
+        let deployment = DeploymentId([1; 16]);
+        let keys = [(); 2].map(|()| SigningKey::generate(&mut rand::rng()));
+        let [own, foreign] =
+            keys.each_ref().map(|key| Envelope::sign(SIGN_MEMBERSHIP, &deployment, &1, &[key]));
+        let altered = Envelope { payload: "2".into(), ..own.clone() };
+        let mut all = Vec::from([&foreign, &own, &altered].map(Statement::from));
+        keep_signed(
+            &mut all,
+            SIGN_MEMBERSHIP,
+            &deployment,
+            device_id(&PublicKey(keys[0].public())),
+        );
+        assert_eq!(Vec::from_iter(all.iter().map(Envelope::from)), [own]);
     }
 }
