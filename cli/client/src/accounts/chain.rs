@@ -33,6 +33,8 @@ pub struct VerifiedChain {
     pub views: AccountViews,
     /// The devices that a blocking set of custodians has revoked.
     pub revoked: BTreeSet<DeviceId>,
+    /// The devices whose veto a blocking set has ended.
+    without_veto: BTreeSet<DeviceId>,
     /// The devices that any custodian has revoked.
     distrusted: BTreeSet<DeviceId>,
 }
@@ -96,8 +98,13 @@ impl VerifiedChain {
         }
         let distrusted = revoked_at.keys().chain(&keystore.known.revoked).copied().collect();
         revoked_at.retain(|_, names| trusted.assurance(names) >= Assurance::InForce);
-        let revoked = revoked_at.into_keys().collect();
-        Ok(Self { statements, tip, acceptance, views, revoked, distrusted })
+        let revoked = revoked_at.keys().copied().collect();
+        revoked_at.retain(|device, names| {
+            names.retain(|at| views[at.as_str()].restrictions.revoked[device]);
+            trusted.assurance(names) >= Assurance::InForce
+        });
+        let without_veto = revoked_at.into_keys().collect();
+        Ok(Self { statements, tip, acceptance, views, revoked, without_veto, distrusted })
     }
 
     /// Whether these statements add `device`, and no custodian has revoked it. It may have expired.
@@ -124,6 +131,7 @@ impl VerifiedChain {
     pub fn record_devices(&self, keystore: &mut Keystore) {
         self.statements.iter().for_each(|statement| keystore.known.learn(statement));
         keystore.known.revoked.extend(&self.revoked);
+        keystore.known.without_veto.extend(&self.without_veto);
     }
 }
 

@@ -16,6 +16,8 @@ pub struct KnownDevices {
     pub added_by: BTreeMap<DeviceId, DeviceId>,
     /// The devices whose revocation is in force.
     pub revoked: BTreeSet<DeviceId>,
+    /// Those of them whose veto has ended, too.
+    pub without_veto: BTreeSet<DeviceId>,
 }
 
 impl KnownDevices {
@@ -33,11 +35,14 @@ impl KnownDevices {
         }
         reporters.retain(|_, names| 2 * names.len() >= views.len());
         let added_by = BTreeMap::from_iter(reporters.into_keys());
-        let is_revoked = |id: &DeviceId| {
-            views.values().filter(|view| view.restrictions.revoked.contains_key(id)).count()
-                > views.len() / 2
-        };
-        Self { revoked: added_by.keys().copied().filter(is_revoked).collect(), added_by }
+        let [revoked, without_veto] = [false, true].map(|ends_veto| {
+            let prevails = |id: &DeviceId| {
+                let reports = views.values().filter_map(|view| view.restrictions.revoked.get(id));
+                reports.filter(|ended| **ended || !ends_veto).count() > views.len() / 2
+            };
+            BTreeSet::from_iter(added_by.keys().copied().filter(prevails))
+        });
+        Self { added_by, revoked, without_veto }
     }
 
     /// Records a statement that is in force, or an addition that this device signs.
@@ -57,9 +62,12 @@ impl KnownDevices {
     pub fn merge(&mut self, other: &Self) {
         self.added_by.extend(&other.added_by);
         self.revoked.extend(&other.revoked);
+        self.without_veto.extend(&other.without_veto);
     }
 
-    /// Revokes `device`, and spares the known ones: first the `signer`, and revoked ones last.
+    /// Revokes `device`, and spares those with a veto: first the `signer`, and revoked ones last.
+    ///
+    /// Sparing any other would also spare its additions that a home holds back.
     pub fn revocation(
         &self,
         device: DeviceId,
@@ -67,6 +75,7 @@ impl KnownDevices {
         ends_veto: bool,
     ) -> Restrict {
         let mut spared = Vec::from_iter(self.added_by.keys().copied());
+        spared.retain(|id| !self.without_veto.contains(id));
         spared.sort_by_key(|id| (Some(*id) != signer, self.revoked.contains(id)));
         Restrict::Revoke { device, keeps: keeps_for(&device, &spared, &self.added_by), ends_veto }
     }
@@ -94,11 +103,26 @@ mod tests {
         let id = |n: u8| DeviceId([n; 32]);
         let additions = (1..=100).map(|n| (id(n), id(0))).chain([(id(200), id(100))]);
         let revoked = (1..=40).chain([100]).map(id).collect();
-        let known = KnownDevices { added_by: additions.collect(), revoked };
+        let known = KnownDevices { added_by: additions.collect(), revoked, ..Default::default() };
         let Restrict::Revoke { keeps, .. } = known.revocation(id(0), Some(id(200)), true) else {
             panic!("a revocation")
         };
         assert_eq!([100, 41, 1].map(|n| keeps.contains(&id(n))), [true, true, false]);
         assert_eq!(known.descendants(id(0)).len(), 60);
+    }
+
+    #[test]
+    fn a_revoked_device_is_kept_only_for_a_veto() {
+        let id = |n: u8| DeviceId([n; 32]);
+        let known = KnownDevices {
+            added_by: [(1, 0), (2, 0), (3, 0), (4, 3)].map(|(n, by)| (id(n), id(by))).into(),
+            revoked: [1, 2, 3].map(id).into(),
+            without_veto: [1, 3].map(id).into(),
+        };
+        let (device, keeps) = (id(0), [2, 3].map(id).into());
+        assert_eq!(
+            known.revocation(device, None, true),
+            Restrict::Revoke { device, keeps, ends_veto: true }
+        );
     }
 }

@@ -112,6 +112,7 @@ pub(super) async fn revoke(
     let _ = timeout(READ_WAIT, session.read_devices()).await;
     let sent = send(session, session.keystore.revocation(device), confirm, started).await?;
     session.keystore.known.revoked.insert(device);
+    session.keystore.known.without_veto.insert(device);
     let (mut value, mut text) = session::describe(&sent, &format!("Revoked device {device}"));
     if session.keystore.device()? == device {
         names::forget_all(&session.keystore.dir);
