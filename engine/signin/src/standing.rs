@@ -1,6 +1,6 @@
 //! What the custodians say about an account, and what follows from it for the service's records.
 
-use crate::directory::{self, AccountRecord, Claim, LogEntry};
+use crate::directory::{self, AccountRecord, Claim, LogEntry, Sponsor};
 use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, STATEMENT_AHEAD_MS_MAX};
 use quorate_authz::identity::{Announcement, Restrictions};
 use quorate_core::policy::Policy;
@@ -32,9 +32,11 @@ pub fn agreed(
         let devices =
             devices.map(|d| (&d.id, &d.public, &d.by, d.expires_ms, d.revoked_ms.is_some()));
         let recovery = a.recovery.as_ref();
-        let recovery = recovery.map(|r| (&r.statement, &r.public, is_due(r.ready_ms, now_ms)));
+        let recovery =
+            recovery.map(|r| (&r.statement, &r.public, &r.providers, is_due(r.ready_ms, now_ms)));
         let open = open_announcements(a, now_ms).map(|(key, n)| (key, is_due(n.ready_ms, now_ms)));
-        json!([Vec::from_iter(devices), a.restrictions, recovery, Vec::from_iter(open)]).to_string()
+        let rest = (&a.restrictions, &a.fork, a.inactivity_months, a.restricted);
+        json!([Vec::from_iter(devices), recovery, Vec::from_iter(open), rest]).to_string()
     };
     let mut groups = BTreeMap::<_, BTreeSet<CustodianId>>::new();
     for (custodian, standing) in answers {
@@ -95,14 +97,25 @@ impl<'a> Copies<'a> {
         chosen.collect()
     }
 
+    /// Returns the lowest value of a field that a quorum does not exceed.
+    fn value<T: Ord + Copy>(&self, field: impl Fn(&Account) -> T) -> Option<T> {
+        self.common(|a| std::iter::once(((), field(a), field(a)))).pop()
+    }
+
+    /// Takes no text and no item from fewer than a quorum, or one custodian could inflate the result.
     fn merge(&self, now_ms: WallMs) -> Standing {
-        let first = self.copies.first()?.1;
+        // `agreed` has compared these fields.
+        let Account { id, number, hash, at_ms, authorities, code, code_only, .. } =
+            self.copies.first()?.1.clone();
+        let closed_ms = self.value(|a| a.closed_ms)?;
         let revoked = self.common(|a| {
             a.restrictions.revoked.iter().map(|(&id, &ends_veto)| (id, !ends_veto, (id, ends_veto)))
         });
         let vetoed = self.common(|a| a.restrictions.vetoed.iter().map(|&hash| (hash, (), hash)));
         let recovery = self.common(|a| {
-            a.recovery.iter().map(|r| ((&r.statement, &r.public), r.ready_ms, r.clone()))
+            a.recovery
+                .iter()
+                .map(|r| ((&r.statement, &r.public, &r.providers), r.ready_ms, r.clone()))
         });
         let announced = self
             .common(|a| open_announcements(a, now_ms).map(|(key, n)| (key, n.ready_ms, n.clone())));
@@ -110,16 +123,33 @@ impl<'a> Copies<'a> {
             let rank = |d: &AccountDevice| (d.revoked_ms.is_some(), Reverse(d.expires_ms));
             a.devices.iter().map(move |d| ((&d.id, &d.public, &d.by), rank(d), d.clone()))
         });
-        // If only some have revoked a device, it counts as expired, so that a recovery revokes it.
+        // If only some have revoked a device, it counts as expired, so that its owner still sees it.
         let ids = BTreeSet::from_iter(revoked.iter().map(|(id, _)| id.to_string()));
         for device in devices.iter_mut().filter(|d| d.revoked_ms.is_some() && !ids.contains(&d.id))
         {
-            (device.revoked_ms, device.expires_ms) = (first.closed_ms, 0);
+            (device.revoked_ms, device.expires_ms) = (closed_ms, 0);
         }
         let (revoked, vetoed) = (revoked.into_iter().collect(), vetoed.into_iter().collect());
         let (restrictions, recovery) =
             (Restrictions { revoked, vetoed }, recovery.first().cloned());
-        Some(Account { devices, restrictions, recovery, announced, ..first.clone() })
+        Some(Account {
+            id,
+            number,
+            hash,
+            at_ms,
+            authorities,
+            code,
+            code_only,
+            devices,
+            restrictions,
+            recovery,
+            announced,
+            closed_ms,
+            fork: self.common(|a| a.fork.iter().map(|s| (s, (), s.clone()))),
+            inactivity_months: self.value(|a| a.inactivity_months)?,
+            restricted: self.value(|a| a.restricted)?,
+            homes: Vec::new(),
+        })
     }
 }
 
@@ -133,11 +163,26 @@ pub fn is_live(state: &Account, key: &PublicKey, now_ms: WallMs) -> bool {
     state.closed_ms.is_none() && find_device(state, key).is_some_and(|d| now_ms < d.expires_ms)
 }
 
+impl Sponsor {
+    pub(crate) fn new(device: PublicKey, state: &Account) -> Self {
+        Self { device, code: state.code.as_ref().and_then(|code| code.parse().ok()) }
+    }
+
+    /// Whether the owner may have taken the account back from this device.
+    ///
+    /// A revocation alone is not enough: a thief or one authority could then prevent a recovery.
+    pub(crate) fn has_lapsed(&self, state: &Account) -> bool {
+        find_device(state, &self.device).is_none() && *self != Self::new(self.device, state)
+    }
+}
+
 /// A change of a record that follows from the account's standing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlement {
-    /// The record's [`Claim`] is true.
+    /// The record's [`Claim::Genesis`] is true.
     Confirm,
+    /// The record's [`Claim::Introduced`] is true.
+    Introduce(Sponsor),
     /// The account is closed, has left this authority, or was never created.
     Erase,
 }
@@ -162,21 +207,24 @@ impl Settlement {
             let is_due = record.suspended.is_none() && *record != AccountRecord::default();
             return is_due.then_some(Self::Erase);
         }
-        let is_true = match record.claim.as_ref()? {
+        match record.claim.as_ref()? {
             // If the device is gone, a new genesis must be able to take the login.
-            Claim::Genesis { .. } => caller.is_some_and(|key| find_device(state, key).is_some()),
-            Claim::Introduced { device, by, statement, .. } => {
-                let is_named = by.iter().any(|a| state.authorities.contains(&a.to_string()));
-                state.devices.iter().any(|d| d.public == device.to_string())
-                    && (is_named || state.hash == statement.to_string())
+            Claim::Genesis { .. } => find_device(state, caller?).map(|_| Self::Confirm),
+            // Only a statement in the chain gives the other devices a notice.
+            Claim::Introduced { device, statement, .. } => {
+                let is_true =
+                    state.hash == statement.to_string() && find_device(state, device).is_some();
+                is_true.then(|| Self::Introduce(Sponsor::new(*device, state)))
             }
-        };
-        is_true.then_some(Self::Confirm)
+        }
     }
 
     pub fn apply(self, kv: &mut dyn Kv, account: AccountId, now_ms: WallMs) -> Result<(), KvError> {
         match self {
             Self::Confirm => directory::update(kv, &account, |record| record.claim = None),
+            Self::Introduce(sponsor) => directory::update(kv, &account, |record| {
+                (record.claim, record.sponsor) = (None, Some(sponsor));
+            }),
             Self::Erase => {
                 directory::erase(kv, &account, now_ms)?;
                 let event = "forget".into();

@@ -1,18 +1,28 @@
 // Lists what a device has signed in chats, so that its owner can undo a thief's changes.
 
 import type { DeviceChange } from "../api/accounts.ts";
+import { QuorateError } from "../api/errors.ts";
 import { spelledId, struct, variant } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
+import {
+  DELETION,
+  MEMBERSHIP,
+  type Statement,
+  deviceId,
+  signedBytes,
+  statementShape,
+  verify,
+} from "../core/statement.ts";
 import { mapLimited } from "../core/tasks.ts";
 import { NO_CHAT } from "../net/home.ts";
 import { askAll } from "../net/homes.ts";
 import type { Context } from "./context.ts";
 
-/** A hostile home could list more without end. */
+/** For each device. A thief or a hostile home chooses how many there are. */
 const PAGES_MAX = 1024;
 
 const _ = s.anything;
-const statementShape = s.object({
+const changeShape = s.object({
   statement: struct({
     chat: spelledId,
     number: _,
@@ -27,40 +37,58 @@ const deletionShape = struct({
   ...{ deployment: _, home: _, chat: spelledId, account: _, device: _, what: _, messages: _ },
   ...{ range: _, objects: _, epochs: _, old: _, pending: _, retry: _, at_ms: s.count },
 });
-const payloads = s.list(s.object({ payload: s.text(16 << 10) }), 4096);
 const pageShape = s.object({
-  statements: payloads,
-  pending_deletions: payloads,
+  statements: s.list(statementShape, 4096),
+  pending_deletions: s.list(statementShape, 4096),
   next: s.optional(s.text()),
 });
 
-function ofStatement({ payload }: { payload: string }) {
-  const { chat, at_ms: atMs, change } = s.parse(payload, statementShape, "statement").statement;
+function ofStatement({ payload }: Statement) {
+  const { chat, at_ms: atMs, change } = s.parse(payload, changeShape, "statement").statement;
   const [kind, about] = change;
   // In these changes, every id is an account.
   const ids = /^(add|remove|set_role)/.test(kind) && JSON.stringify(about).match(/[0-9a-f]{64}/gi);
   return { chat, atMs, kind, accounts: ids ? ids.map((id) => id.toLowerCase()) : [] };
 }
 
-function ofDeletion({ payload }: { payload: string }) {
+function ofDeletion({ payload }: Statement) {
   const { chat, at_ms: atMs } = s.parse(payload, deletionShape, "deletion");
   return { chat, atMs, kind: "deletion", accounts: [] };
 }
 
-async function readChanges(cx: Context, device: string, signal: AbortSignal | undefined) {
+/** Drops what the device has not signed: the user would "undo" an invented removal by an addition. */
+async function signedBy(cx: Context, device: string, label: string, statements: Statement[]) {
+  const valid = await mapLimited(statements, 4, async ({ payload, signatures }) => {
+    const own = signatures.find(({ key }) => deviceId(key) === device);
+    return own && verify(own.key, signedBytes(label, cx.trust.deployment, payload), own.signature);
+  });
+  return statements.filter((_, at) => valid[at]);
+}
+
+/** Adds each page to `all`, so that a later failure loses nothing. */
+async function readChanges(
+  cx: Context,
+  device: string,
+  all: DeviceChange[],
+  signal: AbortSignal | undefined,
+) {
   const path = `/v1/accounts/${cx.account}/devices/${device}/changes`;
-  const all: DeviceChange[] = [];
   for (let pages = 0, after: string | undefined; pages < PAGES_MAX; pages++) {
     const call = { path, query: { after }, access: NO_CHAT, signal };
     const page: s.Of<typeof pageShape> = await cx.home.call(call, pageShape);
     const changes = [
-      ...page.statements.map(ofStatement),
-      ...page.pending_deletions.map(ofDeletion),
+      ...(await signedBy(cx, device, MEMBERSHIP, page.statements)).map(ofStatement),
+      ...(await signedBy(cx, device, DELETION, page.pending_deletions)).map(ofDeletion),
     ];
     for (const change of changes) all.push({ ...change, device, home: cx.name });
-    if (!(after = page.next)) return all;
+    if (!(after = page.next)) return;
   }
-  throw s.malformed("the device's changes do not end");
+  throw new QuorateError(
+    "limit",
+    "too_many_changes",
+    `device ${device} has too many changes to list`,
+    { nextStep: "check the members of your chats" },
+  );
 }
 
 export async function changesOf(
@@ -69,8 +97,19 @@ export async function changesOf(
   signal: AbortSignal | undefined,
 ) {
   for (const device of devices) s.givenId(device, "a device");
-  const ask = (cx: Context) => mapLimited(devices, 4, (device) => readChanges(cx, device, signal));
+  const all: DeviceChange[] = [];
+  const ask = async (cx: Context) => {
+    const read = (device: string) =>
+      readChanges(cx, device, all, signal).catch((error: QuorateError) => error);
+    return (await mapLimited(devices, 4, read)).find(Boolean);
+  };
   const { answers, missingHomes } = await askAll(homes, ask, { signal });
-  const changes = answers.flatMap(({ value }) => value.flat()).sort((a, b) => b.atMs - a.atMs);
-  return Object.assign(changes, { missingHomes });
+  for (const { home, value: error } of answers) {
+    if (error) missingHomes.push({ home: home.name, error });
+  }
+  if (all.length === 0 && missingHomes.length === homes.length) throw missingHomes[0]!.error;
+  return Object.assign(
+    all.toSorted((a, b) => b.atMs - a.atMs),
+    { missingHomes },
+  );
 }

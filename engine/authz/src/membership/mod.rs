@@ -41,9 +41,11 @@ pub use succession::{ClosureTables, Succession};
 pub use timer::{ADMIN_KEY_MS_MAX, CHAT_TTL_S_MAX, SignedTimer, key_slack_ms};
 
 use self::MembershipRefusal as Refusal;
-use super::chain::{BadDate, SequenceError, Source, Tip, check_date, check_position};
+use super::chain::{
+    BadDate, STATEMENT_AGE_MS_MAX, SequenceError, Source, Tip, check_date, check_position,
+};
 use super::envelope::{Envelope, EnvelopeError};
-use super::identity::device_id;
+use super::identity::{ANNOUNCEMENT_WAIT_MS, device_id};
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::planted::{Fault, planted};
@@ -83,12 +85,22 @@ pub struct Member {
     pub since: u64,
     /// Whether it joined a channel without an invite. Anybody can, so it never inherits the channel.
     pub is_audience: bool,
+    /// When it was made an admin, unless the chat was new then.
+    pub appointed_ms: Option<WallMs>,
 }
 
 impl Member {
     /// Creates a member who did not use an invite, and whom no date limits.
     pub fn new(role: Role, from_epoch: EpochNo) -> Self {
-        Self { role, from_epoch, since_ms: 0, invite: None, since: 0, is_audience: false }
+        Self {
+            role,
+            from_epoch,
+            since_ms: 0,
+            invite: None,
+            since: 0,
+            is_audience: false,
+            appointed_ms: None,
+        }
     }
 
     pub fn standing(&self) -> MemberStanding {
@@ -99,6 +111,11 @@ impl Member {
     /// Whether the member may read no epoch. Only `add_bot` makes such a member.
     pub fn is_bot(&self) -> bool {
         self.from_epoch >= NO_EPOCH
+    }
+
+    /// Whether its announcements allow no deletion yet. A thief can appoint an account of its own.
+    pub fn is_new_admin(&self, now_ms: WallMs) -> bool {
+        self.appointed_ms.is_some_and(|at_ms| now_ms < at_ms.saturating_add(ANNOUNCEMENT_WAIT_MS))
     }
 
     /// Whether the member may sign the statements of an admin.
@@ -215,8 +232,8 @@ pub trait MembershipReads {
         device: &DeviceId,
         now_ms: WallMs,
     ) -> Result<bool, KvError>;
-    /// See [`ClosureTables::is_orphaned_without`].
-    fn is_orphaned_without(&self, chat: &ChatSummary, _: &AccountId) -> Result<bool, KvError> {
+    /// See [`ClosureTables::depends_on`].
+    fn depends_on(&self, chat: &ChatSummary, _: &AccountId) -> Result<bool, KvError> {
         Ok(chat.members == 1)
     }
 }
@@ -228,6 +245,14 @@ pub struct MembershipContext<'a> {
     pub now_ms: WallMs,
     pub source: Source,
     pub reads: &'a dyn MembershipReads,
+}
+
+impl MembershipContext<'_> {
+    /// Returns the time at which devices and invites must be valid. Backdating revives neither.
+    fn valid_ms(&self, at_ms: WallMs) -> WallMs {
+        let oldest_ms = self.now_ms.saturating_sub(STATEMENT_AGE_MS_MAX);
+        if self.source == Source::Attested { at_ms.max(oldest_ms) } else { at_ms }
+    }
 }
 
 /// Why a chat statement is refused.
@@ -371,6 +396,7 @@ fn check_signer(
     signers: &BTreeSet<[u8; 32]>,
     ctx: &MembershipContext<'_>,
 ) -> Checked {
+    let at_ms = ctx.valid_ms(at_ms);
     let why = match ctx.reads.device(&account, &device, at_ms, ctx.source.is_vouched())? {
         DeviceStanding::Live { public } if signers.contains(&public) => return Ok(()),
         DeviceStanding::Live { .. } => return Err(Refusal::Unsigned("the device it names").into()),
@@ -434,14 +460,29 @@ fn check_statement(
         return Err(e.into());
     }
     let actor = ctx.reads.member(&s.account)?;
+    let joins = matches!(s.change, ChatChange::Join { .. });
+    // Any member can make custodians disagree about its own account, and must not stop the chain
+    // with that. Each release still checks the account.
+    let is_ordinary =
+        joins || (s.change == ChatChange::Leave && !actor.is_some_and(|a| a.administers()));
     // Checked before a fork is reported: a conflict signed by an outsider proves nothing.
-    if needs_account(&s.change, actor, ctx.source) {
-        check_signer(s.account, s.device, s.at_ms, &signers, ctx)?;
-    } else {
+    if is_ordinary && ctx.source.is_vouched() {
         let has_signed = signers.iter().any(|key| device_id(&PublicKey(*key)) == s.device);
         require(has_signed, Refusal::Unsigned("the device it names"))?;
+    } else {
+        // One custodian's word excuses a revocation, but never proves whose key it is.
+        let is_excused = is_ordinary
+            && ctx.source == Source::Attested
+            && (joins || !ctx.reads.depends_on(chat, &s.account)?);
+        let source = if is_excused { Source::Vouched } else { ctx.source };
+        check_signer(
+            s.account,
+            s.device,
+            s.at_ms,
+            &signers,
+            &MembershipContext { source, ..*ctx },
+        )?;
     }
-    let joins = matches!(s.change, ChatChange::Join { .. });
     require(actor.is_some() || joins, Refusal::NotAMember(s.account))?;
     position?;
     // Numbers order the chain. If dates had to ascend, a post-dated statement would block all others.
@@ -453,6 +494,7 @@ fn check_statement(
     {
         let issuer = ctx.reads.device(&invite.issuer, &invite.device, s.at_ms, false)?;
         require(issuer != DeviceStanding::Revoked, Refusal::INVITE_OF_REVOKED_DEVICE)?;
+        require(ctx.valid_ms(s.at_ms) < invite.limits.expires_ms, Refusal::INVITE_EXPIRED)?;
     }
     let at_ms = s.at_ms.max(chat.tip.at_ms);
     let summary = ChatSummary { tip: Tip { number: s.number, hash, at_ms }, ..*chat };
@@ -466,6 +508,12 @@ fn check_statement(
     {
         after.admins_changed_ms = Some(at_ms);
     }
+    if after.admins > before.admins
+        && chat.is_established(at_ms)
+        && let Some((_, Some(appointed))) = delta.members.last_mut()
+    {
+        appointed.appointed_ms = Some(at_ms);
+    }
     if !ctx.source.is_vouched()
         && chat.is_established(ctx.now_ms)
         && is_final(&s, &before, after, ctx)?
@@ -473,18 +521,6 @@ fn check_statement(
         require(ctx.reads.is_ripe(&s.account, &s.device, ctx.now_ms)?, Refusal::Unannounced)?;
     }
     Ok(delta)
-}
-
-/// Whether the signing device must be looked up in its account.
-///
-/// A member can make custodians disagree about its own account, and must not stop the chat's chain
-/// with that. Each release still checks the account.
-fn needs_account(change: &ChatChange, actor: Option<Member>, source: Source) -> bool {
-    match change {
-        ChatChange::Join { .. } => source == Source::Client,
-        ChatChange::Leave => source == Source::Client || actor.is_some_and(|a| a.administers()),
-        _ => true,
-    }
 }
 
 /// Whether the signer can lose the chat for good through this statement.
@@ -496,9 +532,9 @@ fn is_final(
 ) -> Result<bool, KvError> {
     Ok(match s.change {
         // It may be declining a request. Only the home knows that, so the home decides.
-        ChatChange::Leave if before.kind.partner() == Some(s.account) => false,
+        ChatChange::Leave if before.founder != s.account => false,
         ChatChange::Leave => {
-            before.creator != after.creator || ctx.reads.is_orphaned_without(before, &s.account)?
+            before.creator != after.creator || ctx.reads.depends_on(before, &s.account)?
         }
         // Without a creator, nobody can overrule a new admin.
         _ => {

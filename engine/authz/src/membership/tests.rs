@@ -364,6 +364,8 @@ fn only_a_device_that_may_act_signs() {
     w.now += 2 * 60 * 60 * 1000;
     assert_eq!(w.offer(&back).unwrap_err().code(), "bad_date");
     w.source = Source::Attested;
+    assert_eq!(w.offer(&back).unwrap_err().code(), "device", "expired");
+    w.rows.expired.clear();
     assert!(w.offer(&back).is_ok());
     w.rows.revoked.insert(account(1));
     assert_eq!(w.offer(&back).unwrap_err().code(), "device", "revoked");
@@ -378,14 +380,40 @@ fn a_member_cannot_stop_the_chain_through_its_own_account() {
     for source in [Source::Attested, Source::Vouched] {
         let mut w = ChatWorld::new(true);
         assert_eq!(w.act(1, add(2, Role::Admin)), "ok");
-        // This custodian knows only the creator's account.
-        w.rows.accounts = 2;
+        w.rows.revoked.extend([account(2), account(3)]);
         assert_eq!(w.act(3, join(None, 0)), "device");
         w.source = source;
         assert_eq!(w.act_signed(3, join(None, 0), &[4]), "unsigned");
         assert_eq!(w.act(3, join(None, 0)), "ok");
-        assert_eq!([3, 2].map(|n| w.act(n, ChatChange::Leave)), ["ok", "device"]);
+        assert_eq!(w.act(3, ChatChange::Leave), "ok");
+        assert_eq!(w.act(2, ChatChange::Leave) == "ok", source.is_vouched());
     }
+}
+
+#[test]
+fn the_home_and_one_custodian_forge_no_join_and_no_leave() {
+    let mut w = ChatWorld::new(true);
+    assert_eq!([w.act(1, add(2, Role::Admin)), w.act(3, join(None, 0))], ["ok"; 2]);
+    for (who, change) in [(2, ChatChange::Leave), (3, ChatChange::Leave), (4, join(None, 0))] {
+        let s = ChatStatement { device: device_id(&public(9)), ..w.statement(who, change) };
+        let by_unknown_key = sign(&ChatPayload::Statement(s), &[9]);
+        w.source = Source::Attested;
+        assert_eq!(w.offer(&by_unknown_key).unwrap_err().code(), "device");
+        // An honest custodian of the quorum has looked the device up.
+        w.source = Source::Vouched;
+        assert_eq!(w.offer(&by_unknown_key).is_ok(), who != 2);
+    }
+}
+
+#[test]
+fn one_voucher_revives_no_expired_invite() {
+    let mut w = ChatWorld::new(false);
+    assert_eq!(w.act(1, invite(90, 1, T0 + DAY)), "ok");
+    let backdated = sign(&ChatPayload::Statement(w.statement(2, join(Some(90), 4))), &[2, 90]);
+    (w.now, w.source) = (T0 + DAY, Source::Attested);
+    assert!(w.offer(&backdated).is_ok());
+    w.now += STATEMENT_AGE_MS_MAX;
+    assert_eq!(w.offer(&backdated), Err(MembershipRefusal::INVITE_EXPIRED));
 }
 
 #[test]
@@ -402,7 +430,8 @@ fn handing_a_chat_over_and_leaving_it_last_need_an_announcement() {
         (2, role(4, Role::Admin), true),
         (2, remove(4), false),
         (3, ChatChange::Leave, false),
-        (2, ChatChange::Leave, true),
+        // The home judges the last leave of anybody but the founder.
+        (2, ChatChange::Leave, false),
     ] {
         w.rows.announced.clear();
         if waits {
@@ -443,11 +472,19 @@ fn a_chat_is_guarded_unless_two_open_admins_have_been_there_for_14_days() {
         w.now += 20 * DAY;
         assert_eq!((w.act(1, change), guarded(&w)), ("ok", [true, true, false]));
     }
+    let is_new = |n, days: u64| w.rows.members[&account(n)].is_new_admin(T0 + days * DAY);
+    assert_eq!([is_new(1, 40), is_new(3, 53), is_new(3, 54)], [false, true, false]);
+    assert_eq!(w.act(3, add(4, Role::Member)), "ok");
+    let needed = |w: &ChatWorld| {
+        [3, 4].map(|n| TABLES.depends_on(&stored(w), &w.summary, &account(n)).unwrap())
+    };
+    assert_eq!(needed(&w), [false; 2]);
+    w.rows.closed.insert(account(1));
+    assert_eq!(needed(&w), [true, false]);
     assert_eq!(guarded(&ChatWorld::of_kind(ChatKind::Settings, false)), [false; 3]);
 
     let mut w = ChatWorld::of_kind(ChatKind::Dialogue { with: account(2) }, false);
-    let is_last =
-        |w: &ChatWorld| TABLES.is_orphaned_without(&stored(w), &w.summary, &account(1)).unwrap();
+    let is_last = |w: &ChatWorld| TABLES.depends_on(&stored(w), &w.summary, &account(1)).unwrap();
     assert_eq!((guarded(&w), is_last(&w)), ([false; 3], false));
     w.rows.closed.insert(account(2));
     assert_eq!((guarded(&w), is_last(&w)), ([false, true, true], true));

@@ -44,7 +44,7 @@ pub enum Mode {
     #[default]
     Honest,
     Down,
-    /// Releases wrong shares, and signs attestations with a wrong key.
+    /// Releases wrong shares, pads accounts' chains, and signs attestations with a wrong key.
     Lies,
 }
 
@@ -62,6 +62,8 @@ pub struct Faults {
     pub attestations: u64,
     /// Refuses every statement of a chat with this code, without passing it on.
     pub refuses: Option<&'static str>,
+    /// Refuses a chat statement without signed vouchers. These custodians cannot verify any.
+    pub needs_vouchers: bool,
     /// Number of upcoming mandate releases that lose their reply.
     pub loses_mandates: u64,
     /// Refuses with this code to vouch for a chat statement that its signer pays for.
@@ -204,6 +206,12 @@ impl TestCustodian {
         if let (Request::ChatStatement(_), Some(code)) = (&request, self.faults().refuses) {
             return Reply::Statement(Err(refusal(code)));
         }
+        if let Request::ChatStatement(r) = &request
+            && self.faults().needs_vouchers
+            && r.vouchers.iter().all(|voucher| voucher.tip.signature.is_empty())
+        {
+            return Reply::Statement(Err(refusal("bad_date")));
+        }
         match request {
             Request::Lookup(_) => self.lookups.fetch_add(1, Ordering::Relaxed),
             Request::Release(_) | Request::MandateRelease(_) | Request::OrderRelease(_) => {
@@ -233,6 +241,11 @@ impl TestCustodian {
             (Request::MandateRelease(_), _) if faults.loses_mandates > 0 => {
                 faults.loses_mandates -= 1;
                 return Reply::Busy { reason: "the answer was lost".into(), retry_ms: 1 };
+            }
+            (_, Reply::AccountChain(Some(chain))) if lies => {
+                // JSON needs six bytes for each of these characters.
+                let padding = Envelope { payload: "\0".repeat(16_000), signatures: Vec::new() };
+                chain.statements.extend(vec![padding; 170]);
             }
             (_, Reply::Feed(feed)) => feed.rolled_back_ms = faults.rolled_back_ms,
             (_, Reply::Erased(outcomes)) => {

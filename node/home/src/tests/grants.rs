@@ -346,6 +346,16 @@ async fn a_home_that_has_lost_a_statement_adopts_it_and_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_custodians_huge_answer_is_left_out_of_an_accounts_chain() {
+    let w = World::new().await;
+    w.net.set(&["br"], Mode::Lies);
+    let get = GetAccountChain { account: ANNA.account(), query: Default::default() };
+    let chain = w.home().perform(caller(), get).await.unwrap().value;
+    assert!(chain.statements.len() == 1 && chain.acks.len() >= 3);
+    assert!(!chain.custodians.contains_key("br") && chain.unreachable.contains(&"br".into()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revoked_device_reads_only_its_accounts_chain_and_only_while_it_may_veto() {
     let (w, chat) = ready().await;
     for (who, revocation) in [(ANNA, ANNA.revocation()), (BORIS, BORIS.revoked_by(BORIS, true))] {
@@ -376,7 +386,7 @@ async fn a_statement_succeeds_only_when_enough_custodians_have_acknowledged_it()
     let (w, chat) = ready().await;
     let added = next(&w, ANNA, chat, add(BORIS, 0));
     let accept = |names: &[&str]| {
-        w.net.all().for_each(|c| c.faults().refuses = Some("refused"));
+        w.net.all().for_each(|c| c.faults().refuses = Some("budget"));
         names.iter().for_each(|name| w.net.get(name).faults().refuses = None);
         say(&w, ANNA, chat, added.clone())
     };
@@ -386,7 +396,7 @@ async fn a_statement_succeeds_only_when_enough_custodians_have_acknowledged_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_numbered_statement_stays_although_every_custodian_refuses_it() {
+async fn a_numbered_statement_stays_while_its_chat_is_forked() {
     let (w, chat) = ready().await;
     w.net.all().for_each(|c| c.faults().refuses = Some("forked"));
     assert_eq!(

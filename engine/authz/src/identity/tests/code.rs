@@ -172,8 +172,8 @@ fn with_the_code_an_announcement_is_ripe_at_once_and_for_one_day() {
     assert_eq!(w.act(announce(Intent::Close, Some(CODE)), &[100, 1]), "unsigned");
     assert_eq!(w.act(announce(Intent::Close, Some(FORGED)), &[100, 1, FORGED]), "wrong_code");
     let with_code = |w: &mut World| w.act(announce(Intent::Close, Some(CODE)), &[100, 1, CODE]);
-    assert!((0..ANNOUNCEMENTS_MAX).all(|_| with_code(&mut w) == "ok"));
-    assert_eq!(with_code(&mut w), "too_many");
+    assert!((0..=ANNOUNCEMENTS_MAX).all(|_| with_code(&mut w) == "ok"));
+    assert_eq!(w.act(announce(Intent::Close, None), &[100, 1]), "too_many");
     let is_ripe = |ms| w.state.is_ripe(&id(1), &Intent::Close, T0 + ms);
     assert_eq!([0, DAY_MS, DAY_MS + 1].map(is_ripe), [true, true, false]);
     w.now += DAY_MS + 1;
@@ -260,6 +260,33 @@ fn a_recovery_revokes_a_device_that_a_dispute_has_hidden() {
     assert!(w.state.devices.len() == 1 && w.state.revoked.is_empty());
     assert_eq!(w.recover(2, [CODE, NEXT], true), "ok");
     assert_eq!(Vec::from_iter(w.state.devices.keys()), [&id(2)]);
+}
+
+#[test]
+fn a_revocation_that_overtakes_a_new_code_does_not_block_that_code() {
+    let mut w = World::with_code();
+    assert_eq!(w.act(revoke(1), &[1]), "ok");
+    assert_eq!(w.act(set(Some(CODE), NEXT), &[100, 1, CODE, NEXT]), "unsigned");
+    w.source = Source::Attested;
+    assert_eq!(w.act(set(Some(CODE), NEXT), &[100, 1, CODE, NEXT]), "ok");
+    assert_eq!(w.act(Close, &[100, 1, CODE]), "unsigned", "that code is used");
+    assert_eq!(w.recover(2, [NEXT, FORGED], true), "ok");
+}
+
+#[test]
+fn a_service_that_names_an_old_tip_voids_no_history() {
+    let mut w = World::with_code();
+    let mut stale = w.statement(w.recovery(2, [CODE, NEXT], true));
+    assert_eq!(w.act(SetRecovery { code_only: true }, &[100, 1, CODE]), "ok");
+    for (source, later_ms, expected) in [
+        (Source::Client, 0, Some("fork")),
+        (Source::Attested, 0, None),
+        (Source::Attested, DAY_MS / 2, Some("fork")),
+    ] {
+        (w.source, w.now, stale.at_ms) = (source, T0 + later_ms, T0 + later_ms);
+        let signed = sign(&AccountPayload::Statement(stale.clone()), &[100, 2, CODE, NEXT]);
+        assert_eq!(w.offer(&signed).err().map(|e| e.code()), expected);
+    }
 }
 
 #[test]
