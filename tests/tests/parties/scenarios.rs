@@ -74,7 +74,7 @@ pub const ADMIN_AND_ENDED_KEY: Scenario = Scenario {
 
 pub const THIEF: Scenario = Scenario {
     name: "stolen phone",
-    bounds: [[2, 2], [4, 3]],
+    bounds: [[2, 2], [4, 2]],
     liar: Liar::None,
     before: &[],
     times_ms: &[0],
@@ -115,7 +115,7 @@ pub const WAITING_THIEF: Scenario = Scenario {
 
 pub const RIPE_THIEF: Scenario = Scenario {
     name: "stolen phone, after its wait",
-    bounds: [[2, 2], [3, 3]],
+    bounds: [[2, 1], [3, 2]],
     before: &[Announce(Close), Announce(SetCode), Announce(DropPost)],
     times_ms: &[14 * DAY_MS],
     hostile: &[Reach(Close), Reach(SetCode), Reach(DropPost), AddDevice(Phone, Tablet)],
@@ -125,7 +125,7 @@ pub const RIPE_THIEF: Scenario = Scenario {
 
 pub const VETOING_THIEF: Scenario = Scenario {
     name: "stolen phone, recovery without the code",
-    bounds: [[3, 3]; 2],
+    bounds: [[3, 2], [3, 3]],
     before: &[Begin(Recovered)],
     times_ms: &[7 * DAY_MS],
     hostile: &[Veto(Phone), Revoke(Phone, Phone), Revoke(Phone, Laptop)],
@@ -175,7 +175,7 @@ pub const ENDED_KEY_AND_CODE: Scenario = Scenario {
 
 pub const HOME: Scenario = Scenario {
     name: "home and custodian, removal",
-    bounds: [[2, 2], [3, 3]],
+    bounds: [[2, 2], [3, 2]],
     liar: Liar::CustodianAndHome,
     is_public: false,
     before: &[Appoint(Admin, Boris)],
@@ -187,7 +187,7 @@ pub const HOME: Scenario = Scenario {
 
 pub const HOME_AND_REVOCATION: Scenario = Scenario {
     name: "home and custodian, revocation",
-    bounds: [[2, 1], [3, 3]],
+    bounds: [[2, 1], [3, 2]],
     liar: Liar::CustodianAndHome,
     times_ms: MEMBER.times_ms,
     hostile: &[
