@@ -58,9 +58,14 @@ impl Model {
         note(closed, self.is_home_honest() && !is_open);
         note(Confirmation, self.confirmed(state).next().is_some());
         note(ConfirmationFalse, self.is_confirmation_false(state));
+        let is_tablet_added =
+            state.slots().any(|slot| matches!(self.acts[slot], Act::AddDevice(..)));
         for store in (0..self.honest).map(|at| self.store(state, at)) {
             let (account, serves) = (&store.account, |key| store.served.contains(&key));
             note(Intruder, self.acts.contains(&Act::Begin(Key::Tablet)) && serves(Key::Tablet));
+            let is_forged =
+                self.holds(store, |act| act.member() == Some(Key::Tablet)) && !is_tablet_added;
+            note(Forgery, is_forged);
             let held = || store.held.iter().map(|id| &self.rules.statements[*id]);
             for statement in held() {
                 if let Act::Reach(goal) = statement.act {

@@ -17,6 +17,8 @@ pub enum Finding {
     RecoveryDefeated,
     /// A device has access although its recovery was vetoed in time.
     Intruder,
+    /// A key that the account never had has changed its place in the chat.
+    Forgery,
     /// A quorum serves somebody whose removal or revocation was confirmed.
     ConfirmationFalse,
     /// That is still so after honest custodians have told each other everything.

@@ -235,7 +235,31 @@ pub const ENDED_KEY_AND_REVOCATION: Scenario = Scenario {
     ..ENDED_KEY_AND_CODE
 };
 
-pub const ALL: [Scenario; 19] = [
+pub const HOME_AND_FORGERY: Scenario = Scenario {
+    name: "home and custodian, forged key",
+    is_public: true,
+    before: &[Add(Admin, Laptop)],
+    hostile: &[Leave(Tablet), Join(Tablet)],
+    honest: &[Leave(Laptop)],
+    expected: &[Confirmation],
+    ..HOME
+};
+
+/// A limit: the liar's member keeps one custodian from learning of the device that joins.
+pub const HIDDEN_DEVICE: Scenario = Scenario {
+    name: "custodian and member, ended key, hidden device",
+    before: &[Add(Admin, Carol), Announce(SetCode)],
+    times_ms: RIPE_THIEF.times_ms,
+    hostile: &[Reach(SetCode), Revoke(Phone, Phone), AddDevice(Laptop, Tablet), Join(Tablet)],
+    honest: &[],
+    bounds: [[4, 1], [4, 2]],
+    expected: &[RemovalBlocked, GoalReached],
+    ..ENDED_KEY
+};
+
+pub const ALL: [Scenario; 21] = [
+    HOME_AND_FORGERY,
+    HIDDEN_DEVICE,
     MEMBER,
     ENDED_KEY,
     RESTORE,
