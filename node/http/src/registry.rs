@@ -97,10 +97,6 @@ impl From<RegistryError> for Failure {
                     StatementCode::Fork | StatementCode::Behind => {
                         problem::STATEMENT_CONFLICT.because(reason)
                     }
-                    // Without `retry_ms`, so that a client reports it instead of retrying silently.
-                    StatementCode::Unconfirmed => {
-                        problem::UNAVAILABLE.because(reason).outcome(Outcome::Unknown)
-                    }
                     _ => problem::STATEMENT_INVALID.because(reason),
                 };
                 // Unlike a home, a custodian puts no prefix before the code.
