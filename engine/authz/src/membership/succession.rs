@@ -78,7 +78,7 @@ impl ClosureTables {
         chat: &ChatSummary,
         account: &AccountId,
     ) -> Result<bool, KvError> {
-        let ranked = self.ranks.under(&chat.chat).keys(kv, 2)?;
+        let ranked = self.ranks.under(chat.chat).keys(kv, 2)?;
         let is_alone = matches!(ranked[..], [(_, _, only)] if only == *account);
         let has_heir = matches!(ranked[..], [_, (_, 1..AUDIENCE_RANK, _)]);
         let acts =
@@ -95,7 +95,7 @@ impl ClosureTables {
         chat: &ChatSummary,
         now_ms: WallMs,
     ) -> Result<bool, KvError> {
-        let ranked = self.ranks.under(&chat.chat).keys(kv, 2)?;
+        let ranked = self.ranks.under(chat.chat).keys(kv, 2)?;
         let has_two_admins = matches!(ranked[..], [_, (_, 0, _)]);
         let is_recent = |at_ms: WallMs| now_ms < at_ms.saturating_add(ANNOUNCEMENT_WAIT_MS);
         let is_shared = has_two_admins && !chat.admins_changed_ms.is_some_and(is_recent);
