@@ -77,7 +77,11 @@ impl Submission<'_> {
     /// Its new device cannot read the chain yet, so a sign-in service can name an old tip.
     fn voids_history(&self) -> bool {
         let AccountStatement { previous, at_ms, ref change, .. } = *self.statement;
-        let is_old = |link: &Link| link.accepted_ms.saturating_add(STATEMENT_AGE_MS_MAX) < at_ms;
+        // A renewal counts on every branch.
+        let is_old = |link: &Link| {
+            link.accepted_ms.saturating_add(STATEMENT_AGE_MS_MAX) < at_ms
+                && !matches!(link.change, AccountChange::Renew { .. })
+        };
         let branch = || self.history.branch(&previous).map(|b| BTreeSet::from_iter(b.hashes()));
         let skips_old = |known: BTreeSet<StatementHash>| {
             self.history.links.iter().any(|link| is_old(link) && !known.contains(&link.tip.hash))
