@@ -80,7 +80,8 @@ impl ClosureTables {
     ) -> Result<bool, KvError> {
         let ranked = self.ranks.under(chat.chat).keys(kv, 2)?;
         let is_alone = matches!(ranked[..], [(_, _, only)] if only == *account);
-        let has_heir = matches!(ranked[..], [_, (_, 1..AUDIENCE_RANK, _)]);
+        let has_heir =
+            matches!(ranked[..], [_, (_, rank, _)] if rank != 0 && rank != AUDIENCE_RANK);
         let acts =
             self.succession(kv, &chat.chat)?.is_some_and(|s| s.acting_admin == Some(*account));
         Ok(chat.members == 1 || (acts && has_heir) || (chat.public_from.is_none() && is_alone))
