@@ -71,7 +71,7 @@ impl ClosureTables {
         Ok(chat.members == 0 || (chat.public_from.is_none() && self.is_deserted(kv, &chat.chat)?))
     }
 
-    /// Whether the chat would be orphaned, or pass to an ordinary member, if `account` left.
+    /// Whether the chat would be orphaned, or lose its last acting admin, if `account` left.
     pub fn depends_on(
         &self,
         kv: &dyn KvRead,
@@ -80,11 +80,12 @@ impl ClosureTables {
     ) -> Result<bool, KvError> {
         let ranked = self.ranks.under(chat.chat).keys(kv, 2)?;
         let is_alone = matches!(ranked[..], [(_, _, only)] if only == *account);
-        let has_heir =
-            matches!(ranked[..], [_, (_, rank, _)] if rank != 0 && rank != AUDIENCE_RANK);
+        let has_two_admins = matches!(ranked[..], [_, (_, 0, _)]);
         let acts =
             self.succession(kv, &chat.chat)?.is_some_and(|s| s.acting_admin == Some(*account));
-        Ok(chat.members == 1 || (acts && has_heir) || (chat.public_from.is_none() && is_alone))
+        Ok(chat.members == 1
+            || (acts && !has_two_admins)
+            || (chat.public_from.is_none() && is_alone))
     }
 
     /// Whether a large deletion needs an announcement, because no second admin could cancel it.

@@ -481,6 +481,9 @@ fn a_chat_is_guarded_unless_two_open_admins_have_been_there_for_14_days() {
     assert_eq!(needed(&w), [false; 2]);
     w.rows.closed.insert(account(1));
     assert_eq!(needed(&w), [true, false]);
+    // Whoever joins next would inherit a public chat.
+    assert_eq!([remove(4), ChatChange::SetPublic { public: true }].map(|c| w.act(3, c)), ["ok"; 2]);
+    assert_eq!(needed(&w), [true, false]);
     assert_eq!(guarded(&ChatWorld::of_kind(ChatKind::Settings, false)), [false; 3]);
 
     let mut w = ChatWorld::of_kind(ChatKind::Dialogue { with: account(2) }, false);
