@@ -74,12 +74,12 @@ impl Submission<'_> {
 
     /// Whether a recovery would make statements void that did not merely race with it.
     ///
-    /// Its new device cannot read the chain yet, so a sign-in service can name an old tip.
+    /// Its new device cannot read the chain yet, so a sign-in service can name an old tip and date.
     fn voids_history(&self) -> bool {
-        let AccountStatement { previous, at_ms, ref change, .. } = *self.statement;
+        let AccountStatement { previous, ref change, .. } = *self.statement;
         // A renewal counts on every branch.
         let is_old = |link: &Link| {
-            link.accepted_ms.saturating_add(STATEMENT_AGE_MS_MAX) < at_ms
+            link.accepted_ms.saturating_add(STATEMENT_AGE_MS_MAX) < self.ctx.now_ms
                 && !matches!(link.change, AccountChange::Renew { .. })
         };
         let branch = || self.history.branch(&previous).map(|b| BTreeSet::from_iter(b.hashes()));

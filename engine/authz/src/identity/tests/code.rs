@@ -276,16 +276,15 @@ fn a_revocation_that_overtakes_a_new_code_does_not_block_that_code() {
 #[test]
 fn a_service_that_names_an_old_tip_voids_no_history() {
     let mut w = World::with_code();
-    let mut stale = w.statement(w.recovery(2, [CODE, NEXT], true));
+    let stale = w.envelope(w.recovery(2, [CODE, NEXT], true), &[100, 2, CODE, NEXT]);
     assert_eq!(w.act(SetRecovery { code_only: true }, &[100, 1, CODE]), "ok");
     for (source, later_ms, expected) in [
         (Source::Client, 0, Some("fork")),
         (Source::Attested, 0, None),
         (Source::Attested, DAY_MS / 2, Some("fork")),
     ] {
-        (w.source, w.now, stale.at_ms) = (source, T0 + later_ms, T0 + later_ms);
-        let signed = sign(&AccountPayload::Statement(stale.clone()), &[100, 2, CODE, NEXT]);
-        assert_eq!(w.offer(&signed).err().map(|e| e.code()), expected);
+        (w.source, w.now) = (source, T0 + later_ms);
+        assert_eq!(w.offer(&stale).err().map(|e| e.code()), expected);
     }
 }
 
