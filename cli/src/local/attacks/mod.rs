@@ -14,7 +14,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use disk::{KeySplit, StolenDisk};
 use home_node::HomeNode;
 use quorate_authz::grant::split_token;
-use quorate_authz::identity::{AccountChange, account_id};
+use quorate_authz::identity::{AccountChange, account_id, device_id};
 use quorate_authz::unlock::Passphrase;
 use quorate_client::accounts::enrolment::{LocalAuthorities, device_expiry_ms, sign_statement};
 use quorate_client::{Client, ClientError, Failure, Signer, now_ms};
@@ -281,7 +281,8 @@ impl Attacker<'_> {
         self.refused(AUTHORITY, "creates an account and asks for a key", shares.len(), reasons);
 
         let (key, expires_ms) = (SigningKey::generate(&mut rand::rng()), device_expiry_ms());
-        let change = AccountChange::AddDevice { public: PublicKey(key.public()), expires_ms };
+        let public = PublicKey(key.public());
+        let change = AccountChange::AddDevice { public, expires_ms, by: device_id(&public) };
         let card = local.registry.card(victim).await?;
         let mut statement = sign_statement((card.deployment, victim), card.tip(), change, &[&key]);
         local.sign(&mut statement, &card.authorities, 1)?;

@@ -80,7 +80,7 @@ impl ClosureTables {
     ) -> Result<bool, KvError> {
         let ranked = self.ranks.under(chat.chat).keys(kv, 2)?;
         let is_alone = matches!(ranked[..], [(_, _, only)] if only == *account);
-        let has_two_admins = matches!(ranked[..], [_, (_, 0, _)]);
+        let has_two_admins = ranked.get(1).is_some_and(|(_, rank, _)| *rank == 0);
         let acts =
             self.succession(kv, &chat.chat)?.is_some_and(|s| s.acting_admin == Some(*account));
         Ok(chat.members == 1
