@@ -3,8 +3,8 @@
 use super::Scene;
 use super::erasure::erase;
 use super::mandates::deletion_by;
-use super::taken::{Hostile, Person, WAIT, draw, home, now_ms, public, share, signing_key};
-use crate::world::{CUSTODIANS, eventually};
+use super::taken::{Hostile, Person, draw, home, now_ms, public, share, signing_key};
+use crate::world::CUSTODIANS;
 use quorate_authz::deletion::{Deletion, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantRefusal;
@@ -45,8 +45,7 @@ impl Chain<'_> {
     fn append(&mut self, by: &Person, change: ChatChange) -> Envelope {
         let statement = self.sign(by, change);
         for custodian in CUSTODIANS {
-            // A restriction is confirmed only once it is cosigned.
-            eventually(WAIT, || Ok(self.h.chat_statement(custodian, &statement)?)).unwrap();
+            self.h.chat_statement(custodian, &statement).unwrap();
         }
         self.tip = (self.tip.0 + 1, StatementHash(statement.hash()));
         statement
