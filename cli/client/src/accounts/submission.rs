@@ -239,9 +239,12 @@ impl PendingStatement {
     pub fn load(&self, tip: Tip) -> Option<Envelope> {
         let saved = serde_json::from_slice(&small_file::read_limited(&self.path).ok()?).ok()?;
         let s = payload_of(&saved).ok()?;
+        let is_recent = now_ms().saturating_sub(s.at_ms) < STATEMENT_AGE_MS_MAX;
         let applies = match s.change {
             AccountChange::AddDevice { .. } | AccountChange::RecoverFinish { .. } => true,
-            AccountChange::Renew { .. } => now_ms().saturating_sub(s.at_ms) < STATEMENT_AGE_MS_MAX,
+            AccountChange::Renew { .. } => is_recent,
+            // Custodians also acknowledge one that has expired.
+            AccountChange::Announce { .. } if !is_recent => false,
             // A later statement may have undone it.
             _ => s.change == self.change && tip.0 <= s.number,
         };
@@ -270,4 +273,27 @@ pub fn refusal_code(result: &Result<Submitted, Failure>) -> Option<&StatementCod
     };
     let mut codes = acks.refused.iter().map(|(_, code, _)| code);
     codes.find(|code| **code != StatementCode::Behind).filter(|_| acks.acks.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::accounts::enrolment::sign_statement_at;
+    use quorate_authz::identity::Intent;
+    use quorate_core::crypto::sign::SigningKey;
+    use quorate_core::types::{DeploymentId, DeviceId};
+
+    #[test]
+    fn an_old_announcement_is_not_sent_again() {
+        let (dir, key) = (tempfile::tempdir().unwrap(), SigningKey::generate(&mut rand::rng()));
+        let (of, tip) = ((DeploymentId([1; 16]), AccountId([2; 32])), (0, StatementHash([3; 32])));
+        let device = DeviceId([4; 32]);
+        let change = AccountChange::Announce { device, intent: Intent::Close, code: None };
+        let pending = PendingStatement::new(dir.path(), &of.1, &change);
+        for age_ms in [0, 2 * STATEMENT_AGE_MS_MAX] {
+            let signed = sign_statement_at(of, tip, now_ms() - age_ms, change.clone(), &[&key]);
+            pending.save(&signed).unwrap();
+            assert_eq!(pending.load(tip).is_some(), age_ms == 0);
+        }
+    }
 }
