@@ -23,6 +23,8 @@ use tokio::time::timeout;
 
 /// How long the result of a revocation or recovery waits for the list.
 const LIST_WAIT: Duration = Duration::from_secs(5);
+/// Follows a list of changes, which lacks those that a thief made through another account.
+const STRANGERS: &str = "\nAccounts that joined, or that a new admin added, stay. In each of these chats, also remove the strangers that `quorate chat members CHAT` shows.";
 
 #[derive(Serialize)]
 struct DeviceChange {
@@ -132,7 +134,7 @@ pub(super) async fn show(session: &Session<'_>, device: DeviceId) -> CommandResu
         &json!({"changes": all, "changes_complete": ended.is_ok()}),
         || match all.is_empty() {
             true => "No home reports a change by this device".to_owned(),
-            false => Vec::from_iter(all.iter().map(ToString::to_string)).join("\n"),
+            false => Vec::from_iter(all.iter().map(ToString::to_string)).join("\n") + STRANGERS,
         },
     )?;
     ended.map(|()| Exit::Ok)
@@ -151,6 +153,9 @@ pub(super) async fn append(
         timeout(LIST_WAIT, Box::pin(logins))
     );
     *text += &list("Changes in chats by the revoked devices", all.iter());
+    if !all.is_empty() {
+        *text += STRANGERS;
+    }
     value["changes"] = json!(all);
     value["changes_complete"] = json!(ended.is_ok());
     if ended.is_err() {

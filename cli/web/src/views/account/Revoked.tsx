@@ -46,7 +46,8 @@ function Review({ result, close }: { result: string | undefined; close: () => vo
       {result && <p class="note">{result}</p>}
       <p class="muted">
         The server can leave changes out, and lists no messages. If a device was stolen, check your
-        logins, too.
+        logins, too. Also remove strangers from each listed chat: people who joined it, or whom a
+        new admin added, are not listed here.
       </p>
       <Problem error={error} />
       {!!changes?.missingHomes.length && (
