@@ -96,6 +96,10 @@ pub fn admit(d: &Deciders, kind: StatementKind, peers: &Names, vouchers: &Names)
     match kind {
         _ if d.is_blocking(peers) => Some(Source::Held),
         _ if planted(Fault::OnePeerBelieved) && !peers.is_empty() => Some(Source::Held),
+        // They can deal every key, and the other old custodians may be lost.
+        _ if peers.len() >= 2 && d.sources.iter().any(|old| old.satisfied_by(peers)) => {
+            Some(Source::Held)
+        }
         StatementKind::Chat if !peers.is_empty() => None,
         // Peers that can open every key decide an account's access anyway.
         _ if d.is_quorum(peers) => Some(Source::Held),
@@ -278,6 +282,17 @@ mod tests {
             let judge = |kind| admit(&d, kind, &names(peers), &names(vouchers));
             assert_eq!([Chat, Account, Unnumbered].map(judge), expected, "{peers}, {vouchers}");
         }
+    }
+
+    #[test]
+    fn the_dealers_of_a_move_bring_its_chats_although_they_are_no_blocking_set() {
+        let judge = |sources, peers: &str| {
+            let d = Deciders { present: vec![policy(2, "abxy")], sources };
+            admit(&d, StatementKind::Chat, &names(peers), &Names::new())
+        };
+        assert_eq!(judge(vec![policy(2, "abcd")], "ab"), Some(Source::Held));
+        assert_eq!(judge(vec![policy(2, "abcd")], "ax"), None);
+        assert_eq!(judge(Vec::new(), "ab"), None);
     }
 
     fn h(n: u8) -> StatementHash {

@@ -429,6 +429,13 @@ async fn further_vouchers(cx: &Context, chain: ChainId, statement: &Vouched) -> 
     join_few(asked).await.into_iter().filter_map(|reply| reply?.ok().flatten()).collect()
 }
 
+/// Whether a custodian signs that it has a statement. Unlike a submission, this writes nothing.
+pub async fn is_held(cx: &Context, by: &CustodianId, chain: ChainId, statement: &Vouched) -> bool {
+    let until = cx.clock.mono() + OPTIONAL_MS_MAX;
+    let reply = ask(cx, by, Purpose::Vouch, chain, statement, until).await;
+    matches!(reply, Some(Ok(Some(Voucher { is_held: true, .. }))))
+}
+
 /// Submits a statement. If a stored chat statement is refused, it tries again with new vouchers.
 ///
 /// That helps after custodians have changed their keys, because a retired key vouches for nothing.

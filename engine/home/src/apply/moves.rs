@@ -8,8 +8,8 @@ use crate::moves::rows::{MoveRow, OldShares, OldSharesRow};
 use crate::moves::state;
 use crate::rows::{EpochRow, KvResult, LeafRow, LeafState, MoveMark, PolicyRow, SplitRow, table};
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, PolicyId};
-use quorate_protocol::peer::KeyRef;
+use quorate_core::types::{CustodianId, PolicyId, StatementHash};
+use quorate_protocol::peer::{ChainId, KeyRef};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
 use std::collections::BTreeSet;
 
@@ -255,6 +255,14 @@ fn replace_split(
 ) -> KvResult<SplitRow> {
     release(cx, row)?;
     epochs::stop_delivery(cx, &KeyRef { chat: key.chat, key_id: key.key_id }, key.epoch, row)?;
+    // A new custodian believes no single peer, so one dealer could hide the chat from it.
+    for LeafRow { custodian, .. } in &new.leaves {
+        let queued = (custodian, ChainId::Chat(key.chat));
+        let is_new = row.leaves.iter().all(|old| old.custodian != *custodian);
+        if is_new && !table::UNDELIVERED.contains(cx.kv, queued)? {
+            table::UNDELIVERED.put(cx.kv, queued, &StatementHash([0; 32]))?;
+        }
+    }
     for batch in std::mem::replace(&mut row.history.batches, vec![new.generation]) {
         row.history.batches.extend(table::OLD_SHARES.contains(cx.kv, batch)?.then_some(batch));
     }

@@ -163,7 +163,7 @@ quorate_core::tables! {
     pub UNRELAYED: Table<ChatId, StatementHash> = Table::new(0x4d, "unrelayed"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
-    /// The newest relayed statement of a chain that a custodian has not signed.
+    /// The newest relayed statement of a chain that a custodian has not signed; zeros in a move.
     pub UNDELIVERED: Table<(CustodianId, ChainId), StatementHash> =
         Table::new(0x4e, "undelivered"), {
         owner: Owner::shard("it is ordered by custodian, and its queue skips ended chains"),

@@ -124,7 +124,7 @@ impl Custodian {
         );
         let exchange = part!(
             Exchange { replica, proposer, trust, chains, freezes }
-            default { postponed, branches, at, unfinished, budgets, compared_to, wanted }
+            default { postponed, branches, at, unfinished, budgets, compared_to, restarts, wanted }
         );
         let closing = part!(Closing { replica, proposer, trust, exchange });
         let readiness = part!(Readiness { replica, keys, cosigning, chains });

@@ -28,7 +28,7 @@ use quorate_platform::join_few;
 use quorate_protocol::peer::{ACCOUNTS_PER_PAGE, Vouched};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -69,6 +69,8 @@ pub(crate) struct Exchange {
     pub budgets: Mutex<PeerBudgets>,
     /// For each peer, the log index before which all changed chains have been compared.
     pub compared_to: watch::Sender<BTreeMap<CustodianId, u64>>,
+    /// Makes the next round ask the peers for all their tips again.
+    pub restarts: AtomicBool,
     /// Starts the next round early.
     pub wanted: Signal,
 }
@@ -83,9 +85,11 @@ pub(super) struct Progress {
 impl Exchange {
     /// Notes the old policy of a move. Its custodians may vouch for statements that were refused before.
     pub(crate) fn add_source(&self, policy: &Policy) {
-        if self.chains.sources.lock().insert(policy.id(), policy.clone()).is_none() {
-            let at_once = (Instant::now(), RETRY_DELAYS.0);
-            self.postponed.lock().values_mut().for_each(|retry| *retry = at_once);
+        let is_new = self.chains.sources.lock().insert(policy.id(), policy.clone()).is_none();
+        // `postponed` holds only some of these chains, and the move must wait for all of them.
+        if is_new && !self.postponed.lock().is_empty() {
+            self.restarts.store(true, Ordering::SeqCst);
+            self.compared_to.send_modify(|ends| ends.values_mut().for_each(|end| *end = 0));
         }
     }
 
@@ -147,6 +151,9 @@ impl Exchange {
         let others = self.trust.approved_peers();
         let mut unfinished = self.unfinished.lock().await;
         self.budgets.lock().begin_round();
+        if self.restarts.swap(false, Ordering::SeqCst) {
+            self.at.lock().values_mut().for_each(|(since, _)| *since = 0);
+        }
         let mut tips = std::mem::take(&mut *unfinished);
         for reported in tips.values_mut() {
             reported.retain(|id, _| others.iter().any(|peer| peer.id == *id));
@@ -192,7 +199,11 @@ impl Exchange {
         for (id, tip) in unfinished.values().flatten() {
             ends.entry(id.clone()).and_modify(|end| *end = tip.entry.min(*end));
         }
-        self.compared_to.send_replace(ends);
+        self.compared_to.send_modify(|compared| {
+            if !self.restarts.load(Ordering::SeqCst) {
+                *compared = ends;
+            }
+        });
         Ok(result?)
     }
 

@@ -371,6 +371,9 @@ async fn the_old_custodians_of_a_move_are_believed_only_once_the_officers_approv
     assert_eq!(ch.tip(chain), None);
 
     decide(&ch.c, kit::approve_policy(&policy()).moving_from(from.id())).await.unwrap();
+    // Other chains have pushed the chat out of the list.
+    let retry = (tokio::time::Instant::now() + Duration::from_secs(600), Duration::ZERO);
+    *ch.c.exchange.postponed.lock() = [(ChainId::Account(account_of(2)), retry)].into();
     ch.c.answer(&home_node(), check).await;
     ch.bench.until(|| ch.tip(chain).is_some()).await;
 }

@@ -1,13 +1,14 @@
 //! What happens to a numbered statement that custodians do not take.
 
 use super::accounts::{ANNA, BORIS, Person};
-use super::fixtures::{DEPLOYMENT, policy, until};
+use super::fixtures::{DEPLOYMENT, policy, until, wall};
 use super::grants::{add, next, ready, say};
 use super::world::{World, caller};
 use quorate_authz::membership::ChatChange;
 use quorate_core::types::{ChatId, PublicKey};
 use quorate_home::Command;
 use quorate_home::command::ChatStatement;
+use quorate_home::rows::table;
 use quorate_protocol::peer::{ChainId, SignedTip, Voucher};
 
 /// Adds Boris at the home, with vouchers that no present key has signed, and lets the worker run.
@@ -58,4 +59,21 @@ async fn a_home_follows_the_branch_that_all_custodians_have_kept() {
     say(&w, ANNA, chat, next(&w, ANNA, chat, removal)).await.unwrap();
     let listed = w.home().members(caller(), chat, None, 9).await.unwrap().value;
     assert_eq!((listed.number, listed.members.len()), (2, 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolled_back_custodian_gets_a_removal_again_that_it_had_signed() {
+    let (w, chat) = ready().await;
+    w.wait_for_shares().await;
+    let (ch, shard) = (w.net.get("ch"), w.home().parts.cx.shard(&chat));
+    let old_disk = ch.state().clone();
+    for change in [add(BORIS, 0), ChatChange::Remove { account: BORIS.account() }] {
+        say(&w, ANNA, chat, next(&w, ANNA, chat, change)).await.unwrap();
+    }
+    w.wait_for_relay(chat).await;
+    let is_empty = || !shard.view(|kv| table::UNDELIVERED.all().any(kv)).unwrap();
+    until("all have signed", 60_000, is_empty).await;
+    *ch.state() = old_disk;
+    ch.faults().rolled_back_ms = wall();
+    until("ch has both again", 60_000, || ch.tip(&chat) == Some(2)).await;
 }

@@ -7,6 +7,7 @@ use crate::command::{
 use crate::moves::decide::{KeyVerdict, judge_key, may_leave_out, newer_split, plan};
 use crate::moves::state;
 use crate::read;
+use crate::rows::table;
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat};
 use quorate_authz::membership::ChatKind;
@@ -14,7 +15,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{HomeId, KeyEpoch, PROFILE_EPOCH};
 use quorate_protocol::api::DeletionLevel::{Hidden, Purged, Unreadable};
 use quorate_protocol::api::moves::{MovePace, MoveProgress, MoveState};
-use quorate_protocol::peer::KeyRef;
+use quorate_protocol::peer::{ChainId, KeyRef};
 use quorate_protocol::reshare::{
     Batch, Confirmation, Holding, KeyRefusal, MovedKey, Signed, Transcript,
 };
@@ -137,6 +138,15 @@ fn a_batch_switches_only_with_all_confirmations_and_the_move_ends_with_all_attes
     assert_eq!(read::meta(&s.shard.kv).unwrap().policy, Some(new_policy().id()));
     s.next_epoch();
     assert_eq!(s.progress().remaining, 1, "a key that was split just before the start");
+}
+
+#[test]
+fn a_moved_chat_is_queued_for_each_new_custodian() {
+    let mut s = started();
+    assert!(s.switch(s.batch(5, &OLD)));
+    let chain = ChainId::Chat(s.keys()[0].chat);
+    let queued = table::UNDELIVERED.all().keys(&s.shard.kv, 9).unwrap();
+    assert_eq!(queued, NEW.map(|name| (id(name), chain)));
 }
 
 #[test]

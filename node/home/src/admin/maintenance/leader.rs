@@ -121,6 +121,8 @@ fn start_queues(to: &Recipient, data_keys: &Arc<DataKeys>, workers: &Workers) {
         (&[table::UNDELIVERED.id], 0),
         statements::Undelivered,
     );
+    let all_chats = statements::ChatsAfterRollback::default();
+    to.deliver(workers, "compare-after-rollback", (&[], 0), all_chats);
     // Only the tick starts these two: receipts should share proofs, and disclosures send the register.
     to.deliver(workers, "prove-receipts", (&[], 0), proofs::UnprovenReceipts);
     if to.shard.number == 0 {

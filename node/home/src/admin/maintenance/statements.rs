@@ -8,19 +8,22 @@ use crate::context::LedShard;
 use crate::data_keys::DataKeys;
 use crate::error::{Result, not_done};
 use crate::queue::{Page, Queue, Recipient, Sent};
-use crate::relay::{Purpose, Relayed, ask_in_order, relay_tip, stored};
+use crate::relay::{Purpose, Relayed, ask_in_order, is_held, relay_tip, stored};
 use futures::future::join_all;
 use quorate_core::types::{ChatId, StatementHash};
 use quorate_home::rows::table;
 use quorate_home::{Command, read};
 use quorate_net::workers::{Next, WorkResult, Workers};
 use quorate_protocol::code::StatementCode;
-use quorate_protocol::peer::ChainId;
+use quorate_protocol::peer::{ChainId, Vouched};
+use std::collections::BTreeSet;
 
 /// Most requests have relayed their statement within this time.
 const REQUEST_MS: u64 = 1_000;
 /// Pause while custodians neither accept nor refuse a statement.
 const RETRY_MS: u64 = 10_000;
+/// For this long after a custodian's rollback, each new leader checks all chats there.
+const ROLLBACK_MS: u64 = 30 * 86_400_000;
 /// Chats that are handled at once.
 const CHATS_MAX: usize = 256;
 
@@ -111,6 +114,9 @@ async fn deliver(to: &Recipient, chain: ChainId) -> Result<()> {
     let Some(number) = number else { return Ok(()) };
     let newest = stored(cx, chain, number).await?.pop();
     let newest = newest.ok_or_else(|| not_done("no custodian that has a statement answers"))?;
+    if is_held(cx, custodian, chain, &newest).await {
+        return Ok(());
+    }
     match ask_in_order(cx, custodian, Purpose::Store, chain, &newest).await {
         Some(Ok(_)) => Ok(()),
         // Its peers or its officers end a fork.
@@ -119,5 +125,62 @@ async fn deliver(to: &Recipient, chain: ChainId) -> Result<()> {
             Err(not_done(format!("custodian {custodian} refuses a statement ({})", why.code)))
         }
         None => Err(not_done(format!("custodian {custodian} did not sign a statement"))),
+    }
+}
+
+/// All chats, after a custodian's rollback. Those that it lacks become [`Undelivered`].
+#[derive(Default)]
+pub struct ChatsAfterRollback {
+    is_due: bool,
+}
+
+impl Queue for ChatsAfterRollback {
+    type Item = (ChainId, Vouched);
+    type Cursor = Option<ChatId>;
+    const PAGE: usize = 32;
+
+    fn read(&mut self, to: &Recipient, after: &mut Self::Cursor) -> Result<Page<Self::Item>> {
+        let until_ms = to.cx.standing(&to.custodian).rolled_back_ms.saturating_add(ROLLBACK_MS);
+        if !self.is_due || until_ms < to.cx.clock.wall() {
+            return Ok(Page::last(Vec::new()));
+        }
+        let (rest, mut items) = (table::CHAT.all().resume(*after), Vec::new());
+        let rows = to.shard.view(|kv| rest.rows(kv, Self::PAGE))?;
+        for (chat, row) in &rows {
+            // Otherwise the relay of its newest statement queues it.
+            if !to.shard.view(|kv| table::UNRELAYED.contains(kv, *chat))? {
+                let tip = (*chat, row.summary.tip.number);
+                let newest = to.shard.view(|kv| table::STATEMENT.get(kv, tip))?;
+                items.extend(newest.map(|newest| (ChainId::Chat(*chat), newest)));
+            }
+            *after = Some(*chat);
+        }
+        Ok(Page { items, has_more: rows.len() == Self::PAGE })
+    }
+
+    async fn send(&mut self, to: &Recipient, page: Vec<Self::Item>) -> Result<Sent> {
+        let (mut asked, mut lacking) = (Vec::new(), Vec::new());
+        for (chain, newest) in &page {
+            asked.push(is_held(&to.cx, &to.custodian, *chain, newest));
+        }
+        let answers = join_all(asked).await;
+        for ((chain, newest), has_it) in page.into_iter().zip(answers) {
+            if !has_it {
+                let hash = StatementHash(newest.envelope.hash());
+                lacking.push((chain, hash, BTreeSet::from([to.custodian.clone()])));
+            }
+        }
+        if !lacking.is_empty() {
+            to.shard.propose(Command::StatementsRelayed(lacking)).await?;
+        }
+        Ok(Sent::default())
+    }
+
+    fn rolled_back(&mut self) {
+        self.is_due = true;
+    }
+
+    fn finished(&mut self) {
+        self.is_due = false;
     }
 }
