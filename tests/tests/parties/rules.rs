@@ -207,14 +207,15 @@ impl Rules {
         })
     }
 
-    /// Stores count as equal if they have the same statements, account and fork mark.
+    /// Stores count as equal if they have the same statements, account and marks.
     fn add_store(&mut self, kv: MemKv) -> Id {
         let account = custody::account(&kv, &Key::Laptop.account()).unwrap().unwrap();
         let chains = [ChainId::Chat(self.chat), ChainId::Account(account.account)];
         let held = chains.iter().flat_map(|chain| custody::statements(&kv, chain, 0).unwrap());
         let held = Vec::from_iter(held.map(|s| self.by_hash[&s.envelope.hash()]));
         let tip = custody::chain_tip(&kv, &chains[0]).unwrap().unwrap();
-        let content = codec::encode(1, &(BTreeSet::from_iter(&held), &account, tip.forked));
+        let marks = (tip.forked, custody::tables::STALLED.get(&kv, account.account).unwrap());
+        let content = codec::encode(1, &(BTreeSet::from_iter(&held), &account, marks));
         *self.by_content.entry(content).or_insert_with(|| {
             let devices = [Key::Laptop, Key::Phone, Key::Tablet, Key::Recovered].into_iter();
             let devices = devices.filter(|key| account.devices.contains_key(&key.device()));
@@ -330,7 +331,7 @@ impl Rules {
         let mut kv = self.stores[store].kv.clone();
         let result = match apply(&mut kv, now_ms, command) {
             Effect::Unchanged => (store, true),
-            Effect::Refused { .. } | Effect::Behind { .. } => (store, false),
+            Effect::Behind { .. } => (store, false),
             effect => (self.add_store(kv), matches!(effect, Effect::Chained { .. })),
         };
         *self.applied.entry(key).or_insert(result)

@@ -245,7 +245,7 @@ pub const HOME_AND_FORGERY: Scenario = Scenario {
     ..HOME
 };
 
-/// A limit: the liar's member keeps one custodian from learning of the device that joins.
+/// The liar's member keeps one custodian from learning of the device that joins.
 pub const HIDDEN_DEVICE: Scenario = Scenario {
     name: "custodian and member, ended key, hidden device",
     before: &[Add(Admin, Carol), Announce(SetCode)],
@@ -253,13 +253,32 @@ pub const HIDDEN_DEVICE: Scenario = Scenario {
     hostile: &[Reach(SetCode), Revoke(Phone, Phone), AddDevice(Laptop, Tablet), Join(Tablet)],
     honest: &[],
     bounds: [[4, 1], [4, 2]],
-    expected: &[RemovalBlocked, GoalReached],
+    expected: &[GoalReached],
     ..ENDED_KEY
 };
 
-pub const ALL: [Scenario; 21] = [
+pub const HIDDEN_DEVICE_LEAVES: Scenario = Scenario {
+    name: "custodian and member, ended key, hidden device leaves",
+    before: &[Add(Admin, Carol), Add(Admin, Laptop), Announce(SetCode)],
+    hostile: &[Reach(SetCode), Revoke(Phone, Phone), AddDevice(Laptop, Tablet), Leave(Tablet)],
+    ..HIDDEN_DEVICE
+};
+
+/// A limit: a veto overtakes the end of a recovery, and the liar ends its key.
+pub const STALLED_ACCOUNT: Scenario = Scenario {
+    name: "custodian, late veto, ended key",
+    before: &[Begin(Tablet)],
+    times_ms: VETOING_THIEF.times_ms,
+    honest: &[Finish(Tablet), Veto(Phone)],
+    expected: &[AccountDiverged, RecoveryBlocked, Confirmation],
+    ..ENDED_KEY_AND_CODE
+};
+
+pub const ALL: [Scenario; 23] = [
     HOME_AND_FORGERY,
     HIDDEN_DEVICE,
+    HIDDEN_DEVICE_LEAVES,
+    STALLED_ACCOUNT,
     MEMBER,
     ENDED_KEY,
     RESTORE,

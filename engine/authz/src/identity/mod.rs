@@ -270,8 +270,8 @@ pub fn advance(
     let signers_for = |account: AccountId| -> Result<Signers, IdentityRefusal> {
         let signers = envelope.signers(SIGN_ACCOUNT, ctx.deployment)?;
         require(account == history.account, IdentityRefusal::OtherAccount(account))?;
-        // This comes first, because every other answer describes the account.
-        let is_known = ctx.source.is_vouched() || has_known_signer(history, &signers, ctx);
+        // This comes first, because every other answer describes the account. Custodians know it.
+        let is_known = ctx.source != Source::Client || has_known_signer(history, &signers, ctx);
         require(is_known, IdentityRefusal::Stranger).map(|()| signers)
     };
     match read_unpadded(envelope)? {

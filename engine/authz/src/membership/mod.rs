@@ -211,6 +211,10 @@ pub trait MembershipReads {
     fn is_closed(&self, _: &AccountId) -> Result<bool, KvError> {
         Ok(false)
     }
+    /// Whether the account may have devices that this custodian cannot learn of.
+    fn is_stalled(&self, _: &AccountId) -> Result<bool, KvError> {
+        Ok(false)
+    }
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError>;
     fn invite(&self, key: &PublicKey) -> Result<Option<IssuedInvite>, KvError>;
     /// Returns all invites, of which there are at most [`INVITES_MAX`].
@@ -465,15 +469,17 @@ fn check_statement(
     // with that. Each release still checks the account.
     let is_ordinary =
         joins || (s.change == ChatChange::Leave && !actor.is_some_and(|a| a.administers()));
+    let is_excused = is_ordinary
+        && ctx.source == Source::Attested
+        && (joins || !ctx.reads.depends_on(chat, &s.account)?);
     // Checked before a fork is reported: a conflict signed by an outsider proves nothing.
-    if is_ordinary && ctx.source.is_vouched() {
+    if (is_ordinary && ctx.source.is_vouched())
+        || (is_excused && ctx.reads.is_stalled(&s.account)?)
+    {
         let has_signed = signers.iter().any(|key| device_id(&PublicKey(*key)) == s.device);
         require(has_signed, Refusal::Unsigned("the device it names"))?;
     } else {
         // One custodian's word excuses a revocation, but never proves whose key it is.
-        let is_excused = is_ordinary
-            && ctx.source == Source::Attested
-            && (joins || !ctx.reads.depends_on(chat, &s.account)?);
         let source = if is_excused { Source::Vouched } else { ctx.source };
         check_signer(
             s.account,

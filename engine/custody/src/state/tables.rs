@@ -298,6 +298,9 @@ quorate_core::tables! {
     /// The accounts with a disputed statement.
     pub(crate) DISPUTED: Table<AccountId, Nothing> = Table::new(0x2d, "disputed-account"),
         { about: About::Account, kept: until("the dispute ends") };
+    /// A statement that followed the account's tip, and was refused only for lack of vouchers.
+    pub STALLED: Table<AccountId, StatementHash> = Table::new(0x6f, "stalled-account"),
+        { about: About::Account, kept: until("that statement is accepted") };
     /// When each account is due to close, and the chat at which its closing continues.
     pub(crate) CLOSES: Table<ClosingKey, Option<ChatId>> = Table::new(0x7b, "closing-time"),
         { about: About::Account, kept: until("the closing is complete") };

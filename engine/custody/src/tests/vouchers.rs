@@ -1,13 +1,14 @@
 //! Whose word about a statement this custodian believes: a home's, one peer's, or both peers'.
 
-use super::chains::{World, of_account, of_chat, signed};
+use super::chains::{World, of_account, of_chat, public, signed};
 use super::homes::through;
 use super::*;
 use quorate_authz::chain::{Deciders, Source};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
 use quorate_authz::membership::{ChatChange, ChatPayload, ChatStatement};
 use quorate_authz::officers::ChatBranch;
-use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
+use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_log::{ChainLink, Event};
 
 const PEERS: [&str; 2] = ["br", "is"];
@@ -84,6 +85,75 @@ fn one_voucher_excuses_the_age_of_a_chats_statement_and_a_quorum_also_a_revocati
         assert!(deliver(&mut w, chain, statement.clone()));
         assert_eq!(statements(&w.b.kv, &chain, 1).unwrap(), [statement]);
     }
+}
+
+#[test]
+fn one_voucher_excuses_an_unknown_device_only_while_its_account_is_stalled() {
+    let (mut w, own_chat, account) = world();
+    w.b.clock += 1;
+    let chat = w.chat_by(2, Default::default());
+    w.b.effect(of_chat(w.next_by(2, chat, ChatChange::SetPublic { public: true }), Source::Client));
+    let by_unknown_device = |w: &mut World, chat, change, by: &[&str]| {
+        let statement = sign_again(&w.next(chat, change), 9, |s| s.device = device_id(&public(9)));
+        deliver(w, ChainId::Chat(chat), vouched(ChainId::Chat(chat), &statement, by, true))
+    };
+    let join = || ChatChange::Join { invite: None, from_epoch: 0 };
+    let change = || AccountChange::SetInactivity { months: 6 };
+    let rival = w.account_next(change(), &[1, 100]);
+    w.b.effect(of_account(w.addition(3), Source::Client));
+    let [setting, forged] = [1, 9].map(|by| w.account_next(change(), &[by, 100]));
+    w.b.effect(of_account(w.revocation(1, 1), Source::Client));
+    for (statement, by) in [(&rival, "is"), (&forged, "is"), (&setting, "ch"), (&setting, "is")] {
+        assert!(!by_unknown_device(&mut w, chat, join(), &["is"]));
+        assert!(!deliver(&mut w, account, vouched(account, statement, &[by], true)));
+    }
+    assert!(!by_unknown_device(&mut w, chat, join(), &[]));
+    assert!(by_unknown_device(&mut w, chat, join(), &["is"]));
+    assert!(by_unknown_device(&mut w, chat, ChatChange::Leave, &["is"]));
+    for by_admin in [ChatChange::Leave, ChatChange::SetPublic { public: true }] {
+        assert!(!by_unknown_device(&mut w, own_chat, by_admin, &["is"]));
+    }
+    assert!(deliver(&mut w, account, vouched(account, &setting, &PEERS, true)));
+    assert!(!by_unknown_device(&mut w, chat, join(), &["is"]));
+}
+
+#[test]
+fn a_home_with_a_voucher_learns_what_is_missing_although_all_signers_are_new() {
+    let (mut w, ..) = world();
+    let Ok(AccountPayload::Statement(mut s)) = w.addition(3).read("statement") else {
+        unreachable!()
+    };
+    s.number += 1;
+    let later = signed(SIGN_ACCOUNT, &AccountPayload::Statement(s), &[9]);
+    assert!(matches!(
+        w.b.effect(of_account(later.clone(), Source::Client)),
+        Effect::Refused { .. }
+    ));
+    assert_eq!(
+        w.b.effect(of_account(later, Source::Attested)),
+        Effect::Behind { have: Some(0), got: 2 }
+    );
+}
+
+#[test]
+fn officers_can_keep_a_revoked_admins_statement_so_that_removals_work_again() {
+    let (mut w, chat, _) = world();
+    let (chain, account) = (ChainId::Chat(chat), w.accounts[1]);
+    let (add, second) = (w.add(chat), w.addition(3));
+    let add = sign_again(&add, 3, |s| s.device = device_id(&public(3)));
+    w.b.effect(of_account(second, Source::Client));
+    w.b.effect(of_account(w.revocation(3, 1), Source::Client));
+    let removal = sign_again(&w.next(chat, ChatChange::Remove { account }), 1, |s| {
+        (s.number, s.previous) = (2, StatementHash(add.hash()));
+    });
+    let shown = [vouched(chain, &add, &["br"], true)];
+    assert!(!deliver(&mut w, chain, shown[0].clone()));
+    assert_eq!(show(&mut w, chain, &[&shown]), 0);
+    assert_eq!(w.vouches("ae", chain, &removal), "behind");
+    let keep = vec![StatementHash(add.hash())];
+    w.b.effect(by_quorum(Action::SettleChat(ChatBranch { chat, from: 1, keep })));
+    assert_eq!(show(&mut w, chain, &[&shown]), 1);
+    assert_eq!(w.vouches("ae", chain, &removal), "yes");
 }
 
 #[test]
@@ -166,7 +236,7 @@ fn only_a_valid_successor_of_the_tip_gets_a_voucher_and_only_for_its_home() {
     let (chain, add, addition) = (ChainId::Chat(chat), w.add(chat), w.addition(3));
     let leave = w.next(chat, ChatChange::Leave);
     let unnumbered = sign_again(&leave, 1, |s| s.number = 0);
-    let change = quorate_authz::identity::AccountChange::Close;
+    let change = AccountChange::Close;
     let close = w.account_next(change.clone(), &[1, 100, super::chains::CODE]);
     assert_eq!(["ae", "zz"].map(|by| w.vouches(by, chain, &add)), ["yes", "behind"]);
     assert_eq!(["ae", "zz"].map(|by| w.vouches(by, account, &addition)), ["yes", "other_home"]);

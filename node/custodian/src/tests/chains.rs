@@ -437,6 +437,9 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
     let is_postponed = || ch.c.exchange.postponed.lock().contains_key(&chain);
     ch.bench.until(is_postponed).await;
     assert_eq!(ch.tip(chain), Some((0, false)), "not taken here");
+    let command = format!("settle-chat {chat} --from 1 --keep ");
+    let warns = || ch.c.exchange.branch_warnings().unwrap().concat().contains(&command);
+    ch.bench.until(warns).await;
     // The statement is not proposed again each round, and the chain is not blocked meanwhile.
     let before = ch.bench.log_size();
     for _ in 0..3 {

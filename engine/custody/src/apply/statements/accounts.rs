@@ -8,12 +8,12 @@ use crate::command::reply::Effect;
 use crate::state::accounts::{account_history, check_account_statement};
 use crate::state::rows::AccountRow;
 use crate::state::{chains, tables};
-use quorate_authz::chain::{ChainId, SequenceError};
+use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::identity::{
     AccountHistory, AccountPayload, AccountState, IdentityRefusal, account_id, device_id,
 };
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AccountId, DeviceId, StatementHash};
+use quorate_core::types::{AccountId, DeploymentId, DeviceId, StatementHash, WallMs};
 use quorate_log::{ChainLink, DisclosedKind, Event, LoggedName};
 use std::collections::BTreeSet;
 
@@ -60,8 +60,15 @@ impl Run<'_> {
             Err(IdentityRefusal::SequenceError(SequenceError::Behind { have, got })) => {
                 return Ok(behind(draft, Some(have), got));
             }
-            Err(e) => return Ok(draft.refuse_statement(e.code().into(), e)),
+            Err(e) => {
+                self.mark_if_stalled(&deployment, now_ms, c)?;
+                return Ok(draft.refuse_statement(e.code().into(), e));
+            }
         };
+        let hash = StatementHash(c.envelope.hash());
+        if tables::STALLED.get(self.kv, account)? == Some(hash) {
+            tables::STALLED.delete(self.kv, account)?;
+        }
         if LoggedName::from(change) == LoggedName::Close && history.closed_ms.is_none() {
             // A recovery on another branch overrides it, so audits must not take it for a closing.
             draft
@@ -76,7 +83,31 @@ impl Run<'_> {
         let chain = ChainId::Account(account);
         let position = self.store_account(&history)?;
         self.append_link(draft, (&chain, position), c)?;
-        Ok(Effect::Chained { chain, number, hash: StatementHash(c.envelope.hash()) })
+        Ok(Effect::Chained { chain, number, hash })
+    }
+
+    /// Remembers a refused statement that others may have accepted before a liar ended its key.
+    ///
+    /// Storing it without effect would be unsafe: the acknowledgement would be a second voucher.
+    fn mark_if_stalled(
+        &mut self,
+        deployment: &DeploymentId,
+        now_ms: WallMs,
+        c: &Chained,
+    ) -> Result<(), KvError> {
+        if c.source == Source::Attested
+            && let Ok(AccountPayload::Statement(s)) = c.envelope.read("account statement")
+            // A home can get rivals of the tip from any owner, by making the client try again.
+            && chains::account(self.kv, &s.account)?.is_some_and(|own| own.tip.hash == s.previous)
+        {
+            let statement = (&s.account, &c.envelope);
+            if check_account_statement(self.kv, deployment, now_ms, Source::Vouched, statement)?
+                .is_ok()
+            {
+                tables::STALLED.put(self.kv, s.account, &StatementHash(c.envelope.hash()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the position of the statement that arrived last.

@@ -42,6 +42,9 @@ impl MembershipReads for Reads<'_> {
     fn is_closed(&self, account: &AccountId) -> Result<bool, KvError> {
         tables::CLOSURES.is_closed(self.kv, account)
     }
+    fn is_stalled(&self, account: &AccountId) -> Result<bool, KvError> {
+        tables::STALLED.contains(self.kv, account)
+    }
     fn member(&self, account: &AccountId) -> Result<Option<Member>, KvError> {
         tables::MEMBER.get(self.kv, (self.chat, account))
     }
