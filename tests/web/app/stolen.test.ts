@@ -76,6 +76,7 @@ describe("an account under attack", { skip }, () => {
     bo = (await signUpProgram(site, "bo")).session;
     club = await phone.createGroup("Club", { members: ["@bo"] });
     await club.send({ text: "Minutes" });
+    await bo.chat(club.id).markRead();
   });
 
   after(() => Promise.all([phone?.close(), bo?.close(), browser?.close(), site?.stop()]));
