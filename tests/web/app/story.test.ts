@@ -409,11 +409,14 @@ describe("the chat app", () => {
       });
       const { url, code } = await eventually(() => JSON.parse(command.output().split("\n")[0]!));
       await page.context().clearCookies();
-      await page.goto(url);
       if (code) {
+        // The printed address names the provider. Without that, the service asks.
+        await page.goto(`${site.service.url}/code`);
         await checkScreen(person, "choose-provider");
         await person.press("Continue with Example");
+        await person.sees("button", "Log in");
       }
+      await page.goto(url);
       await person.fill("Name", name);
       await person.press("Log in");
       if (code) {
