@@ -9,7 +9,7 @@
 //! | it must have an effect | yes | no |
 
 use super::history::Link;
-use super::room::{EXCESS_BYTES_MAX, RENEWALS_BYTES, Room};
+use super::room::{EXCESS_BYTES_MAX, RENEWALS_BYTES, Room, WEEKLY_BYTES};
 use super::state::DAY_MS;
 use super::{
     AccountChange, AccountHistory, AccountStatement, AccountStep, CHANGES_PER_MONTH_MAX,
@@ -185,7 +185,11 @@ impl Submission<'_> {
         }
         let excess = Room::ALL.map(|room| room.used(next).saturating_sub(room.capacity()));
         let fits = excess.iter().sum::<usize>() <= EXCESS_BYTES_MAX;
-        require(fits && self.ctx.source.is_vouched(), IdentityRefusal::Full)
+        let is_vouched = self.ctx.source.is_vouched();
+        require(fits && (is_vouched || room == Room::AnnouncedWithCode), IdentityRefusal::Full)?;
+        let weeks = room.used(next).saturating_sub(room.capacity()).div_ceil(WEEKLY_BYTES) as u64;
+        let due_ms = self.history.links[0].tip.at_ms.saturating_add(weeks * 7 * DAY_MS);
+        require(is_vouched || due_ms <= self.statement.at_ms, IdentityRefusal::AnnouncedTooOften)
     }
 
     /// Returns the check of the signers' rights in the state of `known`.

@@ -166,6 +166,9 @@ pub enum IdentityRefusal {
     Full,
     #[error("the account changed {CHANGES_PER_MONTH_MAX} times in 30 days; try again later")]
     TooOften,
+    #[strum(serialize = "too_often")]
+    #[error("the account has used its announcements with the code; it gets one more each week")]
+    AnnouncedTooOften,
     #[error("the account is closed, by its owner or after a long absence; create a new one")]
     Closed,
     #[error("an account can close after 6, 12 or 18 months of absence, not {0}")]

@@ -13,6 +13,10 @@ use quorate_core::types::table::ROW_BYTES_MAX;
 pub(super) const RENEWALS_BYTES: usize = 4_096 * statement_bytes(1);
 /// How far vouched statements can exceed all rooms together, because custodians race to fill them.
 pub(super) const EXCESS_BYTES_MAX: usize = 3 << 20;
+/// What each week of an account's age adds to [`Room::AnnouncedWithCode`]: one announcement.
+///
+/// It comes out of the excess, which lasts for 80 years at this rate.
+pub(super) const WEEKLY_BYTES: usize = statement_bytes(3) + ANNOUNCED_BYTES;
 /// A key, an id or a name, with its length.
 const ID_BYTES: usize = 40;
 /// A restriction's hash and position.

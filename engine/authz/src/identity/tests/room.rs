@@ -113,6 +113,18 @@ fn regular_renewals_and_vouched_statements_have_more_room_than_other_changes() {
 }
 
 #[test]
+fn the_code_gains_an_announcement_each_week_whatever_a_thief_has_used() {
+    let mut w = World::with_code();
+    let coded = announce(Intent::Chat { tag: StatementHash([1; 32]) }, Some(CODE));
+    w.fill(Room::Announced, Room::Announced.capacity());
+    w.fill(Room::AnnouncedWithCode, Room::AnnouncedWithCode.capacity() - price(&coded) + 1);
+    assert_eq!(w.act(coded.clone(), &[100, 1, CODE]), "too_often");
+    w.now += 14 * DAY_MS;
+    assert_eq!([(); 3].map(|()| w.act(coded.clone(), &[100, 1, CODE])), ["ok", "ok", "too_often"]);
+    assert!(EXCESS_BYTES_MAX / price(&coded) >= 80 * 52);
+}
+
+#[test]
 fn a_price_covers_the_statement_and_its_removal_on_another_branch() {
     let names = || (0..AUTHORITIES_MAX).map(|n| name(&format!("a{n:031}")));
     let providers = names().map(|id| (id, "x".repeat(PROVIDER_BYTES_MAX))).collect();
