@@ -1,16 +1,18 @@
 //! The routes that a person's browser visits during a login.
 
+use crate::calls::address_of;
 use crate::pages;
 use crate::provider::LoginError;
 use crate::service::{Rate, Service, TRIAL_ISSUER};
 use crate::settings::TRIAL;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Form, Path, Query, State};
-use axum::http::StatusCode;
+use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use quorate_authz::identity::device_id;
 use quorate_client::now_ms;
+use quorate_http::middleware::Requester;
 use quorate_signin::api::{Login, Suggested};
 use quorate_signin::logins::{Flow, Identity, Recipient};
 use quorate_signin::{login_id, names};
@@ -68,6 +70,7 @@ fn require_unexpired(flow: &Flow) -> Result<(), LoginError> {
 
 async fn callback(
     State(service): Shared,
+    extensions: Extensions,
     Path(name): Path<String>,
     Query(fields): Query<Fields>,
 ) -> Response {
@@ -85,13 +88,21 @@ async fn callback(
         provider.finish(&flow, secrets, code, fields.iss.as_deref()).await
     };
     let result = result.await;
-    conclude(&service, flow, result)
+    conclude(&service, &extensions, flow, result)
 }
 
 /// Passes the result of a login to its recipient.
-fn conclude(service: &Service, flow: Flow, result: Result<Identity, LoginError>) -> Response {
+fn conclude(
+    service: &Service,
+    extensions: &Extensions,
+    flow: Flow,
+    result: Result<Identity, LoginError>,
+) -> Response {
     let ticket = result.and_then(|identity| {
-        let counted = service.count(Rate::Logins, &identity.login.id.0);
+        // A thief who has the login must not use up the owner's limit, which a recovery needs.
+        let mut caller = address_of(&Requester::of(extensions));
+        caller.extend(identity.login.id.0);
+        let counted = service.count(Rate::Logins, &caller);
         counted.map_err(|refusal| LoginError::new("rate_limited", refusal))?;
         Ok(service.desk.lock().ticket(flow.clone(), identity, now_ms(), &mut rand::rng()))
     });
@@ -157,7 +168,11 @@ async fn trial_form(State(service): Shared, Query(fields): Query<Fields>) -> Res
     flow_at(&service, TRIAL, &fields.state).map_or_else(unknown_flow, form)
 }
 
-async fn trial(State(service): Shared, Form(fields): Form<Fields>) -> Response {
+async fn trial(
+    State(service): Shared,
+    extensions: Extensions,
+    Form(fields): Form<Fields>,
+) -> Response {
     let Some(flow) = flow_at(&service, TRIAL, &fields.state) else { return unknown_flow() };
     let Ok(name) = names::display_name(fields.name.trim_start_matches('@')) else {
         return pages::trial(
@@ -170,5 +185,5 @@ async fn trial(State(service): Shared, Form(fields): Form<Fields>) -> Response {
     let login = Login { id, provider: TRIAL.into(), issuer: TRIAL_ISSUER.into(), linked_ms: None };
     let suggested = Suggested { username: names::username(&name).ok(), display_name: Some(name) };
     let result = require_unexpired(&flow).map(|()| Identity { login, suggested });
-    conclude(&service, flow, result)
+    conclude(&service, &extensions, flow, result)
 }

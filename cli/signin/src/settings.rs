@@ -101,7 +101,7 @@ pub struct Limits {
     pub address_per_minute: u32,
     /// New accounts and bots of one such address. Default: 60.
     pub accounts_per_hour: u32,
-    /// Logins of one person at one provider. Default: 60.
+    /// Logins of one person at one provider, from one such address. Default: 60.
     pub logins_per_hour: u32,
     /// Signatures and other changes of one device; also signatures with one login, and separately one account's recoveries with the code. Default: 60.
     pub changes_per_hour: u32,

@@ -136,8 +136,9 @@ fn serve(world: &World, n: usize) -> (Process, String) {
     let mut address = url.trim_start_matches("http://").to_owned();
     if n > 0 {
         address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let settings =
-            format!("url = \"http://{address}\"\nlisten = \"{address}\"\ntrial = true\n");
+        let settings = format!(
+            "url = \"http://{address}\"\nlisten = \"{address}\"\ntrial = true\nproxies = ['127.0.0.1']\n"
+        );
         std::fs::write(dir.join("sign-in.toml"), settings).unwrap();
     }
     let mut command = Command::new(binary("quorate").unwrap());
@@ -155,10 +156,12 @@ fn serve(world: &World, n: usize) -> (Process, String) {
 }
 
 /// Gets `url`, or posts a form to it. Returns the whole response.
+///
+/// For a service with `proxies`, the request comes from another address than those of commands.
 fn fetch(url: &str, form: &str) -> String {
     let (address, path) = url.trim_start_matches("http://").split_once('/').unwrap();
     let (method, length) = (if form.is_empty() { "GET" } else { "POST" }, form.len());
-    let head = "connection: close\r\ncontent-type: application/x-www-form-urlencoded";
+    let head = "connection: close\r\nx-forwarded-for: 192.0.2.1\r\ncontent-type: application/x-www-form-urlencoded";
     let request = format!(
         "{method} /{path} HTTP/1.1\r\nhost: {address}\r\n{head}\r\ncontent-length: {length}\r\n\r\n{form}"
     );
@@ -378,6 +381,20 @@ fn the_code_ends_slow_recoveries_and_drops_an_authority() {
     new.run("chat list");
     // The control: the remaining authority can revoke the device.
     revoke(0).done();
+}
+
+#[test]
+fn a_thief_who_uses_up_the_logins_blocks_no_recovery() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let (_service, url) = serve(&world, 1);
+    let [anna, thief, new] = ["anna", "thief", "new"].map(|name| Machine::new(&world, name));
+    let login = format!("login --trial anna --service {url}");
+    let created = anna.run(&login);
+    let page = thief.start(&format!("login --service {url}")).next(Some("log_in"));
+    let is_limited = || fill_in(text(&page, "url"), "anna").contains("error=rate_limited");
+    assert!((0..100).any(|_| is_limited()));
+    let recovery = new.with_code(&format!("{login} --recover"), text(&created, "recovery_code"));
+    assert_eq!(recovery.done()["how"], "recovered");
 }
 
 /// Answers one request to a hostile sign-in service. `reply` gets its body.
