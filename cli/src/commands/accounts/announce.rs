@@ -134,7 +134,8 @@ pub(crate) async fn chat(chat: ChatId, args: CodeArgs, context: &Context) -> Com
     let intent = Intent::chat(&session.keystore.account, &chat);
     if !args.without_code {
         let (change, key) = with_code(&mut session, intent, args.code_fd).await?;
-        let text = "Announced it. For a day, this device can clear, delete or hand over the chat";
+        let text =
+            "Announced it. For a day, this device can clear, delete, leave or hand over the chat";
         return session.change(change, &[key], text).await;
     }
     let Some(ready_ms) = find_or_begin(&mut session, &intent).await? else { return Ok(Exit::Ok) };

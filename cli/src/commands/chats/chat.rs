@@ -73,7 +73,7 @@ pub enum ChatCommand {
     Clear(WholeChatArgs),
     /// Delete the chat for everyone; its id can never be used again
     Delete(WholeChatArgs),
-    /// Let this device clear, delete or hand over a chat in which nobody else could stop a thief
+    /// Let this device clear, delete, leave or hand over a chat in which nobody else could stop a thief
     ///
     /// Run it when a command asks for it. With the recovery code, it counts at once and for a day.
     Announce {

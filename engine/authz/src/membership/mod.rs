@@ -321,7 +321,7 @@ pub enum MembershipRefusal {
     #[error("only a public chat can have subscribers; create one with `--public`")]
     PrivateSubscribers,
     #[error(
-        "handing a chat over or leaving it last cannot be undone; use the recovery code, or announce it and wait 14 days; a newly appointed admin must wait 14 days even with the code"
+        "handing a chat over, leaving it last or leaving a long dialogue cannot be undone; use the recovery code, or announce it and wait 14 days; a newly appointed admin must wait 14 days even with the code"
     )]
     Unannounced,
 }

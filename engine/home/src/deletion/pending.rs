@@ -4,7 +4,7 @@
 //! deletions, timers and new keys ignore these rows, so a cancellation, which removes them, brings
 //! back nothing that is gone. Whatever shows content must read through this module.
 
-use super::plan::{Plan, Selection};
+use super::plan::{Plan, Selection, old_messages};
 use super::read::deletion;
 use super::rows::{DeletionId, PendingRow};
 use crate::marks::mark;
@@ -22,10 +22,10 @@ use quorate_protocol::backup::DELETIONS_PER_PAGE;
 pub(crate) const WHOLE_CHAT_MAX: usize = 16;
 /// Pending deletions of one chat beyond which only those scopes are accepted.
 pub(crate) const PENDING_MAX: usize = 1024;
-/// The counts of other people's content in [`table::DELETED_COUNT`].
-pub(crate) const FOREIGN: u8 = 0;
-/// The counts of content older than a day that admins of a guarded chat deleted or edited.
-pub(crate) const OLD: u8 = 1;
+/// The counter of other people's content in [`table::DELETED_COUNT`].
+pub(crate) const FOREIGN: [u8; 32] = [0; 32];
+/// The counter of content older than a day that admins of a guarded chat deleted or edited.
+const OLD: [u8; 32] = [0xff; 32];
 
 impl PendingRow {
     /// Returns when the destruction begins, unless the deletion was cancelled.
@@ -111,25 +111,31 @@ pub fn must_wait(kv: &dyn KvRead, s: &Selection, plan: &Plan, now_ms: WallMs) ->
 
 fn exceeds_daily_number(
     kv: &dyn KvRead,
-    (chat, kind): (ChatId, u8),
+    (chat, counter): (ChatId, [u8; 32]),
     more: usize,
     now_ms: WallMs,
 ) -> KvResult<bool> {
-    let since = (chat, kind, now_ms.saturating_sub(PENDING_MS));
-    let today = table::DELETED_COUNT.under((chat, kind)).from(since);
+    let since = (chat, counter, now_ms.saturating_sub(PENDING_MS));
+    let today = table::DELETED_COUNT.under((chat, counter)).from(since);
     let counts = today.values(kv, FOREIGN_PER_DAY_MAX)?;
     Ok(counts.into_iter().fold(more, usize::saturating_add) > FOREIGN_PER_DAY_MAX)
 }
 
-/// Whether `account` is an admin of a chat in which no second admin can be relied on to cancel.
-pub(crate) fn is_guarded_admin(
+/// Returns the counter that limits a deletion's old content, if nobody else could stop a thief.
+///
+/// Nobody can cancel `me`. Each account has its own counter for it, which no other can use up.
+pub(crate) fn old_counter(
     kv: &dyn KvRead,
-    (chat, account): (&ChatId, &AccountId),
+    s: &Selection,
     now_ms: WallMs,
-) -> KvResult<bool> {
-    let Some(row) = read::chat(kv, chat)? else { return Ok(false) };
-    Ok(read::member(kv, chat, account)?.is_some_and(|member| member.administers())
-        && table::CLOSURES.is_guarded(kv, &row.summary, now_ms)?)
+) -> KvResult<Option<[u8; 32]>> {
+    let Some(row) = read::chat(kv, &s.chat)? else { return Ok(None) };
+    if read::member(kv, &s.chat, &s.account)?.is_some_and(|member| member.administers())
+        && table::CLOSURES.is_guarded(kv, &row.summary, now_ms)?
+    {
+        return Ok(Some(OLD));
+    }
+    Ok((s.what == DeletionScope::Me && row.summary.is_established(now_ms)).then_some(s.account.0))
 }
 
 /// Whether a deletion or edit needs a ripe announcement of its device.
@@ -139,13 +145,14 @@ pub fn must_announce(
     plan: &Plan,
     now_ms: WallMs,
 ) -> KvResult<bool> {
-    let is_much = s.what.ends_epochs()
-        || (plan.old > 0 && exceeds_daily_number(kv, (s.chat, OLD), plan.old, now_ms)?);
-    Ok(is_much && is_guarded_admin(kv, (&s.chat, &s.account), now_ms)?)
+    let Some(counter) = old_counter(kv, s, now_ms)? else { return Ok(false) };
+    Ok(s.what.ends_epochs()
+        || (plan.old > 0 && exceeds_daily_number(kv, (s.chat, counter), plan.old, now_ms)?))
 }
 
-/// Whether leaving needs a ripe announcement, because it would destroy or hand over the chat.
+/// Whether leaving needs a ripe announcement, because it cannot be undone.
 ///
+/// Nobody returns to a dialogue, so leaving one counts like hiding all its messages.
 /// Anybody may decline a request. Only the home knows of that, so custodians judge only founders.
 pub fn must_announce_leaving(
     kv: &dyn KvRead,
@@ -153,10 +160,12 @@ pub fn must_announce_leaving(
     now_ms: WallMs,
 ) -> KvResult<bool> {
     let Some(row) = read::chat(kv, chat)? else { return Ok(false) };
-    Ok(row.summary.founder != *account
-        && row.summary.is_established(now_ms)
-        && mark(kv, chat, account)?.is_some()
-        && table::CLOSURES.depends_on(kv, &row.summary, account)?)
+    let is_founder = row.summary.founder == *account;
+    let has_accepted = is_founder || mark(kv, chat, account)?.is_some();
+    let loses_much = row.summary.kind.partner().is_some()
+        && old_messages(kv, chat, 1..row.next.max(1), now_ms)? > FOREIGN_PER_DAY_MAX;
+    let is_needed = !is_founder && table::CLOSURES.depends_on(kv, &row.summary, account)?;
+    Ok(row.summary.is_established(now_ms) && has_accepted && (loses_much || is_needed))
 }
 
 /// Whether `account` may cancel a deletion in `chat` that is dated `signed_ms`.

@@ -82,7 +82,7 @@ pub struct Plan {
     pub kept_by_others: bool,
     /// How many of the messages and objects other accounts wrote.
     pub foreign: usize,
-    /// How many of them are older than a day. It includes the first that `me` hides in a group.
+    /// How many of them are older than a day. For `me`, the first hidden ones count, too.
     pub old: usize,
     /// For a `clear` that was pending: where it ends, and how many later messages are deleted.
     pub clears: Option<(ClearedRow, u64)>,
@@ -162,6 +162,17 @@ fn active_partner(kv: &dyn KvRead, s: &Selection) -> KvResult<Option<AccountId>>
         Some(other) if !CLOSURES.is_closed(kv, &other)? => Some(other),
         _ => None,
     })
+}
+
+/// Counts the messages that are older than a day, up to one more than the daily number.
+pub(super) fn old_messages(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    ids: Range<MessageId>,
+    now_ms: WallMs,
+) -> KvResult<usize> {
+    let oldest = read::headers(kv, chat, ids, FOREIGN_PER_DAY_MAX + 1)?;
+    Ok(oldest.iter().filter(|(_, row)| now_ms.saturating_sub(row.sent_ms) > PENDING_MS).count())
 }
 
 /// Plans a deletion. It does not check the account's rights.
@@ -275,6 +286,7 @@ impl Plan {
     /// Returns whether each range has a message, and the deletion changes anything.
     fn add_hidden(&mut self, kv: &dyn KvRead, s: &Selection, chat: &ChatRow) -> KvResult<bool> {
         let others = OtherReaders::new(&chat.summary.kind, active_partner(kv, s)?);
+        let mut old_hidden = 0;
         for &(first, last) in &s.ranges {
             // Messages that arrive later stay visible.
             let end = last.saturating_add(1).min(chat.next);
@@ -284,9 +296,8 @@ impl Plan {
             if !hides(kv, &s.chat, &s.account, (first, end - 1))? {
                 self.hidden.push((first, end - 1));
                 // Nothing shows them again, so the account loses them although others keep them.
-                if matches!(others, OtherReaders::FutureMembers) {
-                    let oldest = read::headers(kv, &s.chat, first..end, FOREIGN_PER_DAY_MAX + 1)?;
-                    self.old += oldest.iter().filter(|(_, row)| s.is_old(row.sent_ms)).count();
+                if old_hidden <= FOREIGN_PER_DAY_MAX {
+                    old_hidden += old_messages(kv, &s.chat, first..end, s.now_ms)?;
                 }
                 let own =
                     table::HIDDEN.between((s.chat, s.account, first), (s.chat, s.account, end));
@@ -305,6 +316,7 @@ impl Plan {
                 step.iter().for_each(|(id, row)| self.add(s, *id, row));
             }
         }
+        self.old = self.old.max(old_hidden);
         Ok(!self.hidden.is_empty() || !self.messages.is_empty() || self.is_too_long())
     }
 

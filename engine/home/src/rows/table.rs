@@ -569,8 +569,8 @@ quorate_core::tables! {
         backup: Backup::included(),
         expiry: Expiry::custom("`pending::stop_hiding`, when the deletion is due or cancelled"),
     };
-    /// How many messages and objects each deletion removed: other people's (0), or old ones (1).
-    pub DELETED_COUNT: Table<(ChatId, u8, WallMs, StatementHash), usize> =
+    /// How many messages and objects each deletion removed, by the counter that limits it.
+    pub DELETED_COUNT: Table<(ChatId, [u8; 32], WallMs, StatementHash), usize> =
         Table::new(0xaa, "deleted-count"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::after_ms(PENDING_MS),
     };

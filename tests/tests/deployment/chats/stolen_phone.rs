@@ -92,6 +92,20 @@ fn a_thief_destroys_nothing_and_the_owner_sees_what_it_changed() {
 }
 
 #[test]
+fn a_thief_neither_hides_nor_leaves_a_long_dialogue() {
+    let Some(mut s) = Scene::start() else { return };
+    let create = format!("chat create us --with {}", s.keystore("eve").account);
+    s.chat = s.ok("anna", &create)["id"].as_str().unwrap().to_owned();
+    (0..101).for_each(|n| _ = s.ok("anna", &format!("message send CHAT {n}")));
+    simulated::skip(2 * DAY);
+    s.ok("anna", "chat announce CHAT");
+    for line in ["message delete CHAT 1-101 --for-me", "chat leave CHAT"] {
+        s.refused("phone", line, "statement_unannounced");
+        s.ok("anna", line);
+    }
+}
+
+#[test]
 fn a_closing_without_the_code_needs_two_weeks_without_a_veto() {
     let Some(s) = Scene::start() else { return };
     let [of_thief, of_owner] = ["phone", "anna"].map(|who| s.ok(who, CLOSE)["announced"].take());

@@ -15,7 +15,7 @@ pub(super) use remove::end_chat;
 use crate::apply::context::Context;
 use crate::apply::messages;
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
-use crate::deletion::pending::{OLD, is_guarded_admin, must_announce};
+use crate::deletion::pending::{must_announce, old_counter};
 use crate::deletion::plan::{self, Plan, PlanError, Selection};
 use crate::deletion::read::{deletion, has_key_before};
 use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, EndingKeys};
@@ -217,8 +217,8 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
             return Ok(Err(refused(before_membership)));
         }
         Ok(plan) if !c.is_announced && must_announce(cx.kv, &selection, &plan, cx.now)? => {
-            let why = "deleting or editing this much cannot be undone, and the chat has no long-standing \
-                       second admin; run `quorate chat announce` first; a newly appointed admin must also wait 14 days";
+            let why = "deleting or editing this much cannot be undone, and nobody else could stop \
+                       a thief; run `quorate chat announce` first; a newly appointed admin must also wait 14 days";
             (StatementCode::Unannounced, why.into())
         }
         Ok(plan) if !plan.needs_ms.is_empty() && d.what != DeletionScope::Rekey => {
@@ -244,8 +244,11 @@ fn count_old(
     c: &RecordDeletion,
 ) -> KvResult<()> {
     let d = mandate.deletion();
-    if plan.old > 0 && !c.is_announced && is_guarded_admin(cx.kv, (&d.chat, &d.account), cx.now)? {
-        table::DELETED_COUNT.put(cx.kv, (d.chat, OLD, cx.now, mandate.id()), &plan.old)?;
+    if plan.old > 0
+        && !c.is_announced
+        && let Some(counter) = old_counter(cx.kv, &d.into(), cx.now)?
+    {
+        table::DELETED_COUNT.put(cx.kv, (d.chat, counter, cx.now, mandate.id()), &plan.old)?;
     }
     Ok(())
 }

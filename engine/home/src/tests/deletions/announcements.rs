@@ -61,6 +61,41 @@ fn hiding_old_messages_from_oneself_counts_in_a_guarded_group() {
 }
 
 #[test]
+fn each_member_hides_a_hundred_old_messages_a_day() {
+    let mut group = Scene::new(ChatKind::Group);
+    change_members(&mut group, add(2, Role::Member));
+    for mut s in [group, Scene::dialogue()] {
+        (1..=101).for_each(|id: u64| _ = s.write(1, &id.to_string()));
+        s.now += PENDING_MS + 1;
+        for by in [2, 1] {
+            let refusals = [1..=100, 101..=101].map(|ids| {
+                let d = s.statement(by, Me, &Vec::from_iter(ids));
+                let command = RecordDeletion { is_announced: false, ..signed(&d, by, true) };
+                outcome(&command, s.step(DeletionStep::Record(command.clone()))).err()
+            });
+            assert_eq!(refusals, [None, Some("unannounced".to_owned())]);
+        }
+        s.delete(2, Me, &[101]);
+    }
+}
+
+#[test]
+fn leaving_a_long_dialogue_is_announced_unless_it_declines_a_request() {
+    let mut s = Scene::dialogue();
+    let waits = |s: &Scene| {
+        [1, 2].map(|n| must_announce_leaving(&s.shard.kv, (&s.chat, &account(n)), s.now).unwrap())
+    };
+    (1..=100).for_each(|id: u64| _ = s.write(1, &id.to_string()));
+    s.now += PENDING_MS + 1;
+    s.write(1, "recent");
+    assert_eq!(waits(&s), [false, false]);
+    s.now += PENDING_MS + 1;
+    assert_eq!(waits(&s), [true, false]);
+    s.apply(Command::SetMarks(vec![NewMark { chat: s.chat, account: account(2), id: 0 }]));
+    assert_eq!(waits(&s), [true, true]);
+}
+
+#[test]
 fn a_second_admin_counts_only_after_the_wait_and_while_its_account_is_open() {
     let mut s = Scene::new(ChatKind::Group);
     s.now += PENDING_MS;
