@@ -187,6 +187,8 @@ async fn complete(
     }
     keystore.finish(&statement);
     keystore.save()?;
+    // The used recovery code would open the present one.
+    let _ = std::fs::remove_file(dir.join(join::NEXT_CODE_FILE));
     if let Ok(s) = payload_of(&statement) {
         PendingStatement::new(&dir, &s.account, &s.change).finish();
     }

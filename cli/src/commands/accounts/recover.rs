@@ -93,11 +93,6 @@ pub async fn run(command: RecoverCommand, context: &Context) -> CommandResult {
         }
         RecoverCommand::CodeOnly { state, code_fd } => {
             let (mut session, code_only) = (Session::open(context)?, state == "on");
-            if code_only && !session.is_online() {
-                let what =
-                    "a recovery with the code needs a login, so this would end all recoveries";
-                return Err(Failure::usage(what, "use a keystore from `quorate login --online`"));
-            }
             let code = session.read_code(code_fd).await?;
             let text = match code_only {
                 true => {

@@ -110,8 +110,9 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
             let registry = at.authority.load(context)?.submitter(context).await?.direct;
             let views = registry.views(&at.account).await?;
             let (fork, recovery) = (forks::describe(&views), announce::describe(&views));
-            let next =
-                format!("The person gives it to `quorate recover begin --card`{fork}{recovery}");
+            let next = format!(
+                "The person gives it to `quorate login --recover --card`, or without the code to `quorate recover begin --card`{fork}{recovery}"
+            );
             save_card(&registry.card_of(at.account, &views)?, &out, &next, context)
         }
         IdentityCommand::Revoke { at, device, end_veto, confirm } => {

@@ -384,6 +384,36 @@ fn the_code_ends_slow_recoveries_and_drops_an_authority() {
 }
 
 #[test]
+fn the_staff_of_a_second_authority_sign_a_recovery_with_the_code() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let service = serve(&world, 0);
+    let [first, second] = [0, 1].map(|n| &world.d.layout.authorities[n]);
+    let [anna, staff, new] = ["anna", "staff", "new"].map(|name| Machine::new(&world, name));
+    let login = anna.run(&format!("login --trial anna --authority {}", second.name));
+    let other = Machine::new(&world, "bo").run("login --trial bo");
+    let chat = text(&anna.run("chat create tea"), "id").to_owned();
+    anna.run(&format!("message send {chat} hello"));
+    drop(service);
+
+    let (account, card) = (text(&login, "account"), world.scratch().join("card.json"));
+    let (dir, card) = (second.dir.display(), card.display());
+    staff.run(&format!("identity card --authority {dir} --account {account} --out {card}"));
+    let recover = format!("login --recover --card {card} --drop-authority {}", first.name);
+    let enrol = |owner: &Value| {
+        let written = new.with_code(&recover, text(owner, "recovery_code")).done();
+        let (request, device) = (text(&written, "request"), text(&written, "device"));
+        staff.start(&format!(
+            "identity enrol {request} --authority {dir} --device {device} --confirm recover_with_code"
+        ))
+    };
+    assert_eq!(enrol(&other).refusal(), "statement_wrong_code");
+    new.run(&format!("login --complete {}", text(&enrol(&login).done(), "answer")));
+    let history = format!("message history {chat}");
+    assert!(new.run(&history).to_string().contains("hello"));
+    assert_eq!(anna.start(&history).refusal(), "device_revoked");
+}
+
+#[test]
 fn a_thief_who_uses_up_the_logins_blocks_no_recovery() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let (_service, url) = serve(&world, 1);

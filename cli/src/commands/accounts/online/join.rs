@@ -3,14 +3,16 @@
 use super::recovery::{code_after, show_new_code};
 use super::{LoginOptions, Online, pairing, tell};
 use crate::commands::Context;
-use crate::commands::accounts::session::{Sent, Session, show, unverified};
-use crate::commands::accounts::{NewDevice, changes, restrict, secrets};
+use crate::commands::accounts::session::{Sent, Session, request, show, unverified};
+use crate::commands::accounts::{NewDevice, changes, restrict, secrets, show_request};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountChange;
 use quorate_authz::unlock::Passphrase;
 use quorate_client::accounts::enrolment::{device_expiry_ms, sign_genesis_with_code};
 use quorate_client::accounts::submission::{Submitter, payload_of, refusal_code};
-use quorate_client::accounts::{Acceptance, Keystore, VerifiedChain, location, now_ms};
+use quorate_client::accounts::{
+    Acceptance, AccountCard, Keystore, VerifiedChain, location, now_ms,
+};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::signin::api::{AccountInfo, Call, Name};
@@ -20,7 +22,7 @@ use quorate_core::crypto::recovery_code::RecoveryCode;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AuthorityId, DeviceId, PublicKey};
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tokio::time::Instant;
 
 /// The keystore's name in an embedded deployment, if no option gives one.
@@ -28,7 +30,7 @@ const DEFAULT_NAME: &str = "me";
 /// The file in the keystore with a recovery whose outcome is unknown.
 const RECOVERY_FILE: &str = "recovery.json";
 /// The file with that recovery's next code.
-const NEXT_CODE_FILE: &str = "next-code.json";
+pub(crate) const NEXT_CODE_FILE: &str = "next-code.json";
 
 /// The options of an online login. Each of them implies `--online`.
 #[derive(Debug, Default, PartialEq, clap::Args)]
@@ -60,6 +62,32 @@ pub struct OnlineArgs {
     /// Read the recovery code from this file descriptor instead of the terminal
     #[arg(long, value_name = "FD", requires = "recover")]
     code_fd: Option<u32>,
+    /// Recover without a login: write a request for the staff who gave you this card (`quorate identity card`)
+    #[arg(long, value_name = "FILE", requires = "recover", conflicts_with = "service")]
+    card: Option<PathBuf>,
+}
+
+impl OnlineArgs {
+    /// Returns the recovery of an account whose authorities are `listed`.
+    fn recovery(
+        &self,
+        public: PublicKey,
+        listed: &[String],
+        (code, next): (&RecoveryCode, &RecoveryCode),
+    ) -> Result<AccountChange, Failure> {
+        if let Some(id) = self.drop_authority.iter().find(|id| !listed.contains(&id.to_string())) {
+            let what = format!("{id} is not an identity authority of the account");
+            return Err(Failure::usage(what, format!("choose among {}", listed.join(", "))));
+        }
+        Ok(AccountChange::RecoverWithCode {
+            public,
+            expires_ms: device_expiry_ms(),
+            code: code.public(),
+            next_code: next.public(),
+            revoke_others: !self.keep_devices,
+            drop: self.drop_authority.iter().cloned().collect(),
+        })
+    }
 }
 
 /// A device on its way into an account.
@@ -103,14 +131,26 @@ pub async fn run(
     if let (Some(keystore), Some(passphrase)) = (&mut earlier, &passphrase) {
         keystore.open(passphrase)?;
     }
+    let card = args.card.as_deref().map(AccountCard::load).transpose()?;
+    let can_continue = |earlier: &Keystore| match &card {
+        Some(card) => card.account == earlier.account && SignInRecord::load(&dir).is_none(),
+        None => SignInRecord::load(&dir).is_some(),
+    };
     // An interrupted login continues with its key, which custodians may have accepted.
     let key = match earlier {
-        Some(keystore) if keystore.enrolled || SignInRecord::load(&dir).is_none() => {
+        Some(keystore) if keystore.enrolled || !can_continue(&keystore) => {
             return again(args, Session::of(context, deployment, keystore)?).await;
         }
         Some(keystore) => keystore.key()?,
         None => SigningKey::generate(&mut rand::rng()),
     };
+    if let Some(card) = &card {
+        let mut keystore = Keystore::from_card(&dir, &name, card, key);
+        if let Some(passphrase) = &passphrase {
+            keystore.seal(passphrase)?;
+        }
+        return request_recovery(args, &new.request_path(&keystore), keystore, context);
+    }
     let submitter = deployment.submitter(context.global.trust.as_deref())?;
     let id = *submitter.trusted.as_ref().ok_or_else(|| unverified("a login"))?.deployment();
     let url = args.service.clone().map_or_else(|| deployment.sign_in_url(), Ok)?;
@@ -134,6 +174,25 @@ pub async fn run(
         Some(_) => Box::pin(joining.join(args)).await?,
     };
     joining.finish(joined, args, login.name).await
+}
+
+/// Writes a recovery with the code to `path`, for the staff of an authority.
+fn request_recovery(
+    args: &OnlineArgs,
+    path: &Path,
+    mut keystore: Keystore,
+    context: &Context,
+) -> CommandResult {
+    let code = secrets::recovery_code(args.code_fd, None)?;
+    keystore.save()?;
+    let next = code_after(&code, &keystore.dir.join(NEXT_CODE_FILE))?;
+    let listed = Vec::from_iter(keystore.authorities.iter().map(ToString::to_string));
+    let change = args.recovery(PublicKey(keystore.key()?.public()), &listed, (&code, &next))?;
+    show_new_code(&next, " Keep the old one until the recovery is complete.", context);
+    request(&mut keystore, change, &[code.key(), next.key()], path)?;
+    let steps = "Within the hour, send it to the authority's staff, and tell them the device's id over another channel.\n\
+                 They run `quorate identity enrol`. Then run `quorate login --complete FILE` with the file that they send back.";
+    show_request(&keystore, path, steps, context)
 }
 
 /// Revokes the other devices that custodians still list after a recovery.
@@ -300,19 +359,7 @@ impl Joining<'_> {
         code: &RecoveryCode,
         next: &RecoveryCode,
     ) -> Result<(Envelope, Acceptance), Failure> {
-        let listed = &info.state.authorities;
-        if let Some(id) = args.drop_authority.iter().find(|id| !listed.contains(&id.to_string())) {
-            let what = format!("{id} is not an identity authority of the account");
-            return Err(Failure::usage(what, format!("choose among {}", listed.join(", "))));
-        }
-        let change = AccountChange::RecoverWithCode {
-            public: self.service.public(),
-            expires_ms: device_expiry_ms(),
-            code: code.public(),
-            next_code: next.public(),
-            revoke_others: !args.keep_devices,
-            drop: args.drop_authority.iter().cloned().collect(),
-        };
+        let change = args.recovery(self.service.public(), &info.state.authorities, (code, next))?;
         show_new_code(next, " Keep the old one until this command has succeeded.", self.context);
         let save = |signed: &Envelope| small_file::save(&self.dir.join(RECOVERY_FILE), signed);
         self.service.change(&self.submitter, (&change, &[&code.key(), &next.key()]), save).await
