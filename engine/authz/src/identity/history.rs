@@ -19,7 +19,7 @@ use super::state::{
 };
 use super::statement::{AccountChange, AccountGenesis, Intent, Restrict, device_id};
 use super::{ANNOUNCEMENT_WAIT_MS, RECOVERY_OPEN_MS, RECOVERY_WAIT_MS_MAX, RECOVERY_WAIT_MS_MIN};
-use crate::chain::Tip;
+use crate::chain::{STATEMENT_AGE_MS_MAX, Tip};
 use quorate_core::refusal::require;
 use quorate_core::types::{
     AccountId, AuthorityId, DeviceId, HomeId, PublicKey, StatementHash, WallMs, codec,
@@ -520,12 +520,16 @@ impl<'a> Tree<'a> {
 /// Applies a statement that counts. While it is disputed, a setting can only protect the account.
 fn apply(state: &mut AccountState, link: &Link, is_disputed: bool) {
     let (statement, begun_ms) = (link.tip.hash, link.accepted_ms);
+    // What has expired elsewhere must not begin again at a custodian that gets it late.
+    let timely_ms = begun_ms.min(link.tip.at_ms.saturating_add(STATEMENT_AGE_MS_MAX));
     state.devices.extend(link.added().filter(|_| !is_disputed));
     match &link.change {
         AccountChange::AddDevice { .. } | AccountChange::Renew { .. } => {}
         AccountChange::RecoverBegin { public, providers } => {
             let wait_ms = link.recovery_wait_ms.clamp(RECOVERY_WAIT_MS_MIN, RECOVERY_WAIT_MS_MAX);
             let (public, providers) = (*public, providers.clone());
+            let has_expired = begun_ms - timely_ms > wait_ms + RECOVERY_OPEN_MS;
+            let begun_ms = if has_expired { timely_ms } else { begun_ms };
             let ready_ms = begun_ms.saturating_add(wait_ms);
             state.recovery = Some(Recovery { statement, public, begun_ms, ready_ms, providers });
         }
@@ -543,7 +547,7 @@ fn apply(state: &mut AccountState, link: &Link, is_disputed: bool) {
                 if code.is_some() { (0, DAY_MS) } else { (ANNOUNCEMENT_WAIT_MS, RECOVERY_OPEN_MS) };
             let (device, intent) = (*device, intent.clone());
             let ready_ms = begun_ms.saturating_add(wait_ms);
-            let until_ms = ready_ms.saturating_add(open_ms);
+            let until_ms = timely_ms.saturating_add(wait_ms + open_ms);
             state.announced.push(Announcement { statement, device, intent, ready_ms, until_ms });
         }
         AccountChange::SetCode { .. } => {

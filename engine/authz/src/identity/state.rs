@@ -94,7 +94,7 @@ pub struct Recovery {
     pub providers: BTreeMap<AuthorityId, String>,
 }
 
-/// An announced action. The times count from its arrival at this custodian.
+/// An announced action. Its wait counts from its arrival at this custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
     /// The `Announce`, which a veto names.

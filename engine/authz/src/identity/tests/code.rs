@@ -181,6 +181,20 @@ fn with_the_code_an_announcement_is_ripe_at_once_and_for_one_day() {
 }
 
 #[test]
+fn a_late_arrival_revives_no_announcement_or_recovery() {
+    let begin = AccountChange::RecoverBegin { public: public(2), providers: [].into() };
+    for change in [announce(Intent::Close, Some(CODE)), announce(Intent::Close, None), begin] {
+        let mut w = World::with_code();
+        let old = w.envelope(change, &[100, 101, 1, 2, CODE]);
+        (w.source, w.now) = (Source::Held, T0 + 45 * DAY_MS);
+        w.state = w.offer(&old).unwrap();
+        assert_eq!(w.state.open_announcements(w.now).count(), 0);
+        (w.source, w.now) = (Source::Client, w.now + RECOVERY_WAIT_MS);
+        assert_ne!(w.finish(2, &[100, 2]), "ok");
+    }
+}
+
+#[test]
 fn a_recovery_with_the_code_wins_a_race_with_the_end_of_a_thiefs_wait() {
     for (change, intent) in final_changes(Some(CODE)) {
         let mut w = World { source: Source::Vouched, ..World::with_code() };
