@@ -536,6 +536,10 @@ fn is_final(
         ChatChange::Leave => {
             before.creator != after.creator || ctx.reads.depends_on(before, &s.account)?
         }
+        // A closed admin lets the last open one resign, and another member then acts as admin.
+        ChatChange::SetRole { account, role: Role::Member } if account == s.account => {
+            ctx.reads.depends_on(before, &account)?
+        }
         // Without a creator, nobody can overrule a new admin.
         _ => {
             after.admins > before.admins

@@ -80,11 +80,10 @@ impl ClosureTables {
     ) -> Result<bool, KvError> {
         let ranked = self.ranks.under(chat.chat).keys(kv, 2)?;
         let is_alone = matches!(ranked[..], [(_, _, only)] if only == *account);
-        let has_two_admins = ranked.get(1).is_some_and(|(_, rank, _)| *rank == 0);
         let acts =
             self.succession(kv, &chat.chat)?.is_some_and(|s| s.acting_admin == Some(*account));
         Ok(chat.members == 1
-            || (acts && !has_two_admins)
+            || (acts && !has_two_admins(&ranked))
             || (chat.public_from.is_none() && is_alone))
     }
 
@@ -98,9 +97,8 @@ impl ClosureTables {
         now_ms: WallMs,
     ) -> Result<bool, KvError> {
         let ranked = self.ranks.under(chat.chat).keys(kv, 2)?;
-        let has_two_admins = matches!(ranked[..], [_, (_, 0, _)]);
         let is_recent = |at_ms: WallMs| now_ms < at_ms.saturating_add(ANNOUNCEMENT_WAIT_MS);
-        let is_shared = has_two_admins && !chat.admins_changed_ms.is_some_and(is_recent);
+        let is_shared = has_two_admins(&ranked) && !chat.admins_changed_ms.is_some_and(is_recent);
         Ok(chat.is_established(now_ms) && !is_shared)
     }
 
@@ -170,6 +168,10 @@ impl ClosureTables {
         }
         Ok(None)
     }
+}
+
+fn has_two_admins(ranked: &[(ChatId, u64, AccountId)]) -> bool {
+    matches!(ranked, [_, (_, 0, _), ..])
 }
 
 /// Sorts admins first, and other members in the order in which they joined.

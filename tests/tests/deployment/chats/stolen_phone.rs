@@ -106,6 +106,14 @@ fn a_thief_neither_hides_nor_leaves_a_long_dialogue() {
 }
 
 #[test]
+fn the_last_open_admin_resigns_only_with_an_announcement() {
+    let Some(s) = Scene::start() else { return };
+    s.ok("anna", "chat add CHAT eve --admin");
+    s.ok("anna", "account close --yes");
+    s.refused("eve", "chat role CHAT eve member", "statement_unannounced");
+}
+
+#[test]
 fn a_closing_without_the_code_needs_two_weeks_without_a_veto() {
     let Some(s) = Scene::start() else { return };
     let [of_thief, of_owner] = ["phone", "anna"].map(|who| s.ok(who, CLOSE)["announced"].take());
