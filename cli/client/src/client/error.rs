@@ -172,9 +172,12 @@ fn problem_failure(p: &Problem) -> Failure {
         }
     }
     let quorum = p.quorum.clone().map(Box::new);
-    let next = match p.code {
+    let next = match &p.code {
         ErrorCode::Statement(StatementCode::Unannounced) => {
             "for a chat, first run `quorate chat announce CHAT`; `quorate account waiting` shows what is announced"
+        }
+        ErrorCode::Statement(code) if *code == StatementCode::from("too_early") => {
+            "run the command again after the wait"
         }
         _ => p.next_step.as_str(),
     };

@@ -80,7 +80,7 @@ pub(super) async fn list(context: &Context) -> CommandResult {
     let mut session = Session::open(context)?;
     session.state().await?;
     context.done(&json!({"waiting": waiting(&session.views)}), || {
-        match describe(&session.views).trim_start() {
+        match describe(&session.views).trim_start_matches('\n') {
             "" => "No recovery or announcement is reported".to_owned(),
             text => text.to_owned(),
         }

@@ -164,7 +164,7 @@ pub(super) async fn append(
     }
     if let Some(view) = agreed_view(&session.views) {
         *text += &list("Identity authorities", view.authorities.iter());
-        if view.authorities.len() > 1 {
+        if session.is_online() && view.authorities.len() > 1 {
             *text += "\nIf the recovery code has changed, confirm your login at each further \
                       authority: `quorate account add-authority URL`.";
         }

@@ -126,7 +126,9 @@ pub(super) async fn revoke(
         value["fallen"] = json!(fallen);
         fallen.push(device);
         changes::append(session, &fallen, &mut value, &mut text).await;
-        text += "\nIf it was stolen together with your login, also run `quorate login --recover`.";
+        if session.is_online() {
+            text += "\nIf it was stolen with your login, also run `quorate login --recover --keystore NEW-DIR`.";
+        }
     }
     let kept = session.keystore.known.descendants(device);
     value["kept"] = json!(kept);

@@ -146,7 +146,9 @@ impl Effect {
                 "two statements have the same number, so the custodians' officers must settle the chat",
             ),
             Effect::Refused { reason, code } => {
-                refused(code.unwrap_or(StatementCode::Refused), &reason)
+                let code = code.unwrap_or(StatementCode::Refused);
+                let why = reason.strip_prefix(&format!("{code}: ")).unwrap_or(&reason);
+                refused(code, why)
             }
             Effect::Replaced => {
                 refused(StatementCode::Refused, "another cluster has taken this home over")
