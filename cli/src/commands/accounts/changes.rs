@@ -72,7 +72,7 @@ fn of_statement(statement: &Statement) -> Option<DeviceChange> {
         }
         ChatChange::Join { .. } => format!("quorate chat leave {chat}"),
         ChatChange::SetTimer { .. } => format!("check `quorate chat ttl {chat}`"),
-        ChatChange::Leave => format!("ask an admin of chat {chat} to add you"),
+        ChatChange::Leave => format!("ask an admin of chat {chat} to add you; a dialogue is lost"),
         ChatChange::Remove { account } | ChatChange::SetRole { account, .. } => {
             format!("restore {account} in chat {chat}, if you know that account")
         }

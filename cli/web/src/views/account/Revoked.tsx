@@ -24,7 +24,7 @@ const TEXTS = new Map([
   ["invite", ["Made an invite link", "It has ended. Check in Chat details who has joined."]],
   ["revoke_invite", ["Revoked an invite link", "Make a new one in Chat details."]],
   ["join", ["Joined", "To undo it, leave the chat."]],
-  ["leave", ["Left", "Ask an admin to add you again."]],
+  ["leave", ["Left", "Ask an admin to add you again. You cannot return to a dialogue."]],
   ["deletion", ["Began a large deletion", "An admin can cancel it in the chat for a day."]],
 ]);
 
