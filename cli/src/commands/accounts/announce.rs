@@ -80,7 +80,7 @@ pub(super) async fn list(context: &Context) -> CommandResult {
     let mut session = Session::open(context)?;
     session.state().await?;
     context.done(&json!({"waiting": waiting(&session.views)}), || {
-        match describe(&session.views).trim_start() {
+        match describe(&session.views).trim_start_matches('\n') {
             "" => "No recovery or announcement is reported".to_owned(),
             text => text.to_owned(),
         }
@@ -134,7 +134,8 @@ pub(crate) async fn chat(chat: ChatId, args: CodeArgs, context: &Context) -> Com
     let intent = Intent::chat(&session.keystore.account, &chat);
     if !args.without_code {
         let (change, key) = with_code(&mut session, intent, args.code_fd).await?;
-        let text = "Announced it. For a day, this device can clear, delete or hand over the chat";
+        let text =
+            "Announced it. For a day, this device can clear, delete, leave or hand over the chat";
         return session.change(change, &[key], text).await;
     }
     let Some(ready_ms) = find_or_begin(&mut session, &intent).await? else { return Ok(Exit::Ok) };

@@ -23,6 +23,8 @@ use tokio::time::timeout;
 
 /// How long the result of a revocation or recovery waits for the list.
 const LIST_WAIT: Duration = Duration::from_secs(5);
+/// Follows a list of changes, which lacks those that a thief made through another account.
+const STRANGERS: &str = "\nAccounts that joined, or that a new admin added, stay. In each of these chats, also remove the strangers that `quorate chat members CHAT` shows.";
 
 #[derive(Serialize)]
 struct DeviceChange {
@@ -70,7 +72,7 @@ fn of_statement(statement: &Statement) -> Option<DeviceChange> {
         }
         ChatChange::Join { .. } => format!("quorate chat leave {chat}"),
         ChatChange::SetTimer { .. } => format!("check `quorate chat ttl {chat}`"),
-        ChatChange::Leave => format!("ask an admin of chat {chat} to add you"),
+        ChatChange::Leave => format!("ask an admin of chat {chat} to add you; a dialogue is lost"),
         ChatChange::Remove { account } | ChatChange::SetRole { account, .. } => {
             format!("restore {account} in chat {chat}, if you know that account")
         }
@@ -132,7 +134,7 @@ pub(super) async fn show(session: &Session<'_>, device: DeviceId) -> CommandResu
         &json!({"changes": all, "changes_complete": ended.is_ok()}),
         || match all.is_empty() {
             true => "No home reports a change by this device".to_owned(),
-            false => Vec::from_iter(all.iter().map(ToString::to_string)).join("\n"),
+            false => Vec::from_iter(all.iter().map(ToString::to_string)).join("\n") + STRANGERS,
         },
     )?;
     ended.map(|()| Exit::Ok)
@@ -151,6 +153,9 @@ pub(super) async fn append(
         timeout(LIST_WAIT, Box::pin(logins))
     );
     *text += &list("Changes in chats by the revoked devices", all.iter());
+    if !all.is_empty() {
+        *text += STRANGERS;
+    }
     value["changes"] = json!(all);
     value["changes_complete"] = json!(ended.is_ok());
     if ended.is_err() {
@@ -159,7 +164,7 @@ pub(super) async fn append(
     }
     if let Some(view) = agreed_view(&session.views) {
         *text += &list("Identity authorities", view.authorities.iter());
-        if view.authorities.len() > 1 {
+        if session.is_online() && view.authorities.len() > 1 {
             *text += "\nIf the recovery code has changed, confirm your login at each further \
                       authority: `quorate account add-authority URL`.";
         }

@@ -163,7 +163,7 @@ quorate_core::tables! {
     pub UNRELAYED: Table<ChatId, StatementHash> = Table::new(0x4d, "unrelayed"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
-    /// The newest relayed statement of a chain that a custodian has not signed.
+    /// The newest relayed statement of a chain that a custodian has not signed; zeros in a move.
     pub UNDELIVERED: Table<(CustodianId, ChainId), StatementHash> =
         Table::new(0x4e, "undelivered"), {
         owner: Owner::shard("it is ordered by custodian, and its queue skips ended chains"),
@@ -569,8 +569,8 @@ quorate_core::tables! {
         backup: Backup::included(),
         expiry: Expiry::custom("`pending::stop_hiding`, when the deletion is due or cancelled"),
     };
-    /// How many messages and objects each deletion removed: other people's (0), or old ones (1).
-    pub DELETED_COUNT: Table<(ChatId, u8, WallMs, StatementHash), usize> =
+    /// How many messages and objects each deletion removed, by the counter that limits it.
+    pub DELETED_COUNT: Table<(ChatId, [u8; 32], WallMs, StatementHash), usize> =
         Table::new(0xaa, "deleted-count"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::after_ms(PENDING_MS),
     };

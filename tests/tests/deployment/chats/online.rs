@@ -136,8 +136,9 @@ fn serve(world: &World, n: usize) -> (Process, String) {
     let mut address = url.trim_start_matches("http://").to_owned();
     if n > 0 {
         address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let settings =
-            format!("url = \"http://{address}\"\nlisten = \"{address}\"\ntrial = true\n");
+        let settings = format!(
+            "url = \"http://{address}\"\nlisten = \"{address}\"\ntrial = true\nproxies = ['127.0.0.1']\n"
+        );
         std::fs::write(dir.join("sign-in.toml"), settings).unwrap();
     }
     let mut command = Command::new(binary("quorate").unwrap());
@@ -155,10 +156,12 @@ fn serve(world: &World, n: usize) -> (Process, String) {
 }
 
 /// Gets `url`, or posts a form to it. Returns the whole response.
+///
+/// For a service with `proxies`, the request comes from another address than those of commands.
 fn fetch(url: &str, form: &str) -> String {
     let (address, path) = url.trim_start_matches("http://").split_once('/').unwrap();
     let (method, length) = (if form.is_empty() { "GET" } else { "POST" }, form.len());
-    let head = "connection: close\r\ncontent-type: application/x-www-form-urlencoded";
+    let head = "connection: close\r\nx-forwarded-for: 192.0.2.1\r\ncontent-type: application/x-www-form-urlencoded";
     let request = format!(
         "{method} /{path} HTTP/1.1\r\nhost: {address}\r\n{head}\r\ncontent-length: {length}\r\n\r\n{form}"
     );
@@ -378,6 +381,50 @@ fn the_code_ends_slow_recoveries_and_drops_an_authority() {
     new.run("chat list");
     // The control: the remaining authority can revoke the device.
     revoke(0).done();
+}
+
+#[test]
+fn the_staff_of_a_second_authority_sign_a_recovery_with_the_code() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let service = serve(&world, 0);
+    let [first, second] = [0, 1].map(|n| &world.d.layout.authorities[n]);
+    let [anna, staff, new] = ["anna", "staff", "new"].map(|name| Machine::new(&world, name));
+    let login = anna.run(&format!("login --trial anna --authority {}", second.name));
+    let other = Machine::new(&world, "bo").run("login --trial bo");
+    let chat = text(&anna.run("chat create tea"), "id").to_owned();
+    anna.run(&format!("message send {chat} hello"));
+    drop(service);
+
+    let (account, card) = (text(&login, "account"), world.scratch().join("card.json"));
+    let (dir, card) = (second.dir.display(), card.display());
+    staff.run(&format!("identity card --authority {dir} --account {account} --out {card}"));
+    let recover = format!("login --recover --card {card} --drop-authority {}", first.name);
+    let enrol = |owner: &Value| {
+        let written = new.with_code(&recover, text(owner, "recovery_code")).done();
+        let (request, device) = (text(&written, "request"), text(&written, "device"));
+        staff.start(&format!(
+            "identity enrol {request} --authority {dir} --device {device} --confirm recover_with_code"
+        ))
+    };
+    assert_eq!(enrol(&other).refusal(), "statement_wrong_code");
+    new.run(&format!("login --complete {}", text(&enrol(&login).done(), "answer")));
+    let history = format!("message history {chat}");
+    assert!(new.run(&history).to_string().contains("hello"));
+    assert_eq!(anna.start(&history).refusal(), "device_revoked");
+}
+
+#[test]
+fn a_thief_who_uses_up_the_logins_blocks_no_recovery() {
+    let world = World::start(&topology(1, [1, 1, 1], ""));
+    let (_service, url) = serve(&world, 1);
+    let [anna, thief, new] = ["anna", "thief", "new"].map(|name| Machine::new(&world, name));
+    let login = format!("login --trial anna --service {url}");
+    let created = anna.run(&login);
+    let page = thief.start(&format!("login --service {url}")).next(Some("log_in"));
+    let is_limited = || fill_in(text(&page, "url"), "anna").contains("error=rate_limited");
+    assert!((0..100).any(|_| is_limited()));
+    let recovery = new.with_code(&format!("{login} --recover"), text(&created, "recovery_code"));
+    assert_eq!(recovery.done()["how"], "recovered");
 }
 
 /// Answers one request to a hostile sign-in service. `reply` gets its body.

@@ -24,7 +24,7 @@ const TEXTS = new Map([
   ["invite", ["Made an invite link", "It has ended. Check in Chat details who has joined."]],
   ["revoke_invite", ["Revoked an invite link", "Make a new one in Chat details."]],
   ["join", ["Joined", "To undo it, leave the chat."]],
-  ["leave", ["Left", "Ask an admin to add you again."]],
+  ["leave", ["Left", "Ask an admin to add you again. You cannot return to a dialogue."]],
   ["deletion", ["Began a large deletion", "An admin can cancel it in the chat for a day."]],
 ]);
 
@@ -46,7 +46,8 @@ function Review({ result, close }: { result: string | undefined; close: () => vo
       {result && <p class="note">{result}</p>}
       <p class="muted">
         The server can leave changes out, and lists no messages. If a device was stolen, check your
-        logins, too.
+        logins, too. Also remove strangers from each listed chat: people who joined it, or whom a
+        new admin added, are not listed here.
       </p>
       <Problem error={error} />
       {!!changes?.missingHomes.length && (
