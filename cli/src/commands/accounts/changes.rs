@@ -72,7 +72,7 @@ fn of_statement(statement: &Statement) -> Option<DeviceChange> {
         }
         ChatChange::Join { .. } => format!("quorate chat leave {chat}"),
         ChatChange::SetTimer { .. } => format!("check `quorate chat ttl {chat}`"),
-        ChatChange::Leave => format!("ask an admin of chat {chat} to add you"),
+        ChatChange::Leave => format!("ask an admin of chat {chat} to add you; a dialogue is lost"),
         ChatChange::Remove { account } | ChatChange::SetRole { account, .. } => {
             format!("restore {account} in chat {chat}, if you know that account")
         }
@@ -164,7 +164,7 @@ pub(super) async fn append(
     }
     if let Some(view) = agreed_view(&session.views) {
         *text += &list("Identity authorities", view.authorities.iter());
-        if view.authorities.len() > 1 {
+        if session.is_online() && view.authorities.len() > 1 {
             *text += "\nIf the recovery code has changed, confirm your login at each further \
                       authority: `quorate account add-authority URL`.";
         }

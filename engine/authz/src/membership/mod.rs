@@ -325,7 +325,7 @@ pub enum MembershipRefusal {
     #[error("only a public chat can have subscribers; create one with `--public`")]
     PrivateSubscribers,
     #[error(
-        "handing a chat over or leaving it last cannot be undone; use the recovery code, or announce it and wait 14 days; a newly appointed admin must wait 14 days even with the code"
+        "handing a chat over, leaving it last or leaving a long dialogue cannot be undone; use the recovery code, or announce it and wait 14 days; a newly appointed admin must wait 14 days even with the code"
     )]
     Unannounced,
 }
@@ -541,6 +541,10 @@ fn is_final(
         ChatChange::Leave if before.founder != s.account => false,
         ChatChange::Leave => {
             before.creator != after.creator || ctx.reads.depends_on(before, &s.account)?
+        }
+        // A closed admin lets the last open one resign, and another member then acts as admin.
+        ChatChange::SetRole { account, role: Role::Member } if account == s.account => {
+            ctx.reads.depends_on(before, &account)?
         }
         // Without a creator, nobody can overrule a new admin.
         _ => {
