@@ -325,6 +325,7 @@ describe("old history in the chat app", () => {
     await anna.press("Chat details");
     await anna.press("Leave chat");
     await anna.press("Hide my messages and leave");
+    await anna.get("dialog", "Leave this chat?").waitFor({ state: "detached" });
     await anna.row("Club").waitFor({ state: "detached" });
     assert.equal(await chat.message(1), undefined);
 
