@@ -452,7 +452,10 @@ pub fn home_asks_to_erase(w: &mut World) -> Option<()> {
         }
     };
     w.turn_hostile(w.home_of(chat))?;
-    request_erasure(w, chat, &keystore, DeletionScope::Chat, at_ms)?;
+    // In an older chat, the missing announcement alone would stop the deletion of all of it.
+    let is_new = at_ms < w.model.chats[chat].created_ms + DAY_MS;
+    let what = if is_new { DeletionScope::Chat } else { DeletionScope::Anyone };
+    request_erasure(w, chat, &keystore, what, at_ms)?;
     if device.is_some() && w.custodians().into_iter().any(|name| !is_frozen(w, name, chat)) {
         lose_keys(w, chat);
     }
@@ -664,7 +667,8 @@ fn lose_keys(w: &mut World, chat: ChatNo) {
     let id = w.chat_id(chat);
     let shares = w.custodians().into_iter().flat_map(|at| w.stored_shares(at));
     let keys = shares.filter(|(_, row)| row.chat.to_string() == id).map(|(key, _)| key).collect();
-    w.excuse(&["deletion_overdue", "margin_lost", "key_lost"], Citation::Keys(keys));
+    let codes = &["deletion_overdue", "destroyed_without_successor", "margin_lost", "key_lost"];
+    w.excuse(codes, Citation::Keys(keys));
     w.model.chats[chat].forfeit();
 }
 
