@@ -166,7 +166,7 @@ fn problem_failure(p: &Problem) -> Failure {
         if !q.unreachable.is_empty() {
             let _ = write!(what, "\n  unreachable: {}", q.unreachable.join(", "));
         }
-        if !q.would_suffice.is_empty() {
+        if q.would_suffice.iter().any(|set| !set.is_empty()) {
             let sets: Vec<_> = q.would_suffice.iter().map(|s| s.join(" + ")).collect();
             let _ = write!(what, "\n  would suffice: {}", sets.join("; "));
         }

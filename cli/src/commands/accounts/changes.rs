@@ -24,7 +24,7 @@ use tokio::time::timeout;
 /// How long the result of a revocation or recovery waits for the list.
 const LIST_WAIT: Duration = Duration::from_secs(5);
 /// Follows a list of changes, which lacks those that a thief made through another account.
-const STRANGERS: &str = "\nAccounts that joined, or that a new admin added, stay. In each of these chats, also remove the strangers that `quorate chat members CHAT` shows.";
+const STRANGERS: &str = "\nUndo only the changes that you did not make. Accounts that joined, or that a new admin added, stay: remove the strangers that `quorate chat members CHAT` shows.";
 
 #[derive(Serialize)]
 struct DeviceChange {
@@ -162,7 +162,17 @@ pub(super) async fn append(
         *text +=
             "\nThe list of changes in chats is incomplete; run `quorate device changes DEVICE`.";
     }
+    *text += "\nBans and blocks are not listed; see `quorate chat bans CHAT` and `quorate account blocks`.";
     if let Some(view) = agreed_view(&session.views) {
+        let months = view.inactivity_months;
+        *text += &format!(
+            "\nThe account closes after {months} months of absence; `quorate account inactivity` changes that."
+        );
+        if view.restricted {
+            *text += "\nThe account is restricted; `quorate account restrict --lift` ends that.";
+        }
+        value["inactivity_months"] = json!(months);
+        value["restricted"] = json!(view.restricted);
         *text += &list("Identity authorities", view.authorities.iter());
         if session.is_online() && view.authorities.len() > 1 {
             *text += "\nIf the recovery code has changed, confirm your login at each further \

@@ -71,6 +71,8 @@ impl Scene {
 fn a_thief_destroys_nothing_and_the_owner_sees_what_it_changed() {
     let Some(s) = Scene::start() else { return };
     s.ok("phone", "chat add CHAT eve --admin");
+    s.ok("phone", "account inactivity 6");
+    s.ok("phone", "account restrict");
     assert_eq!(s.ok("phone", CLOSE)["done"], false);
     s.ok("phone", "chat announce CHAT --without-code");
     simulated::skip(13 * DAY);
@@ -83,6 +85,7 @@ fn a_thief_destroys_nothing_and_the_owner_sees_what_it_changed() {
 
     let revoked = s.ok("anna", "device revoke PHONE --confirmed");
     assert_eq!(revoked["assurance"], "confirmed");
+    assert!(revoked["inactivity_months"] == 6 && revoked["restricted"] == true, "{revoked}");
     assert_eq!(s.waiting("anna").len(), 0);
     assert_eq!(revoked["changes"], s.ok("anna", "device changes PHONE")["changes"]);
     let undo = revoked["changes"][0]["undo"].as_str().unwrap();
