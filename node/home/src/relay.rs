@@ -429,6 +429,18 @@ async fn further_vouchers(cx: &Context, chain: ChainId, statement: &Vouched) -> 
     join_few(asked).await.into_iter().filter_map(|reply| reply?.ok().flatten()).collect()
 }
 
+/// Gives the signers of a restriction each other's acknowledgements, if a custodian has missed it.
+pub async fn share_acks(cx: &Context, chain: ChainId, envelope: Envelope, of: &StatementReplies) {
+    let proven = Vouched { envelope, vouchers: of.vouchers().cloned().collect() };
+    if proven.vouchers.len() >= 2 && !of.unsigned().is_empty() {
+        let (until, mut asked) = (cx.clock.mono() + OPTIONAL_MS_MAX, Vec::new());
+        for signer in of.consents.keys() {
+            asked.push(ask(cx, signer, Purpose::Store, chain, &proven, until));
+        }
+        join_few(asked).await;
+    }
+}
+
 /// Whether a custodian signs that it has a statement. Unlike a submission, this writes nothing.
 pub async fn is_held(cx: &Context, by: &CustodianId, chain: ChainId, statement: &Vouched) -> bool {
     let until = cx.clock.mono() + OPTIONAL_MS_MAX;

@@ -106,6 +106,12 @@ impl Offers<'_> {
         let held = BTreeSet::from_iter(history.iter().flat_map(|history| history.hashes()));
         self.copies.retain(|(at, ..)| !held.contains(&at.hash));
         self.count_equal_restrictions();
+        // Nobody discards a restriction, so an acknowledgement is as good as its signer's report.
+        for (at, statement, _) in self.copies.iter().filter(|(at, ..)| at.is_restriction()) {
+            let acks = statement.vouchers.iter().filter(|voucher| voucher.is_held);
+            let signers = acks.map(|ack| ack.tip.custodian.clone());
+            self.holders.entry(at.hash).or_default().extend(signers);
+        }
         let mut taken = Vec::new();
         for (at, statement, _) in &self.copies {
             taken.extend(self.admit(at, statement).map(|by| (at, self.chained(by, at, statement))));

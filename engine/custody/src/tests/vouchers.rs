@@ -97,14 +97,28 @@ fn a_home_cannot_keep_an_accounts_vouchers_for_later() {
     let by_thief = w.revocation(1, 3);
     w.b.effect(of_account(w.revocation(3, 1), Source::Client));
     for is_held in [false, true] {
-        let statement = vouched(chain, &by_thief, &PEERS, is_held);
-        assert_eq!(show(&mut w, chain, &[std::slice::from_ref(&statement)]), 0);
-        assert!(!deliver(&mut w, chain, statement));
+        let too_few = &PEERS[..if is_held { 1 } else { 2 }];
+        assert_eq!(show(&mut w, chain, &[&[vouched(chain, &by_thief, too_few, is_held)]]), 0);
+        assert!(!deliver(&mut w, chain, vouched(chain, &by_thief, &PEERS, is_held)));
     }
     // Control: both peers have taken such a revocation, each in another envelope.
     w.b.clock += 1;
     let again = w.revocation(1, 3);
     assert_eq!(show(&mut w, chain, &[&[by_thief.into()], &[again.into()]]), 1);
+}
+
+#[test]
+fn stored_acknowledgements_prove_a_revocation_whose_signer_has_lost_its_rights() {
+    let (mut w, _, chain) = world();
+    w.b.effect(of_account(w.addition(3), Source::Client));
+    let (missed, own) = (w.revocation(1, 3), w.revocation(3, 1));
+    let proven = vouched(chain, &own, &PEERS, true);
+    for statement in [own.clone().into(), proven.clone(), vouched(chain, &own, &["br"], true)] {
+        assert!(deliver(&mut w, chain, statement));
+    }
+    assert_eq!(statements(&w.b.kv, &chain, 2).unwrap(), [proven]);
+    assert_eq!(show(&mut w, chain, &[&[missed.clone().into()]]), 0);
+    assert_eq!(show(&mut w, chain, &[&[vouched(chain, &missed, &PEERS, true)]]), 1);
 }
 
 #[test]

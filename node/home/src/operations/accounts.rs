@@ -7,7 +7,7 @@
 use crate::deletion::await_hand_over;
 use crate::error::{OperationError, Result, invalid, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
-use crate::relay::{Purpose, StatementReplies, broadcast, collect};
+use crate::relay::{Purpose, StatementReplies, broadcast, collect, share_acks};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountPayload, AccountStatement};
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
@@ -130,7 +130,11 @@ impl LeaderOperation for NumberAccountStatement {
                 self.signed.clone()
             }
         };
-        let replies = broadcast(&leader.access, ChainId::Account(self.account), &statement).await;
+        let chain = ChainId::Account(self.account);
+        let replies = broadcast(&leader.access, chain, &statement).await;
+        if self.payload.is_none() {
+            share_acks(&leader.cx, chain, statement.envelope, &replies).await;
+        }
         if !replies.accepted().is_empty() {
             let queued = self.queue_for_others(leader, &replies).await;
             queued.map_err(|e| OperationError::Unknown(e.to_string()))?;

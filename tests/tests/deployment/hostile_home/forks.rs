@@ -223,6 +223,29 @@ fn an_unconfirmed_revocation_is_reported_as_in_force() {
 }
 
 #[test]
+fn a_revocation_reaches_an_absent_custodian_after_one_signer_is_lost_and_its_device_has_expired() {
+    let Some(mut world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
+    let (laptop, phone) = Device::pair(&world, "anna");
+    let h = Hostile::new(&world);
+    let for_nine_hours = laptop.renews(&h, now_ms());
+    for to in CUSTODIANS {
+        h.account_statement(to, &for_nine_hours).unwrap();
+    }
+    drop(h);
+    world.d.kill(&node("sg", 1));
+    assert_eq!(laptop.done(&["device", "revoke", &phone.id.to_string()])["assurance"], "in_force");
+    for name in ["is", "ch", HOME] {
+        world.d.stop(&node(name, 1)).unwrap();
+    }
+    simulated::skip(Duration::from_millis(11 * HOUR_MS));
+    for name in ["ch", "sg", HOME] {
+        world.d.start_node(&node(name, 1)).unwrap();
+    }
+    world.wait_ready();
+    laptop.wait_for(&Hostile::new(&world), &["sg"], |s| s.revoked.contains_key(&phone.id));
+}
+
+#[test]
 #[ignore = "slow"]
 fn forks_of_accounts_are_settled_by_rule_and_then_by_officers() {
     let Some(mut world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };

@@ -15,6 +15,7 @@ use quorate_authz::identity::{
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, DeviceId, StatementHash};
 use quorate_log::{ChainLink, DisclosedKind, Event, LoggedName};
+use quorate_protocol::peer::Voucher;
 use std::collections::BTreeSet;
 
 /// Limit for the further devices that one entry names, so that it stays within its size limit.
@@ -56,6 +57,7 @@ impl Run<'_> {
         let checked = check_account_statement(self.kv, &deployment, now_ms, c.source, statement);
         let history = match checked? {
             Ok(history) => history,
+            Err(e) if e.is_repetition() && number == 0 => return self.keep_acks(&account, c),
             Err(e) if e.is_repetition() => return Ok(Effect::Unchanged),
             Err(IdentityRefusal::SequenceError(SequenceError::Behind { have, got })) => {
                 return Ok(behind(draft, Some(have), got));
@@ -77,6 +79,23 @@ impl Run<'_> {
         let position = self.store_account(&history)?;
         self.append_link(draft, (&chain, position), c)?;
         Ok(Effect::Chained { chain, number, hash: StatementHash(c.envelope.hash()) })
+    }
+
+    /// Stores the acknowledgements that come with a repeated restriction, if there are more of them.
+    ///
+    /// They convince a peer that was away, even if the other signers are lost by then.
+    fn keep_acks(&mut self, account: &AccountId, c: &Chained) -> Result<Effect, KvError> {
+        let (history, hash) = (account_history(self.kv, account)?, c.envelope.hash());
+        let position = history.as_ref().and_then(|h| h.hashes().position(|known| known.0 == hash));
+        let acks = |all: &[Voucher]| all.iter().filter(|voucher| voucher.is_held).count();
+        if let Some(key) = position.map(|n| (ChainId::Account(*account), n as u64))
+            && let Some(mut row) = tables::CHAIN.get(self.kv, key)?
+            && acks(&row.vouchers) < acks(&c.vouchers)
+        {
+            row.vouchers.clone_from(&c.vouchers);
+            return tables::CHAIN.put(self.kv, key, &row).map(|()| Effect::Done);
+        }
+        Ok(Effect::Unchanged)
     }
 
     /// Returns the position of the statement that arrived last.
