@@ -374,8 +374,13 @@ impl Model {
         let from_home =
             attached.into_iter().map(|(vouchers, acks)| Report { vouchers, acks, ..plain });
         let senders = if kind == Kind::Chat { acknowledgers } else { self.holders(state, slot) };
-        let from_peers =
-            subsets(senders | liar).map(|holders| Report { holders, acks: liar, ..plain });
+        let stored = if kind == Kind::Restriction { acknowledgers | liar } else { liar };
+        let from_peers = subsets(senders | liar).flat_map(|holders| {
+            [liar, stored]
+                .map(|acks| Report { holders, acks, ..plain })
+                .into_iter()
+                .skip(usize::from(stored == liar))
+        });
         let lacking = !self.holders(state, slot);
         for report in from_home.chain(from_peers) {
             if kind == Kind::Chat && report.holders != 0 {
