@@ -4,7 +4,9 @@
 //! changes, and their previous values.
 
 use crate::apply::context::Context;
-use crate::apply::deletions::pending::{deserts_too_soon, imposes_chat, note_losses, note_removal};
+use crate::apply::deletions::pending::{
+    deserts_too_soon, evades_cancellation, imposes_chat, note_losses, note_removal,
+};
 use crate::apply::marks;
 use crate::apply::moderation::statement_refusal;
 use crate::command::{ChatStatement, NewMark, Reply};
@@ -163,6 +165,11 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
     if imposes_chat(cx, &statement, &delta)? {
         let why = "no other admin has accepted the chat; ask one to run `quorate inbox accept`";
         return Ok(Reply::refused(MembershipRefusal::LastAdmin.code().into(), why, None));
+    }
+    if row.summary.is_established(cx.now) && evades_cancellation(cx, &statement)? {
+        let why = "you cannot remove or demote an admin while a deletion of yours is pending; \
+                   cancel it first with `quorate deletion cancel`";
+        return Ok(Reply::refused(StatementCode::AlreadyPending, why, None));
     }
     if !take_turn(cx, &statement)? {
         let seconds = PRECEDENCE_MS / 1000;

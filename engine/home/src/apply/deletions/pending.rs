@@ -348,6 +348,26 @@ pub(in crate::apply) fn deserts_too_soon(cx: &Context<'_>, s: &ChatStatement) ->
     Ok(true)
 }
 
+/// Whether the signer removes or demotes an admin who could cancel the signer's pending deletion.
+///
+/// A thief could otherwise delete while the chat is not guarded, and hide that from its second
+/// admin. The removal need not wait, because its signer can cancel at once.
+pub(in crate::apply) fn evades_cancellation(cx: &Context<'_>, s: &ChatStatement) -> KvResult<bool> {
+    let (ChatChange::Remove { account } | ChatChange::SetRole { account, .. }) = s.change else {
+        return Ok(false);
+    };
+    let is_admin = read::member(cx.kv, &s.chat, &account)?.is_some_and(|m| m.administers());
+    if account == s.account || !is_admin {
+        return Ok(false);
+    }
+    let own = table::PENDING_DUE.under(s.chat).filter_map(cx.kv, 1, |(.., hash), _| {
+        Ok(table::PENDING_DELETION
+            .get(cx.kv, (s.chat, hash))?
+            .filter(|row| row.account == s.account))
+    })?;
+    Ok(!own.is_empty())
+}
+
 /// Whether the signer leaves the chat to admins of whom none has accepted it.
 ///
 /// The last admin cannot simply leave, so it could not decline the request.

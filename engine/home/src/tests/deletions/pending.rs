@@ -158,6 +158,24 @@ fn admins_together_delete_a_hundred_foreign_messages_a_day_at_once() {
 }
 
 #[test]
+fn an_admin_is_removed_only_after_the_remover_has_cancelled_its_own_deletion() {
+    let admin = account(2);
+    let demotion = ChatChange::SetRole { account: admin, role: Role::Member };
+    for change in [ChatChange::Remove { account: admin }, demotion] {
+        let mut s = group(1);
+        s.now += PENDING_MS;
+        let id = begin(&mut s, Clear, &[]);
+        change_members(&mut s, change.clone());
+        change_members(&mut s, ChatChange::Remove { account: account(3) });
+        assert_eq!((s.row().summary.admins, s.row().summary.members), (1, 2));
+        assert_eq!(cancel(&mut s, 1, id), Ok(()));
+        s.submit(&s.statement(2, Chat, &[]), true).unwrap();
+        change_members(&mut s, change);
+        assert_eq!(s.row().summary.admins, 0, "its own deletion protects no admin");
+    }
+}
+
+#[test]
 fn removing_everybody_first_neither_skips_the_day_nor_prevents_a_cancellation() {
     let mut s = group(1);
     for n in [2, 3] {
