@@ -293,6 +293,8 @@ impl Proposal {
         require_not_suspended(kv, &record)?;
         match &self.payload {
             AccountPayload::Genesis(g) if self.is_new(g, &record, bot, &authorities.own)? => {
+                // Another authority sees a person's genesis first, and could present it as a bot's.
+                require(g.authorities.len() == 1, "a bot's genesis names only this authority")?;
                 SignInCode::TooMany
                     .unless(bots.len() < BOTS_MAX, "an account has at most 20 bots")?;
                 directory::update(kv, &owner.account, |record| record.bots.push(self.account))?;

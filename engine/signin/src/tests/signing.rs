@@ -308,6 +308,9 @@ fn a_bot_is_always_a_new_account_of_a_person_who_has_logged_in() {
     // Neither an account from elsewhere nor a person's account becomes a bot.
     let existing = (first.0.clone(), Caller { standing: Some(state()), ..first.1.clone() });
     assert_eq!(for_bot(&mut records, &existing, &owner), Err(Statement));
+    let both = [authority("bank"), authority("post")].into();
+    let seen = sign_up(AccountGenesis { authorities: both, ..genesis(LIVE, 0) }, LIVE, None);
+    assert_eq!(for_bot(&mut records, &seen, &owner), Err(Statement));
     let mut person = records.clone();
     person.staff(account, StaffChange::Link(login("cy"))).unwrap();
     assert_eq!(for_bot(&mut person, &first, &owner), Err(Statement));
