@@ -368,7 +368,7 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
         }),
         (&Method::POST, ["chats", _, "deletions", "plan"]) => Ok(json!({
             "epochs": [[0, 1]], "needs_ms": [], "messages": [], "objects": [],
-            "is_admin": true, "pending": false,
+            "needs_announcement": false, "is_admin": true, "pending": false,
         })),
         (&Method::PUT, ["chats", chat, "messages", id]) => {
             let at = parts
