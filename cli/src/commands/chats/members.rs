@@ -10,7 +10,7 @@ use crate::commands::accounts::session::unverified;
 use crate::commands::names::{AccountArg, ChatArg, forget_title};
 use crate::output::{list, more, remark, table, time};
 use crate::progress::Progress;
-use quorate_authz::chain::{Assurance, ChainId};
+use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{
     ADD_MANY_MAX, ChatChange, ChatPayload, INVITE_LIFE_MS_MAX, Invite,
@@ -575,21 +575,13 @@ impl<'a> MemberEditor<'a> {
         let file = self.pending.join(format!("{chat}.json"));
         // These work only at custodians that have them, so those must be enough for a key.
         let needs_quorum = change.gives_access() || matches!(change, ChatChange::SetTimer { .. });
-        let (started, saved) = (Instant::now(), read_limited(&file).ok());
-        let removes = matches!(change, ChatChange::Remove { .. });
+        let started = Instant::now();
         loop {
             let (number, acceptance) = self.submit(chat, change, invite, &file).await?;
             acceptance.require_done(change.name(), needs_quorum)?;
             if !self.wanted.should_repeat(&acceptance, started).await? {
-                if removes && !self.context.global.json && saved == read_limited(&file).ok() {
-                    remark(
-                        "Repeated your earlier removal. Only the home says that nobody has added the account since.",
-                    );
-                }
-                // An unconfirmed removal stays for `--confirmed`. At worst, another is sent again.
-                if !removes || acceptance.assurance == Assurance::Confirmed {
-                    let _ = std::fs::remove_file(file);
-                }
+                // At worst, a file that stays is submitted again.
+                let _ = std::fs::remove_file(file);
                 return Ok((number, acceptance));
             }
         }

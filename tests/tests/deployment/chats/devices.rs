@@ -205,8 +205,4 @@ fn a_repeated_removal_does_not_report_one_that_was_undone() {
     json(&chat_as("bo", &["add", chat, "cem"]));
     let removed = json(&chat_as("anna", &["remove", chat, "cem"]));
     assert!(removed["number"] == 6 && removed["assurance"] == "in_force", "{removed}");
-    simulated::start_all();
-    simulated::wait_ready();
-    let again = json(&chat_as("anna", &["remove", chat, "cem", "--confirmed"]));
-    assert!(again["number"] == 6 && again["assurance"] == "confirmed", "{again}");
 }
