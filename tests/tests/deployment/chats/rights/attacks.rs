@@ -149,12 +149,14 @@ impl Scene {
         let listed = self.run(ANNA, "chat invites CHAT").unwrap();
         assert!(listed.contains(&mallory.account.to_string()), "{listed}");
 
-        let accounts = vec![AccountId([1; 32])];
-        let tip = world.wait(mallory.tip(*chat));
-        let change = ChatChange::AddMany { accounts, from_epoch: NO_EPOCH - 1, history: true };
-        let honest = mallory.signer.chat_statement(*chat, tip, change, None);
         let (key, deployment) = (mallory.keystore.key().unwrap(), mallory.signer.deployment());
-        for (shift_ms, expected) in [(-50 * 60_000, "statement_bad_date"), (119_000, OK)] {
+        let dates =
+            [(1, -61 * 60_000, "statement_bad_date"), (2, -59 * 60_000, OK), (3, 119_000, OK)];
+        for (n, shift_ms, expected) in dates {
+            let accounts = vec![AccountId([n; 32])];
+            let tip = world.wait(mallory.tip(*chat));
+            let change = ChatChange::AddMany { accounts, from_epoch: NO_EPOCH - 1, history: true };
+            let honest = mallory.signer.chat_statement(*chat, tip, change, None);
             let Ok(ChatPayload::Statement(mut dated)) = honest.read("statement") else { panic!() };
             dated.at_ms = dated.at_ms.saturating_add_signed(shift_ms);
             let dated = Envelope::sign(
