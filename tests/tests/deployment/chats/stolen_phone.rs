@@ -71,6 +71,7 @@ impl Scene {
 fn a_thief_destroys_nothing_and_the_owner_sees_what_it_changed() {
     let Some(s) = Scene::start() else { return };
     s.ok("phone", "chat add CHAT eve --admin");
+    s.ok("eve", "inbox accept CHAT");
     s.ok("phone", "account inactivity 6");
     s.ok("phone", "account restrict");
     assert_eq!(s.ok("phone", CLOSE)["done"], false);
@@ -112,6 +113,7 @@ fn a_thief_neither_hides_nor_leaves_a_long_dialogue() {
 fn the_last_open_admin_resigns_only_with_an_announcement() {
     let Some(s) = Scene::start() else { return };
     s.ok("anna", "chat add CHAT eve --admin");
+    s.ok("eve", "inbox accept CHAT");
     s.ok("anna", "account close --yes");
     s.refused("eve", "chat role CHAT eve member", "statement_unannounced");
 }
