@@ -20,4 +20,4 @@ pub use login::{LoginMethod, PendingLogin};
 pub use pairing::{Approval, NewPairing};
 pub use quorate_signin::{SignInCode, api};
 pub use renewal::{SignInRecord, keep_renewed, renew_if_due};
-pub use service::{SignIn, is_refused};
+pub use service::{SignIn, date_after, is_refused};

@@ -43,7 +43,7 @@ pub fn is_refused(failure: &Failure, code: &SignInCode) -> bool {
 /// Dates a statement. A thief can date its predecessor ahead, but only as far as custodians allow.
 ///
 /// A service that reports a later date must not get a statement that it can keep until then.
-fn date_after(predecessor_ms: u64, now_ms: u64) -> u64 {
+pub fn date_after(predecessor_ms: u64, now_ms: u64) -> u64 {
     predecessor_ms.clamp(now_ms, now_ms + 2 * STATEMENT_AHEAD_MS_MAX)
 }
 

@@ -145,7 +145,7 @@ fn ask(card: &Path, name: &str, new: &NewDevice, context: &Context) -> CommandRe
     let public = PublicKey(keystore.key()?.public());
     let change = AccountChange::AddDevice { public, expires_ms: device_expiry_ms(), by };
     let path = new.request_path(&keystore);
-    request(&mut keystore, change, &[], &path)?;
+    request(&mut keystore, None, change, &[], &path)?;
     let device = keystore.device()?;
     let next = format!(
         "Within the hour, on the device that wrote the card: `quorate device add --request FILE --device {device}`.\n\

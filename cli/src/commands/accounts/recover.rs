@@ -160,7 +160,7 @@ async fn begin(args: &Begin, context: &Context) -> CommandResult {
         return Session::of(context, deployment, keystore)?.change(change, &[], text).await;
     }
     let path = args.new.request_path(&keystore);
-    request(&mut keystore, change, &[], &path)?;
+    request(&mut keystore, None, change, &[], &path)?;
     let next = "Within the hour, have one identity authority of the account sign it (`quorate identity attest`), and another one, of another\n\
                 legal entity, sign it and send it to the custodians (`quorate identity enrol`). Tell both the device's id over another channel.\n\
                 Then run `quorate login --complete FILE` with the file that comes back, wait, and run `quorate recover finish`.";

@@ -5,7 +5,7 @@ use super::{forks, secrets};
 use crate::commands::Context;
 use crate::commands::homes::{names_of, require_all};
 use crate::output::remark;
-use quorate_authz::chain::STATEMENT_AGE_MS_MAX;
+use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, most_reported};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountChange;
 use quorate_client::accounts::enrolment::{self, LocalAuthorities, SigningRequest};
@@ -19,7 +19,7 @@ use quorate_client::accounts::{
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::signin::{SignIn, SignInRecord};
+use quorate_client::signin::{SignIn, SignInRecord, date_after};
 use quorate_client::{Homes, MissingHomes, names, small_file};
 use quorate_core::crypto::recovery_code::RecoveryCode;
 use quorate_core::crypto::sign::SigningKey;
@@ -66,18 +66,22 @@ pub(crate) enum Sent {
 /// Signs the statement after `tip` with the device's key and with `keys`.
 fn sign(
     keystore: &Keystore,
-    tip: Tip,
+    (tip, tip_ms): (Tip, u64),
     change: AccountChange,
     keys: &[SigningKey],
 ) -> Result<Envelope, Failure> {
     let own = keystore.key()?;
     let keys: Vec<_> = std::iter::once(&own).chain(keys).collect();
-    Ok(enrolment::sign_statement((keystore.deployment, keystore.account), tip, change, &keys))
+    let (of, at_ms) = ((keystore.deployment, keystore.account), date_after(tip_ms, now_ms()));
+    Ok(enrolment::sign_statement_at(of, tip, at_ms, change, &keys))
 }
 
 /// Signs `change` and writes it to `path`, as a request for an identity authority.
+///
+/// `tip_ms` is the date of the keystore's tip, if that is known.
 pub fn request(
     keystore: &mut Keystore,
+    tip_ms: Option<u64>,
     change: AccountChange,
     keys: &[SigningKey],
     path: &Path,
@@ -93,7 +97,7 @@ pub fn request(
     let statement = match pending.load(tip).filter(usable) {
         // A corrected recovery code gives another key.
         Some(saved) if keys.is_empty() => saved,
-        _ => sign(keystore, tip, change, keys)?,
+        _ => sign(keystore, (tip, tip_ms.unwrap_or(0)), change, keys)?,
     };
     pending.save(&statement)?;
     let request = SigningRequest::new(&keystore.name, deployment, Some(account), &statement);
@@ -277,6 +281,8 @@ impl<'a> Session<'a> {
         let mut races = 0;
         loop {
             let tip = self.refresh().await?;
+            let dates = self.views.values().map(|view| (view.number, view.at_ms));
+            let tip_ms = most_reported(dates).map(|(_, at_ms)| at_ms);
             let warns = races == 0 && !self.context.global.json;
             if warns && forks::is_disputed(&self.views) {
                 remark("This account has a fork that is not settled; see `quorate device list`.");
@@ -286,12 +292,13 @@ impl<'a> Session<'a> {
             }
             if self.authorities.is_none() {
                 let path = self.keystore.dir.join("request.json");
-                request(&mut self.keystore, change, keys, &path)?;
+                request(&mut self.keystore, tip_ms, change, keys, &path)?;
                 return Ok(Sent::Requested(path));
             }
             let earlier = pending.load(tip).filter(|_| races == 0);
             let is_retry = earlier.is_some();
-            let statement = earlier.map_or_else(|| self.sign_fully(tip, &change, keys), Ok)?;
+            let after = (tip, tip_ms.unwrap_or(0));
+            let statement = earlier.map_or_else(|| self.sign_fully(after, &change, keys), Ok)?;
             pending.save(&statement)?;
             let result = submitter.submit(&statement, started).await;
             if races < RACES_MAX
@@ -346,11 +353,11 @@ impl<'a> Session<'a> {
     /// Signs as this device, and as the local authorities that the change needs.
     fn sign_fully(
         &self,
-        tip: Tip,
+        after: (Tip, u64),
         change: &AccountChange,
         keys: &[SigningKey],
     ) -> Result<Envelope, Failure> {
-        let mut statement = sign(&self.keystore, tip, change.clone(), keys)?;
+        let mut statement = sign(&self.keystore, after, change.clone(), keys)?;
         if let Some(local) = &self.authorities {
             local.sign(&mut statement, &self.keystore.authorities, authorities_needed(change))?;
         }

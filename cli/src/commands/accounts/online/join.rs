@@ -189,7 +189,7 @@ fn request_recovery(
     let listed = Vec::from_iter(keystore.authorities.iter().map(ToString::to_string));
     let change = args.recovery(PublicKey(keystore.key()?.public()), &listed, (&code, &next))?;
     show_new_code(&next, " Keep the old one until the recovery is complete.", context);
-    request(&mut keystore, change, &[code.key(), next.key()], path)?;
+    request(&mut keystore, None, change, &[code.key(), next.key()], path)?;
     let steps = "Within the hour, send it to the authority's staff, and tell them the device's id over another channel.\n\
                  They run `quorate identity enrol`. Then run `quorate login --complete FILE` with the file that they send back.";
     show_request(&keystore, path, steps, context)
