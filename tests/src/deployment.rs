@@ -81,6 +81,11 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        // The log is deleted with the test's directory.
+        if std::thread::panicking() {
+            let state = if self.running() { "runs" } else { "has ended" };
+            eprintln!("the process of {} {state}:\n{}", self.log.display(), tail(&self.log));
+        }
         self.kill();
     }
 }
