@@ -80,6 +80,7 @@ impl Process {
 }
 
 impl Drop for Process {
+    #[allow(clippy::print_stderr, reason = "the harness shows it for a failed test")]
     fn drop(&mut self) {
         // The log is deleted with the test's directory.
         if std::thread::panicking() {
