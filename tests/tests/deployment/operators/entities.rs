@@ -7,19 +7,27 @@ use quorate_node::embedded::layout::NodeLayout;
 use quorate_tests::deployment::tail;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
+use std::sync::Mutex;
 use std::time::Duration;
 
 const WAIT: Duration = Duration::from_secs(90);
 /// Number of consecutive ports that a node needs.
 const PORTS: u16 = 5;
 
-/// The first of [`PORTS`] free ports in a row.
+/// Reserves [`PORTS`] ports in a row until this process ends, and returns the first.
+///
+/// An unbound port may belong to a locked or stopped node. So a listener on the port before the
+/// first one is the lock, as in [`crate::world::Slot`].
 pub(crate) fn free_ports() -> u16 {
-    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    (0..1_000)
-        .map(|_| rand::random_range(20_000..30_000))
-        .find(|first| (*first..first + PORTS).all(free))
-        .unwrap()
+    static LOCKS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
+    let bind = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
+    let reserve = |at: u16| {
+        let lock = bind(at)?;
+        LOCKS.lock().unwrap().push(lock);
+        (1..=PORTS).all(|offset| bind(at + offset).is_some()).then_some(at + 1)
+    };
+    // Above the slots' ports, and below those that the kernel and `quorate dev` choose from.
+    (9_000..10_000).step_by(usize::from(PORTS) + 1).find_map(reserve).expect("free ports")
 }
 
 /// Starts the node in `dir`, in place of any stopped one with its id.

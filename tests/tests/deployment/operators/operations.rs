@@ -2,6 +2,7 @@
 
 use crate::lifecycle::guide::Shell;
 use crate::load::{Load, check};
+use crate::operators::entities::free_ports;
 use crate::world::{HOME, World, all, eventually, node, run, topology};
 use quorate_deployment::config::{Config, Listen};
 use quorate_deployment::pki::entity::NodeSpec;
@@ -9,9 +10,8 @@ use quorate_deployment::pki::{CertSource, Entity, TrustStore, enrolment, renewal
 use quorate_node::embedded::layout::NodeLayout;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 use tokio_rustls::TlsConnector;
 
@@ -119,19 +119,11 @@ fn sighup_reloads_certificates_and_trust_that_seem_unchanged() {
 pub(crate) fn join(world: &mut World, cluster: &str, id: u64) -> SocketAddr {
     let dir = world.dir().join(cluster);
     let like = Config::load(&dir.join("node-1/config.toml")).unwrap();
-    // Below the ephemeral range, where any outgoing connection could take the port first.
-    static NEXT_PORT: AtomicU16 = AtomicU16::new(8_800);
-    let next = || SocketAddr::from(([127, 0, 0, 1], NEXT_PORT.fetch_add(1, Ordering::Relaxed)));
-    let free = || std::iter::repeat_with(next).find(|at| TcpListener::bind(at).is_ok()).unwrap();
-    let client = (cluster == HOME).then(free);
-    let listen = Listen {
-        peer: free(),
-        operator: free(),
-        health: free(),
-        client,
-        registry: None,
-        audit: None,
-    };
+    let first = free_ports();
+    let at = |offset: u16| SocketAddr::from(([127, 0, 0, 1], first + offset));
+    let client = (cluster == HOME).then(|| at(3));
+    let listen =
+        Listen { peer: at(0), operator: at(1), health: at(2), client, registry: None, audit: None };
     let layout = NodeLayout {
         id,
         config: dir.join(format!("node-{id}")).join("config.toml"),

@@ -1,6 +1,7 @@
 //! A company changes its nodes or keys, and nobody at another company has to act.
 
 use crate::lifecycle::guide::Shell;
+use crate::operators::entities::free_ports;
 use crate::world::{HOME, World, eventually, node, run, topology};
 use quorate_client::accounts::keystore::Keystore;
 use quorate_client::deployment::Deployment;
@@ -46,9 +47,7 @@ fn insist(shell: &Shell, script: &str) -> String {
 
 /// Adds node 2 to `ch`. It gets the log key only after the officers' approval.
 fn add_node(world: &mut World, shell: &Shell) {
-    let is_free = |port| std::net::TcpListener::bind(("0.0.0.0", port)).is_ok();
-    let mut ports = std::iter::repeat_with(|| rand::random_range(20_000..30_000));
-    let address = format!("127.0.0.1:{}", ports.find(|p| (*p..p + 5).all(is_free)).unwrap());
+    let address = format!("127.0.0.1:{}", free_ports());
     shell.set("ADDRESS", &address);
     insist(
         shell,
