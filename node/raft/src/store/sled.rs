@@ -30,6 +30,9 @@ const META_KEY: &[u8] = b"\0state";
 const SPARE_BYTES: u64 = 4 << 20;
 /// Keeps a leaf below 128 KiB. sled writes larger ones to separate files, which it deletes late.
 const PIECE_BYTES: usize = 4 << 10;
+/// Large values and rebuilds are flushed after this many bytes. sled reuses space only after its
+/// threads have written, so on a busy machine the file would otherwise grow up to twice as large.
+const FLUSH_BYTES: usize = 256 << 10;
 
 pub struct SledStore {
     path: PathBuf,
@@ -115,10 +118,13 @@ impl Database {
             Some(value) => self.rows.insert(key, &value[..value.len().min(PIECE_BYTES)])?,
             None => self.rows.remove(key)?,
         };
-        let mut number = 1;
+        let mut number: usize = 1;
         while let Some(rest) = value.and_then(|value| value.get(number * PIECE_BYTES..)) {
             self.pieces.insert(piece_key(key, number), &rest[..rest.len().min(PIECE_BYTES)])?;
             number += 1;
+            if (number * PIECE_BYTES).is_multiple_of(FLUSH_BYTES) {
+                self.db.flush()?;
+            }
         }
         if old.is_some_and(|first| first.len() == PIECE_BYTES) {
             while self.pieces.remove(piece_key(key, number))?.is_some() {
@@ -242,6 +248,7 @@ impl SledStore {
 
     fn fill(&self, image: &Image) -> Result<Database, StoreError> {
         let disk = Database::open(&self.path, self.cache_bytes)?;
+        let mut unflushed_bytes = 0;
         for (k, v) in &image.rows.0 {
             if self.is_short_of_space() {
                 return Err(self.err("rebuilding")(
@@ -249,6 +256,11 @@ impl SledStore {
                 ));
             }
             disk.put(&row_key(k), Some(v)).map_err(self.err("writing"))?;
+            unflushed_bytes += k.len() + v.len();
+            if unflushed_bytes >= FLUSH_BYTES {
+                disk.db.flush().map_err(self.err("flushing"))?;
+                unflushed_bytes = 0;
+            }
         }
         disk.put(META_KEY, image.meta.as_deref()).map_err(self.err("writing"))?;
         disk.db.flush().map_err(self.err("flushing"))?;
