@@ -115,6 +115,8 @@ fn the_last_open_admin_resigns_only_with_an_announcement() {
     s.ok("anna", "chat add CHAT eve --admin");
     s.ok("eve", "inbox accept CHAT");
     s.ok("anna", "account close --yes");
+    // Custodians agree on a closing before they apply it to the chats.
+    simulated::skip(DAY);
     s.refused("eve", "chat role CHAT eve member", "statement_unannounced");
 }
 

@@ -169,7 +169,8 @@ fn an_admin_is_removed_only_after_the_remover_has_cancelled_its_own_deletion() {
         change_members(&mut s, ChatChange::Remove { account: account(3) });
         assert_eq!((s.row().summary.admins, s.row().summary.members), (1, 2));
         assert_eq!(cancel(&mut s, 1, id), Ok(()));
-        s.submit(&s.statement(2, Chat, &[]), true).unwrap();
+        s.submit(&s.statement(2, Clear, &[]), true).unwrap();
+        assert!(is_pending(&s));
         change_members(&mut s, change);
         assert_eq!(s.row().summary.admins, 0, "its own deletion protects no admin");
     }
