@@ -30,8 +30,8 @@ const META_KEY: &[u8] = b"\0state";
 const SPARE_BYTES: u64 = 4 << 20;
 /// Keeps a leaf below 128 KiB. sled writes larger ones to separate files, which it deletes late.
 const PIECE_BYTES: usize = 4 << 10;
-/// Large values and rebuilds are flushed after this many bytes. sled reuses space only after its
-/// threads have written, so on a busy machine the file would otherwise grow up to twice as large.
+/// A rebuild, or the removal of a large value, flushes after this many bytes. Both must free space,
+/// but sled reuses it only after its threads have written, and on a busy machine these lag behind.
 const FLUSH_BYTES: usize = 256 << 10;
 
 pub struct SledStore {
@@ -66,6 +66,8 @@ struct Database {
     pieces: sled::Tree,
     /// Set if a change was written only in part. The next start then wipes the directory.
     is_torn: bool,
+    /// Set while a rebuild writes the rows.
+    is_filling: bool,
 }
 
 fn kv(e: impl std::fmt::Display) -> KvError {
@@ -109,7 +111,7 @@ impl Database {
             .map_err(backend(path, "opening"))?;
         let rows = db.open_tree("rows").map_err(backend(path, "opening"))?;
         let pieces = db.open_tree("pieces").map_err(backend(path, "opening"))?;
-        Ok(Self { db, rows, pieces, is_torn: false })
+        Ok(Self { db, rows, pieces, is_torn: false, is_filling: false })
     }
 
     /// Replaces or removes the value under `key`, with all its pieces.
@@ -122,13 +124,16 @@ impl Database {
         while let Some(rest) = value.and_then(|value| value.get(number * PIECE_BYTES..)) {
             self.pieces.insert(piece_key(key, number), &rest[..rest.len().min(PIECE_BYTES)])?;
             number += 1;
-            if (number * PIECE_BYTES).is_multiple_of(FLUSH_BYTES) {
+            if self.is_filling && (number * PIECE_BYTES).is_multiple_of(FLUSH_BYTES) {
                 self.db.flush()?;
             }
         }
         if old.is_some_and(|first| first.len() == PIECE_BYTES) {
             while self.pieces.remove(piece_key(key, number))?.is_some() {
                 number += 1;
+                if (number * PIECE_BYTES).is_multiple_of(FLUSH_BYTES) {
+                    self.db.flush()?;
+                }
             }
         }
         Ok(())
@@ -247,7 +252,7 @@ impl SledStore {
     }
 
     fn fill(&self, image: &Image) -> Result<Database, StoreError> {
-        let disk = Database::open(&self.path, self.cache_bytes)?;
+        let disk = Database { is_filling: true, ..Database::open(&self.path, self.cache_bytes)? };
         let mut unflushed_bytes = 0;
         for (k, v) in &image.rows.0 {
             if self.is_short_of_space() {
@@ -264,7 +269,7 @@ impl SledStore {
         }
         disk.put(META_KEY, image.meta.as_deref()).map_err(self.err("writing"))?;
         disk.db.flush().map_err(self.err("flushing"))?;
-        Ok(disk)
+        Ok(Database { is_filling: false, ..disk })
     }
 
     /// Replaces the directory by one without removed rows. After an error, the rows stay in memory.
