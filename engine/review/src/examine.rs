@@ -87,7 +87,7 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Whether everything was checked and nothing is wrong.
+    /// Whether every applicable check was made, and found at most notes.
     pub fn clean(&self) -> bool {
         self.inconclusive.is_empty() && self.more == 0 && !self.findings.iter().any(Finding::counts)
     }

@@ -24,6 +24,7 @@ mod journal;
 mod lifecycle;
 mod replay;
 mod report;
+mod verdict;
 mod words;
 
 pub use acknowledgement::{ACKNOWLEDGEMENTS, Acknowledgements, admitted_auditor};
@@ -64,6 +65,7 @@ pub use replay::changes::Change;
 pub use replay::orders::OrderProgress;
 pub use replay::tally::{ByReason, DAY_MS, NodeSoftware, Tally};
 pub use report::{Company, Decision, Figure, HomeReport, LogPosition, Report, Topic, report};
+pub use verdict::Verdict;
 pub use words::{counted, one_line, short, span, time};
 
 #[cfg(test)]

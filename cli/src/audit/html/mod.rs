@@ -30,7 +30,9 @@ const NONE: &str = "<p class=\"none\">The logs show none in this period.</p>\n";
 const COLUMNS_MAX: usize = 5;
 const UNKNOWN: &str = "not known";
 
-const TERMS: [(&str, &str); 9] = [
+const TERMS: [(&str, &str); 11] = [
+    ("Finding", "A broken rule, or an event that somebody has to explain."),
+    ("Acknowledged", "A named person has explained a finding. It stays in the report."),
     ("Proven", "Anyone can compute it again from the signed logs."),
     ("Attested", "A party signed it and is responsible for it. Nobody else can check it."),
     ("Declared", "A party reported it."),
@@ -136,7 +138,7 @@ fn authorities(r: &Report, out: &mut String) {
             writeln!(out, "<p>Disclosures of metadata by category: {}.</p>", metadata.join(", "));
     }
     let _ = writeln!(out, "<p>{}</p>", esc(AUTHORSHIP));
-    out.push_str("<p>Metadata needs no keys. The operator records its disclosures in a register that the custodians witness, so it cannot remove an entry. Only the operator knows whether the register is complete.</p>\n</section>\n");
+    out.push_str("<p>Metadata needs no keys. The operator records its disclosures in a register that the custodians witness, so it cannot remove an entry. A disclosure counts in the period in which they recorded it. Only the operator knows whether the register is complete.</p>\n</section>\n");
 }
 
 fn access(r: &Report, out: &mut String) {
@@ -148,7 +150,7 @@ fn access(r: &Report, out: &mut String) {
 }
 
 fn protection(r: &Report, out: &mut String) {
-    out.push_str("<section>\n<h2>Deletions, freezes and recoveries</h2>\n");
+    out.push_str("<section>\n<h2>Deletions, losses, freezes and recoveries</h2>\n");
     out.push_str(&figures(r, Topic::Protection));
     freezes(r, out);
     out.push_str("</section>\n");

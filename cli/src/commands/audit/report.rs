@@ -10,7 +10,7 @@ use crate::commands::Context;
 use crate::output::{moment, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::PublicKey;
-use quorate_review::{Claim, Figure, Period, Report, counted, one_line, report, short};
+use quorate_review::{Claim, Figure, Period, Report, Verdict, counted, one_line, report, short};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -122,7 +122,8 @@ fn text(r: &Report, signed: Option<&SignedStatement>) -> String {
     }
     out += &(text::findings(&r.findings) + &text::inconclusive(&r.inconclusive));
     let (open, gaps) = (counted(r.open_findings, "open finding"), r.inconclusive.len());
-    out + &format!("\n{open}, {}", counted(gaps, "inconclusive check"))
+    let verdict = Verdict::new(&r.checklist, &r.findings, r.open_findings);
+    out + &format!("\n{open}, {}. {verdict}", counted(gaps, "inconclusive check"))
 }
 
 fn differences(claimed: &Report, own: &Report) -> Vec<String> {

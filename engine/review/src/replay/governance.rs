@@ -93,6 +93,8 @@ pub(crate) struct Governance {
     pub(super) pruned: bool,
     /// The officers, if the log shows their valid appointment.
     pub(super) roster: Option<Roster>,
+    /// The officers and the quorum of every roster so far.
+    pub(crate) rosters: BTreeSet<(BTreeSet<OfficerId>, usize)>,
     waiting: BTreeMap<Hash, Waiting>,
     proposals: BTreeMap<Hash, LoggedProposal>,
 }
@@ -255,8 +257,13 @@ impl Governance {
             }
             (None, true) => return require(self.pruned, "there were no officers to replace"),
         };
-        self.roster = Some(next.map_err(|e| format!("the appointment is not valid: {e}"))?);
+        self.set_roster(next.map_err(|e| format!("the appointment is not valid: {e}"))?);
         Ok(())
+    }
+
+    fn set_roster(&mut self, roster: Roster) {
+        self.rosters.insert((roster.officers().keys().copied().collect(), roster.quorum()));
+        self.roster = Some(roster);
     }
 
     /// Returns the name of the proposal that an entry is about, and its action if that is readable.
@@ -501,7 +508,7 @@ impl Governance {
         let next = self.roster.as_ref().map(|roster| roster.after(&action)).transpose();
         self.apply(action, change);
         if let Some(roster) = next.map_err(|e| e.to_string())?.flatten() {
-            self.roster = Some(roster);
+            self.set_roster(roster);
         }
         Ok(())
     }

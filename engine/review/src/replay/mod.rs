@@ -54,6 +54,8 @@ pub(crate) struct Share {
     pub(crate) stored_ms: WallMs,
     /// The entry that destroyed it.
     pub(crate) destroyed: Option<u64>,
+    /// Whether that entry was a decision of the officers, who act for their custodian alone.
+    pub(crate) is_shredded: bool,
     pub(crate) epoch: KeyEpoch,
     /// `None` if its entry leaves them out. No grant or mandate opens it then.
     terms: Option<KeyTerms>,
@@ -486,6 +488,7 @@ impl Replay {
                 chat,
                 stored_ms: entry.time_ms,
                 destroyed: None,
+                is_shredded: false,
                 epoch,
                 terms: line.terms,
                 policy: None,
@@ -529,6 +532,7 @@ impl Replay {
             if line.outcome != KeyOutcome::Destroyed {
                 continue;
             }
+            share.is_shredded |= share.destroyed.is_none() && entry.event.officers().is_some();
             share.destroyed = share.destroyed.or(Some(entry.index));
             let others = share.chat.and_then(|chat| self.stored.get_mut(&chat));
             let own = others.and_then(|all| all.iter_mut().find(|s| s.key == line.key));

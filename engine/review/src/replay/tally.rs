@@ -3,7 +3,7 @@
 use super::alarms::Alarms;
 use super::orders::OrderProgress;
 use crate::input::Period;
-use quorate_core::types::{NodeId, OrderId, WallMs};
+use quorate_core::types::{KeyId, NodeId, OrderId, WallMs};
 use quorate_log::{Entry, Event, HexBytes, KeyOutcome, LoggedName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +49,9 @@ pub struct Tally {
     /// The same, from any period.
     #[serde(skip)]
     pub(super) deletions_seen: BTreeSet<HexBytes<32>>,
+    /// The keys whose shares the officers destroyed in the period.
+    #[serde(skip)]
+    pub(crate) shredded: BTreeSet<KeyId>,
     /// Legal holds decided or renewed.
     pub holds: u64,
     pub freezes: u64,
@@ -85,6 +88,9 @@ impl Tally {
         self.entries = Some((first, entry.index));
         let release = entry.event.release().is_some();
         for line in &entry.keys {
+            if line.outcome == KeyOutcome::Destroyed && entry.event.officers().is_some() {
+                self.shredded.insert(line.key);
+            }
             match line.outcome {
                 KeyOutcome::Released => self.release(entry),
                 KeyOutcome::Stored | KeyOutcome::Received => self.stored += 1,

@@ -1,9 +1,11 @@
 //! The report's figures, in words that need no knowledge of Quorate.
 
 use super::openings::Openings;
+use crate::checklist::{Check, CheckState};
 use crate::checks::register::Metadata;
 use crate::examine::Audit;
 use crate::finding::Claim::{self, Attested, Declared, Proven};
+use crate::finding::Code;
 use crate::replay::{orders::OrderProgress, tally::Tally};
 use quorate_core::types::{CustodianId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
@@ -17,7 +19,7 @@ pub enum Topic {
     Authorities,
     /// Why chats were opened.
     Access,
-    /// Deletions, freezes and recoveries.
+    /// Deletions, losses, freezes and recoveries.
     Protection,
     /// The audit's own tests.
     Tests,
@@ -189,6 +191,29 @@ impl Figures<'_> {
         self.most("recovered_with_code", with_code, Proven, |t| t.recovered_with_code);
     }
 
+    fn losses(&mut self) {
+        self.topic = Topic::Protection;
+        let audit = self.audit;
+        let keys: BTreeSet<_> = audit.logs.values().flat_map(|l| &l.tally.shredded).collect();
+        let what = "keys of which officers destroyed (shredded) a share";
+        let each = self.each(&|t| t.shredded.len() as u64);
+        self.by_log(("keys_shredded", what, Attested), each, keys.len() as u64);
+        let mut done = audit.checklist.iter().filter(|item| item.state == CheckState::Done);
+        let is_counted = done.any(|item| item.check == Check::FaultTolerance);
+        let lost = audit.margins.iter().filter(|m| m.margin.is_none()).map(|m| m.keys).sum();
+        let what = "keys that have too few shares to be opened, at the time of the audit";
+        self.given("keys_lost", what, Attested, is_counted.then_some(lost));
+        let mut restores = Some(0).filter(|_| !audit.homes.is_empty());
+        for home in audit.homes.values().filter(|home| home.overlaps(&audit.period)) {
+            let own = home.register.as_ref().map(|view| {
+                view.restores.iter().filter(|r| audit.period.has(r.logged_ms)).count() as u64
+            });
+            restores = restores.zip(own).map(|(sum, own)| sum + own);
+        }
+        let what = "restores and takeovers at the operator, which lose the newest messages";
+        self.given("restores", what, Attested, restores);
+    }
+
     fn audit(&mut self, openings: &Openings) {
         self.topic = Topic::Tests;
         let audit = self.audit;
@@ -198,6 +223,21 @@ impl Figures<'_> {
         let findings = audit.findings.iter().filter(|f| f.counts()).count() as u64 + audit.more;
         self.given("findings", "findings, from any period", Proven, Some(findings));
         self.given("acknowledged", "… acknowledged", Attested, Some(audit.acknowledged() as u64));
+        for (name, what, codes) in [
+            (
+                "rollbacks",
+                "… about servers that went back to older data",
+                [Code::HomeRolledBack, Code::LogRolledBack],
+            ),
+            (
+                "fields_withheld",
+                "… about log entries whose details were withheld or erased",
+                [Code::FieldWithheld, Code::FieldsErased],
+            ),
+        ] {
+            let count = audit.findings.iter().filter(|f| codes.contains(&f.code)).count();
+            self.logged(name, what, Attested, count as u64);
+        }
     }
 
     fn shares(&mut self) {
@@ -225,6 +265,7 @@ pub(super) fn all(audit: &Audit, openings: &Openings, has_gaps: bool) -> Vec<Fig
     out.authorities(openings);
     out.access(openings);
     out.protection();
+    out.losses();
     out.audit(openings);
     out.shares();
     out.all

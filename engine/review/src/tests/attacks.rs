@@ -116,7 +116,7 @@ fn a_release_that_the_log_itself_forbids_is_found() {
         ("release_after_destruction", &|l| {
             l.put_decision("shred", LATE, |l| l.keys(CHAT, &[60], KeyOutcome::NotHeld));
             l.store(LATE, CHAT, &[60]);
-            l.put_decision("shred", LATE, |l| l.keys(CHAT, &[60], KeyOutcome::Destroyed));
+            l.put(Event::Abandon {}, LATE, |l| l.keys(CHAT, &[60], KeyOutcome::Destroyed));
         }),
         ("log_backdated", &|l| {
             l.put_decision("shred", T0, |l| l.entry.refused = Some("no".into()));

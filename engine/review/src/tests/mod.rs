@@ -5,6 +5,7 @@ mod attacks;
 mod bundles;
 mod deletions;
 mod evidence;
+mod first_page;
 mod homes;
 mod journal;
 mod lifecycle;

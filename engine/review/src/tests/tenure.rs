@@ -80,7 +80,7 @@ pub(super) fn finish_move(w: &mut World, at: &[&str], at_ms: u64) {
     let step = |log: &mut Made, event, outcome| {
         log.put(event, at_ms, |l| {
             l.entry.home = Some(home());
-            // The others have shredded key 0.
+            // Key 0 has expired at the others.
             let first = u8::from(outcome != KeyOutcome::MovedAway);
             l.keys(CHAT, &Vec::from_iter(first..6), outcome);
             l.keys(OTHER, &[50], outcome);

@@ -57,6 +57,11 @@ pub(super) fn key(n: u8) -> KeyId {
 pub(super) fn custodian(name: &str) -> CustodianId {
     CustodianId::new(name).unwrap()
 }
+/// Returns the test key of a custodian's officer `n`. Each has its own first four officers.
+pub(super) fn officer_at(custodian: &str, n: u8) -> u8 {
+    let position = NAMES.iter().position(|name| *name == custodian).unwrap();
+    if n <= 4 { n + 10 * u8::try_from(position).unwrap() } else { n }
+}
 pub(super) fn home() -> HomeId {
     HomeId::new("ae").unwrap()
 }
@@ -238,7 +243,8 @@ impl Made {
         statement: &Statement,
         by: &[u8],
     ) -> &mut OfficersStatement {
-        let envelope = kit::sign(statement, by);
+        let by = Vec::from_iter(by.iter().map(|n| officer_at(self.name, *n)));
+        let envelope = kit::sign(statement, &by);
         let logged = OfficersStatement {
             proposal: matches!(statement, Statement::Proposal(_))
                 .then(|| HexBytes(envelope.hash())),
@@ -258,7 +264,7 @@ impl Made {
             number: self.lines.len() as u64,
             act,
             reason: "agreed".into(),
-            by: Some(kit::id(by[0])),
+            by: Some(kit::id(officer_at(self.name, by[0]))),
             signed_ms: at_ms,
             expires_ms: at_ms + DAY,
         };
@@ -269,6 +275,7 @@ impl Made {
     }
 
     pub(super) fn officer(&mut self, at_ms: u64, order: OrderId, n: u8, act: &str) {
+        let n = officer_at(self.name, n);
         let verdict: Verdict = serde_json::from_value(act.into()).unwrap();
         let decision = kit::decision(officers::Subject::Order(order), verdict, n);
         let decision =
@@ -430,7 +437,9 @@ impl World {
             let lines = Vec::new();
             let mut log = Made { name, lines, period: 1 };
             let Statement::Bootstrap(first) = kit::bootstrap(4, 2) else { unreachable!() };
-            let first = Statement::Bootstrap(Bootstrap { custodian: custodian(name), ..first });
+            let officers = (1..=4).map(|n| kit::officer(officer_at(name, n))).collect();
+            let first =
+                Statement::Bootstrap(Bootstrap { custodian: custodian(name), officers, ..first });
             log.signed(Event::OfficerBootstrap, T0, &first, &[1, 2, 3, 4]);
             log.decide(T0, kit::approve_policy(&policy()), &[1, 2]).policy = Some(policy().id());
             log.put(Event::AccountStatement(link(0, "genesis")), T0, |l| {
@@ -443,9 +452,10 @@ impl World {
                     l.person(ANNA, PHONE);
                 });
             }
-            // An epoch each day, one of them destroyed later.
+            // An epoch each day. The first one expires at the two custodians that release shares.
             for n in 0..6 {
                 log.store(T0 + u64::from(n) * DAY + 1, CHAT, &[n]);
+                log.last().entry.keys[0].due_ms = (n == 0 && name != "sg").then_some(T0 + 10 * DAY);
             }
             log.store(T0 + 5 * DAY + 1, OTHER, &[50]);
             let submitted = OfficersStatement {
@@ -481,7 +491,7 @@ impl World {
             }
             log.freeze(T0 + 9 * DAY, EntryKind::Freeze);
             log.freeze(T0 + 9 * DAY + 1, EntryKind::OfficerProposal);
-            log.put_decision("shred", T0 + 10 * DAY, |l| {
+            log.put(Event::Expire {}, T0 + 10 * DAY, |l| {
                 l.keys(CHAT, &[0], KeyOutcome::Destroyed);
             });
         }

@@ -98,9 +98,10 @@ pub fn open_order(w: &mut World) -> Option<()> {
     std::fs::write(format!("{DOCUMENTS}/{file}"), &file).unwrap();
     let to_ms = now_ms();
     let reply = w.quorate(format!(
-        "order open {} --key {DIR}/officers/anna.key --issuer court --legal-basis law --reason simulation \
+        "order open {} --key {DIR}/officers/{}/anna.key --issuer court --legal-basis law --reason simulation \
          --document {DOCUMENTS}/{file}{} --from 2029-01-01 --to {to_ms} --recipient court.key.pub --out {file}",
         custodians.join(" "),
+        custodians.first()?,
         String::from_iter(chats.iter().map(|chat| format!(" --chat {}", w.chat_id(*chat)))),
     ));
     w.tell_result(format!("a court serves {file} for the chats {chats:?}"), &reply)?;
@@ -108,7 +109,7 @@ pub fn open_order(w: &mut World) -> Option<()> {
     let mut is_approved = approvers >= custodians.len();
     for custodian in custodians.into_iter().take(approvers) {
         for officer in ["bo", "cy"] {
-            let key = format!("--key {DIR}/officers/{officer}.key");
+            let key = format!("--key {DIR}/officers/{custodian}/{officer}.key");
             let reply = w
                 .quorate(format!("order approve {custodian} {id} {key} --reason simulation --yes"));
             is_approved &= reply.is_done;

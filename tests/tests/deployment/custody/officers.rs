@@ -20,9 +20,14 @@ pub struct Officers<'a> {
 }
 
 impl<'a> Officers<'a> {
-    /// Anna, Bo and Cy: the officers of every custodian in a local deployment.
+    /// Anna, Bo and Cy: the officers of `ch` in a local deployment.
     pub fn new(world: &'a World) -> Self {
-        let file = |name: &str| (name.to_owned(), world.dir().join(format!("officers/{name}.key")));
+        Self::of(world, CH)
+    }
+    /// The officers of any custodian. They have the same names, and other keys.
+    pub fn of(world: &'a World, custodian: &str) -> Self {
+        let file =
+            |name: &str| (name.to_owned(), PathBuf::from(world.officer_key(custodian, name)));
         let keys = LOCAL_OFFICERS.map(file).to_vec();
         Self { world, keys }
     }
@@ -236,10 +241,11 @@ fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
     refused(submit(&real), "0 of 2 other custodians");
     world.decide("is", &["endorse-officers", &real]);
     refused(submit(&real), "1 of 2 other custodians");
-    world.decide("sg", &["--key", o.file("anna"), "endorse-officers", &real]);
+    let at_sg = Officers::of(&world, "sg");
+    world.decide("sg", &["--key", at_sg.file("anna"), "endorse-officers", &real]);
     refused(submit(&real), "1 of 2 other custodians");
     let open = o.json(&["officer", "list", "sg"]);
-    done(o.as_officer("bo", &["approve", "sg", open["proposals"][0]["id"].as_str().unwrap()]));
+    done(at_sg.as_officer("bo", &["approve", "sg", open["proposals"][0]["id"].as_str().unwrap()]));
     refused(submit(&forged), "0 of 2 other custodians");
     refused(thaw("di", "ed"), "no officer");
 

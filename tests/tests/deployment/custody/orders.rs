@@ -42,9 +42,9 @@ pub(crate) fn fill(world: &World, chat: &str) {
 }
 
 /// Has two officers approve the order. On simulated machines, it also skips the cool-off.
-pub(crate) fn approve(world: &mut World, keys: &[(&str, PathBuf)], custodian: &str, order: &str) {
-    for (_, key) in keys {
-        let yes = ["--key", text(key), "--reason", "lawful here", "--yes"];
+pub(crate) fn approve(world: &mut World, custodian: &str, order: &str) {
+    for key in ["anna", "bo"].map(|name| world.officer_key(custodian, name)) {
+        let yes = ["--key", &key, "--reason", "lawful here", "--yes"];
         let args = [&["order", "approve", custodian, order][..], &yes].concat();
         world.quorate_ok(&args);
     }
@@ -95,16 +95,15 @@ fn only_file(dir: &Path) -> PathBuf {
 }
 
 /// Checks that an audit of an order's result counts two messages and a photo.
-fn report_counts(world: &World, officers: &[(&str, PathBuf)], result: &Path) {
+fn report_counts(world: &World, result: &Path) {
     let scratch = world.scratch();
     let (key, keep) = (scratch.join("auditor.key"), scratch.join("audit"));
     let made = world.quorate_ok(&["--json", "audit", "init-key", "--out", text(&key)]);
     let made: Value = serde_json::from_str(&made).unwrap();
     let named = format!("Treuhand={}", made["public"].as_str().unwrap());
     for custodian in ["ch", "is"] {
-        let by = ["--key", text(&officers[0].1), "--also", text(&officers[1].1)];
         let act = ["--reason", "the yearly audit", "admit-auditor", &named];
-        world.quorate_ok(&[&["officer", "propose", custodian][..], &by, &act].concat());
+        world.quorate_ok(&[&["officer", "propose", custodian][..], &act].concat());
     }
     let run = ["audit", "run", "--key", text(&key), "--keep", text(&keep)];
     let ran = world.quorate(&[&run[..], &["--result", text(result)]].concat());
@@ -145,7 +144,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     let mode = std::fs::metadata(&key).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let ruling = ruling_of(&scratch);
-    let (id, officers) = {
+    let id = {
         let mut o = Officers::new(&world);
         o.key("clerk");
         let recipient = format!("{}.pub", text(&key));
@@ -156,13 +155,12 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         open.extend(["--recipient", &recipient, "--out", text(&signed_statement)]);
         let answer = o.json(&open);
         assert_eq!(o.json(&open)["order"], answer["order"], "a repetition makes no second order");
-        let officers = ["anna", "bo"].map(|n| (n, PathBuf::from(o.file(n))));
-        (answer["order"].as_str().unwrap().to_owned(), officers)
+        answer["order"].as_str().unwrap().to_owned()
     };
 
     // With one of two required custodians, execution fails and names the missing ones.
     let execute = ["order", "execute", text(&signed_statement), "--out", text(&dir)];
-    approve(&mut world, &officers, "ch", &id);
+    approve(&mut world, "ch", &id);
     // The home may still be reconnecting to the restarted custodian.
     let alone = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
@@ -181,7 +179,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     }
     assert!(!dir.exists() && !scratch.join("result.quorate-partial").exists());
 
-    approve(&mut world, &officers, "is", &id);
+    approve(&mut world, "is", &id);
     let answer = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
         anyhow::ensure!(ran.code == Some(0), "{ran:?}");
@@ -193,7 +191,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     let sealed = std::fs::read_to_string(dir.join("part-000002.json")).unwrap();
     assert!(!sealed.contains("in scope"), "the home's operator reads it");
 
-    report_counts(&world, &officers, &dir);
+    report_counts(&world, &dir);
 
     // The recipient gets only the records within the order's chat and dates.
     let open =
@@ -355,7 +353,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     let (signed_statement, dir) = (scratch.join("order.json"), scratch.join("result"));
     world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
     let ruling = ruling_of(&scratch);
-    let (id, officers) = {
+    let id = {
         let mut o = Officers::new(&world);
         o.key("clerk");
         let recipient = format!("{}.pub", text(&key));
@@ -380,12 +378,11 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         }
         let words = world.quorate_ok(&["order", "show", "ch", &id]);
         assert!(words.contains("its records only"), "{words}");
-        let officers = ["anna", "bo"].map(|n| (n, PathBuf::from(o.file(n))));
-        (id, officers)
+        id
     };
 
     let execute = ["order", "execute", text(&signed_statement), "--out", text(&dir)];
-    approve(&mut world, &officers, "ch", &id);
+    approve(&mut world, "ch", &id);
     pass_hours(&mut world, 1);
     let alone_answer = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
@@ -397,7 +394,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     assert!(alone_answer.err.contains("1 more legal system must release"), "{alone_answer:?}");
     assert!(!dir.exists());
     for custodian in ["is", "sg"] {
-        approve(&mut world, &officers, custodian, &id);
+        approve(&mut world, custodian, &id);
     }
     pass_hours(&mut world, 2);
     let answer = eventually(BACK_MAX, || {

@@ -257,13 +257,13 @@ fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear()
     tester.exits(0, &format!("order recipient-key --out {scratch}/court.key"));
     let id = tester.id("chat clear CHAT --yes");
     let opened = tester.json(&format!(
-        "order open ch is sg --key {dir}/officers/anna.key --issuer court --legal-basis law --reason theft \
+        "order open ch is sg --key {dir}/officers/ch/anna.key --issuer court --legal-basis law --reason theft \
          --document {scratch}/ruling --chat CHAT --from 2020-01-01 --to {} --recipient {scratch}/court.key.pub --out {scratch}/order",
         quorate_client::now_ms()
     ));
     let order = opened["order"].as_str().unwrap();
     for (custodian, officer) in CUSTODIANS.iter().flat_map(|c| [(c, "bo"), (c, "cy")]) {
-        let key = format!("--key {dir}/officers/{officer}.key");
+        let key = format!("--key {dir}/officers/{custodian}/{officer}.key");
         tester.exits(0, &format!("order approve {custodian} {order} {key} --reason lawful --yes"));
     }
     skip(2 * HOUR);

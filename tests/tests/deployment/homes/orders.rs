@@ -36,7 +36,7 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
     std::fs::create_dir(&served).unwrap();
     std::fs::write(&ruling, "the ruling").unwrap();
     world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
-    let (id, officers) = {
+    let id = {
         let mut o = Officers::new(&world);
         o.key("clerk");
         let mut open = vec!["order", "open", "ch", "is", "--key", o.file("clerk")];
@@ -49,10 +49,10 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
         for (home, chat) in &chats {
             assert_eq!(select(&shown["scope"], "chat", chat)[0]["home"], *home);
         }
-        (id, ["anna", "bo"].map(|name| (name, PathBuf::from(o.file(name)))))
+        id
     };
     for custodian in ["ch", "is"] {
-        approve(&mut world, &officers, custodian, &id);
+        approve(&mut world, custodian, &id);
     }
     for (home, dir) in [(HOME, &ae), (SECOND_HOME, &us)] {
         at(&world, home, &["order", "execute", text(&order), "--out", text(dir)]);

@@ -212,7 +212,7 @@ fn a_legal_hold_delays_a_deletion_and_a_restored_custodian_erases_again() {
         )
     };
     // One officer is not enough.
-    hold(&world, "sg", &["--key", Officers::new(&world).file("anna")]);
+    hold(&world, "sg", &["--key", Officers::of(&world, "sg").file("anna")]);
     for custodian in ["ch", "is"] {
         hold(&world, custodian, &[]);
         let in_force = eventually(WAIT, || {

@@ -2,7 +2,7 @@
 
 use super::restore::{lose_home, restore, start, texts};
 use crate::audits::audit::{auditor, text, value};
-use crate::audits::verdicts::{select, state_of};
+use crate::audits::verdicts::{run, select, state_of};
 use crate::custody::officers::{Officers, wait_for_permissions};
 use crate::custody::orders::fill;
 use crate::simulated;
@@ -80,7 +80,7 @@ fn execute_order(world: &mut World, chat: &str) -> [String; 4] {
     let opened = officers.json(&open);
     for (custodian, officer) in [("ch", "anna"), ("ch", "bo"), ("nz", "anna"), ("nz", "bo")] {
         let approve = ["order", "approve", custodian, opened["order"].as_str().unwrap(), "--yes"];
-        let by = ["--key", officers.file(officer), "--reason", "lawful here"];
+        let by = ["--key", &world.officer_key(custodian, officer), "--reason", "lawful here"];
         world.quorate_ok(&[&approve[..], &by].concat());
     }
     world.d.names().iter().for_each(|name| world.d.stop(name).unwrap());
@@ -130,8 +130,18 @@ fn an_honest_deployment_audits_as_clean_after_each_event_of_its_life() {
     assert_eq!(restored.code, Some(6), "{restored:?}");
     assert!(restored.out.contains("chats with known losses: 1"), "{restored:?}");
     world.wait_ready();
-    let audit = assert_clean(&world, "a restore", &[]);
-    assert_eq!(select(&audit["findings"], "code", "home_restored").len(), 1);
+    let [key, kept] = ["auditor.key", "kept"].map(|name| world.scratch().join(name));
+    let found = eventually(WAIT, || {
+        let ran = run(&world, &kept, &[]);
+        ensure!(ran.code == Some(1), "{ran:?}");
+        Ok(value(ran, 1))
+    });
+    let found = found.unwrap();
+    assert_eq!(select(&found["findings"], "code", "home_restored").len(), 1);
+    assert_eq!(found["waiting"], 1, "{}", found["findings"]);
+    let say = ["--by", "Ada", "--reason", "a test", "--key", text(&key), "--keep", text(&kept)];
+    world.quorate_ok(&[&["audit", "acknowledge", "home_restored"][..], &say].concat());
+    assert_clean(&world, "a restore", &[]);
     assert_eq!(texts(&world, &chat), ["stays"]);
 
     let inputs = execute_order(&mut world, &chat);

@@ -244,12 +244,10 @@ fn a_restore_explains_only_the_receipts_of_its_own_home() {
         read_at_us(&mut two.w.logs[0], LATE + HOUR, 21);
         two.restore(&home);
         let audit = two.audit();
-        let note = audit.findings.iter().find(|f| f.code == Code::HomeRestored);
-        assert_eq!(note.unwrap().whom, home.as_str());
         found(&audit)
     };
-    assert_eq!(restored(us()), NONE);
-    assert_eq!(restored(home()), ["release_without_receipt: ch"]);
+    assert_eq!(restored(us()), ["home_restored: us"]);
+    assert_eq!(restored(home()), ["home_restored: ae", "release_without_receipt: ch"]);
 
     let mut two = Two::new();
     two.restore(&us());
