@@ -24,6 +24,7 @@ use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_deployment::trust_file::TrustFile;
 use quorate_protocol::api::{Deletion, DeletionProof, StatementAck, StatementAcks};
 use quorate_protocol::code::StatementCode;
+use quorate_protocol::erasure::AccountAttestation;
 use quorate_protocol::known_trust::KnownTrust;
 use quorate_protocol::peer::SignedTip;
 use std::collections::{BTreeMap, BTreeSet};
@@ -232,6 +233,20 @@ impl TrustedCustodians {
             })
         };
         self.update_until(&knows_all).await
+    }
+
+    /// Like [`Self::updated`], for the attestations of an account's erasure.
+    pub async fn updated_for_erasure(&self, all: &[AccountAttestation]) -> Self {
+        let knows_all =
+            |now: &Self| all.iter().all(|a| now.verify_erasure(a) == Some(KeyStanding::Present));
+        self.update_until(&knows_all).await
+    }
+
+    /// Returns whether a present or a retired key signed an attestation, or `None` if neither did.
+    pub fn verify_erasure(&self, attestation: &AccountAttestation) -> Option<KeyStanding> {
+        let is_by = |period: &KeyPeriod| attestation.verify(&self.deployment, &period.log_key.0);
+        let signer = self.keys.get(&attestation.custodian)?.signer(|period| is_by(period).is_ok());
+        signer.map(|(_, standing)| standing)
     }
 
     async fn update_until(&self, suffices: &(dyn Fn(&Self) -> bool + Sync)) -> Self {

@@ -103,6 +103,8 @@ labels! {
     SIGN_CANCELLATION = "quorate/cancellation/1";
     /// A custodian's attestation that it destroyed a share.
     SIGN_ERASURE = "quorate/erasure/1";
+    /// A custodian's attestation that it destroyed its shares of a closed account's chats.
+    SIGN_ACCOUNT_ERASURE = "quorate/account-erasure/1";
     /// A home's confirmation that it carried out a deletion.
     SIGN_DELETION_REPORT = "quorate/deletion-report/1";
     /// A proposal that a custodian's officers decide on, and their approvals.

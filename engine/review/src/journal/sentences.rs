@@ -97,6 +97,11 @@ impl Narrator {
             },
             Event::Abandon {} => format!("{shares}, which the home never used"),
             Event::Expire {} => format!("{shares} at their expiry"),
+            Event::Erase { cause: LoggedName::AccountsClosed, .. } => {
+                let asked = entry.home.as_ref().map(|home| format!("as home {home} asked"));
+                let why = asked.unwrap_or_else(|| "by its own timer".into());
+                format!("{shares}, whose members have all left or closed their accounts, {why}")
+            }
             Event::Erase { cause, .. } if entry.accounts.is_empty() => {
                 format!("{shares} for home {home} (\"{cause}\")")
             }

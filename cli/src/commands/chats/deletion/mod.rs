@@ -143,7 +143,7 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
             if let Some(file) = file {
                 small_file::save(&file, &proof)?;
             }
-            show(&proof.deletion, &returned.into_iter().collect(), context)?;
+            show(&proof.deletion, &returned.into_iter().collect(), &tracker)?;
             tracker.require_level(&proof.deletion)
         }
         DeletionCommand::Pending { chat } => {
@@ -219,10 +219,11 @@ async fn original_statement(
 fn show(
     deletion: &Deletion,
     returned: &BTreeSet<CustodianId>,
-    context: &Context,
+    tracker: &Tracker<'_>,
 ) -> Result<(), Failure> {
+    let context = tracker.context;
     if returned.is_empty() {
-        return context.show(deletion, || text::describe(deletion));
+        return context.show(deletion, || tracker.describe(deletion));
     }
     let others = deletion.keys.iter().flat_map(|key| &key.other_splits).map(|split| &split.policy);
     let policies = others.chain(deletion.keys.iter().map(|key| &key.policy));
@@ -240,7 +241,7 @@ fn show(
             true => "they and the remaining shares CAN open the deleted content",
             false => "the deleted content stays unreadable",
         };
-        let (status, names) = (text::describe(deletion), text::join(returned));
+        let (status, names) = (tracker.describe(deletion), text::join(returned));
         format!("{status}\nIf old disks of {names} come back with their root keys, {result}.")
     })
 }
@@ -283,10 +284,10 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     let written = time(proof.home_signature.at_ms);
     context.show(&value, || {
         format!(
-            "{verdict} of a deletion in chat {chat}\n\
-             The proof shows its state at {written}; no server was asked.\n{}\n\
+            "{}\n{verdict} of a deletion in chat {chat}\n\
+             The proof shows its state at {written}; no server was asked.\n\
              Signed at {at} by device {device}, and accepted by the home.",
-            text::describe(&deletion)
+            text::describe(&deletion, !is_unproven)
         )
     })?;
     require_level(chat, &deletion, level).map_err(|mut failure| {
@@ -409,6 +410,11 @@ impl<'a> Tracker<'a> {
         }
     }
 
+    /// Describes a deletion that [`Self::wait`] has returned.
+    fn describe(&self, deletion: &Deletion) -> String {
+        text::describe(deletion, self.trusted.is_some())
+    }
+
     fn require_level(&self, deletion: &Deletion) -> CommandResult {
         require_level(self.chat, deletion, self.level)
     }
@@ -418,7 +424,7 @@ impl<'a> Tracker<'a> {
         let recorded =
             |e: Failure| Failure { what: format!("cannot follow deletion {id}: {}", e.what), ..e };
         let deletion = self.wait(id).await.map_err(recorded)?.deletion;
-        self.context.show(&deletion, || text::describe(&deletion))?;
+        self.context.show(&deletion, || self.describe(&deletion))?;
         self.require_level(&deletion)
     }
 }
@@ -470,7 +476,9 @@ pub(crate) async fn delete(
         };
         done += 1;
         match tracker.level {
-            DeletionLevel::Hidden => context.show(&deletion, || text::describe(&deletion))?,
+            DeletionLevel::Hidden => {
+                context.show(&deletion, || text::describe(&deletion, false))?
+            }
             _ => pending.push(deletion.id),
         }
     }

@@ -13,6 +13,7 @@ use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
 use crate::leader::time::OFF_MS_MAX;
+use crate::state::erasure::timers::{has_ended, start_timer};
 use crate::state::rows::{ChatRow, ForkRow, LinkRow};
 use crate::state::{chains, memberships, tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
@@ -236,7 +237,11 @@ impl Run<'_> {
             }
         }
         let row = ChatRow { summary: delta.summary, entry: draft.entry.index };
-        tables::CHAT_SUMMARY.put(self.kv, chat, &row)
+        tables::CHAT_SUMMARY.put(self.kv, chat, &row)?;
+        if has_ended(self.kv, &chat)? {
+            start_timer(self.kv, ChainId::Chat(chat), now_ms)?;
+        }
+        Ok(())
     }
 
     /// Stores the statement for peers and moves its chain to the end of the change list.
