@@ -87,7 +87,7 @@ pub struct OrderArgs {
     /// First date: 2026-11-21, 2026-11-21T02:15:00Z or Unix milliseconds
     #[arg(long, value_parser = moment)]
     from: u64,
-    /// End date, which is not included
+    /// End date, which is not included; it must not be in the future
     #[arg(long, value_parser = moment)]
     to: u64,
     /// Reason on one line, recorded in each custodian's log
@@ -293,12 +293,7 @@ fn chat_scope(chat: &ChatScope) -> String {
             continue;
         }
         let (from, to) = (time(e.from_ms), time(e.to_ms));
-        let open = if e.closed {
-            ""
-        } else {
-            ", still being written: released after the next epoch began"
-        };
-        out += &format!("\n    epoch {} from {from} to {to}{open}", e.epoch);
+        out += &format!("\n    epoch {} from {from} to {to}", e.epoch);
     }
     if chat.more || chat.epochs.len() > EPOCHS_SHOWN_MAX {
         out += "\n    and more";

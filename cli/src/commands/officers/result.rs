@@ -106,6 +106,7 @@ struct ResultCounts {
     parts: usize,
     records: usize,
     withheld: usize,
+    is_incomplete: bool,
     objects: ObjectCounts,
 }
 
@@ -124,16 +125,23 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
     staging.publish(&args.out)?;
     let ResultCounts { parts, records, objects: ObjectCounts { objects, bytes, .. }, .. } = kept;
     let withheld = kept.withheld + kept.objects.withheld;
+    let is_complete = !kept.is_incomplete && kept.objects.withheld == 0;
     let value = serde_json::json!({
         "order": id, "home": home, "other_homes": others, "dir": args.out, "parts": parts, "records": records, "withheld": withheld,
-        "objects": objects, "object_bytes": bytes,
+        "objects": objects, "object_bytes": bytes, "complete": is_complete,
     });
-    context.done(&value, || {
+    context.show(&value, || {
         let mut text = format!(
-            "Executed order {id} at home {home}: {records} records in {parts} parts and {objects} files ({:.1} MB), encrypted for the recipient, in {out}\n  \
-             {withheld} records and files of its dates were withheld; the manifests say why",
+            "Executed order {id} at home {home}: {records} records in {parts} parts and {objects} files ({:.1} MB), encrypted for the recipient, in {out}",
             bytes as f64 / 1e6
         );
+        if withheld > 0 {
+            text += &format!(
+                "\nINCOMPLETE: {withheld} records and files of its dates were withheld; the manifests say why"
+            );
+        } else if !is_complete {
+            text += "\nINCOMPLETE: a pending deletion hides content; the manifests say until when";
+        }
         if !others.is_empty() {
             text += &format!(
                 "\n  this covers only the chats of {home}; `order open-result` tells the recipient whether {} must execute the order, too",
@@ -141,7 +149,8 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
             );
         }
         text
-    })
+    })?;
+    Ok(if is_complete { Exit::Ok } else { Exit::Partial })
 }
 
 async fn fetch(
@@ -176,6 +185,7 @@ async fn fetch(
             }
             kept.records += manifest.records.len();
             kept.withheld += manifest.withheld.iter().map(|w| w.records).sum::<usize>();
+            kept.is_incomplete |= manifest.is_incomplete();
             from = manifest.next;
         }
     }
@@ -199,6 +209,8 @@ struct Coverage {
     complete: bool,
     /// The chats that each home has yet to deliver.
     missing: BTreeMap<HomeId, BTreeSet<ChatId>>,
+    /// The chats of which a home has withheld content.
+    withheld: BTreeSet<ChatId>,
     /// The chats that the order names, and that no home has according to the custodians.
     unknown_chats: BTreeSet<ChatId>,
     authorship: &'static str,
@@ -303,6 +315,12 @@ impl<'a> Results<'a> {
         }
     }
 
+    fn incomplete_chats(&self) -> BTreeSet<ChatId> {
+        let records = self.manifests.iter().filter(|m| m.is_incomplete()).map(|m| m.chat);
+        let files = self.object_manifests.iter().filter(|m| m.is_incomplete()).map(|m| m.chat);
+        records.chain(files).collect()
+    }
+
     /// Says what the homes did not give out, and why.
     fn remarks(&self) -> String {
         let mut text = String::new();
@@ -370,6 +388,7 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
     results.check_homes(&duties)?;
 
     let missing = duties.missing(&results.delivered);
+    let withheld = results.incomplete_chats();
     let known = duties.due.values().flatten().copied().collect();
     let coverage = Coverage {
         order: id,
@@ -377,8 +396,9 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
         homes: results.fingerprints.clone(),
         custodians: duties.custodians,
         retired: results.retired.clone(),
-        complete: missing.is_empty() && results.retired.is_empty(),
+        complete: missing.is_empty() && withheld.is_empty() && results.retired.is_empty(),
         missing,
+        withheld,
         unknown_chats: &order.scope.chats - &known,
         authorship: AUTHORSHIP,
     };
@@ -439,13 +459,17 @@ impl Coverage {
                 "\n  next: ask its operator to run `quorate order execute --home {home}`, and open all results together"
             );
         }
+        if !self.withheld.is_empty() {
+            let chats = counted(self.withheld.len(), "chat");
+            text += &format!("\nINCOMPLETE: content of {chats} is withheld, for the reasons above");
+        }
         for name in &self.retired {
             text += &format!(
                 "\nUNPROVEN: {name} signed with a key that is retired, so its thief could have forged this result\n  next: if you did not verify the result when you got it, have the order executed again"
             );
         }
         if self.complete {
-            text += "\ncomplete: each home has answered for all its chats";
+            text += "\ncomplete: each home has answered for all its chats, and reports nothing as withheld";
         }
         text
     }
@@ -455,12 +479,12 @@ fn withheld((chat, made_ms): (&ChatId, WallMs), epochs: &[WithheldEpoch], what: 
     let at = time(made_ms);
     let one = |w: &WithheldEpoch| {
         let why = match w.why {
-            Withheld::StillWritten => {
-                "still being written; released once the chat's next epoch is stored"
-            }
             Withheld::Destroyed => "too many custodians destroyed their share",
+            Withheld::EditedLater => {
+                "edited after the order's dates; an order with a later end gets the present version"
+            }
             Withheld::OutsideThere => {
-                "the custodians' records place it outside the order's dates or accounts, or the epoch has not ended"
+                "the custodians' records place it outside the order's dates or accounts"
             }
         };
         format!("\n  chat {chat}, epoch {}: {} {what} withheld at {at}: {why}", w.epoch, w.records)

@@ -1,7 +1,8 @@
 //! The text of a disclosure order, as an officer signs it.
 
 use super::{DocumentHash, OfficerKey};
-use quorate_core::types::{AccountId, ChatId, WallMs};
+use crate::chain::STATEMENT_AHEAD_MS_MAX;
+use quorate_core::types::{AccountId, ChatId, KeyTerms, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -40,4 +41,21 @@ pub struct OrderScope {
     pub from_ms: WallMs,
     /// Exclusive.
     pub to_ms: WallMs,
+}
+
+impl OrderScope {
+    /// Whether the dates are over at `now_ms`, allowing for a clock that is ahead.
+    ///
+    /// Custodians accept no other order, so that none can follow a chat into the future.
+    pub fn has_ended(&self, now_ms: WallMs) -> bool {
+        self.to_ms <= now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX)
+    }
+
+    /// Whether a key's own date shows that its epoch began after the dates.
+    ///
+    /// The times of stores do not always show that: a home can store junk under the numbers of
+    /// future epochs, and one that was rolled back uses numbers again.
+    pub fn ends_before(&self, terms: &KeyTerms) -> bool {
+        terms.is_ahead_of(self.to_ms)
+    }
 }

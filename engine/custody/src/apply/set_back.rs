@@ -100,7 +100,9 @@ fn dated_tables(to_ms: WallMs) -> BTreeMap<u8, Cap> {
             cap(&mut row.started_ms);
             end(&mut row.due_ms, ERASURE_TIMER_MS)
         }),
-        rows(tables::ORDER, move |row| row.approvals.values_mut().for_each(cap)),
+        rows(tables::ORDER, move |row| {
+            row.approvals.values_mut().chain([&mut row.submitted_ms]).for_each(cap)
+        }),
         rows(tables::WAITING, move |row| cap(&mut row.time_ms)),
         // Budgets
         rows(tables::BUDGET, move |row| cap(&mut row.time_ms)),

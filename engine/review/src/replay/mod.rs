@@ -805,7 +805,9 @@ impl Replay {
             };
             let judged =
                 signed.filter(known).map(|p| dates(all.unwrap_or_default(), &key, &p.scope));
-            match judged {
+            let terms = self.shares.get(&key).and_then(|share| share.terms);
+            let is_later = signed.zip(terms).is_some_and(|(p, terms)| p.scope.ends_before(&terms));
+            match if is_later { Some(DateMatch::Outside) } else { judged } {
                 Some(DateMatch::Outside) => {
                     find(Code::OrderWider, format!("key {key} is outside the dates of order {id}"));
                 }

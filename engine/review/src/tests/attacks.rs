@@ -135,7 +135,7 @@ fn an_order_is_executed_as_approved_or_it_is_found() {
     assert_eq!(after(|w| give(w, LATE, CHAT, &[1])), [""; 0]);
     let wider = after(|w| give(w, LATE, OTHER, &[50]));
     assert_eq!(wider, ["order_wider_than_approved"]);
-    // Epochs of long after the dates, the last of them still being written.
+    // Epochs of long after the dates.
     for key in [80, 81] {
         let wider = after(|w| {
             for log in &mut w.logs {
@@ -154,6 +154,15 @@ fn an_order_is_executed_as_approved_or_it_is_found() {
         });
         assert_eq!(replaced, found, "{key}");
     }
+    // Its own date shows that this key replaces none of the second epoch.
+    let later = after(|w| {
+        for log in &mut w.logs {
+            log.store(LATE, CHAT, &[101]);
+            log.last().entry.keys[0].terms = Some(quorate_core::types::KeyTerms::first(Some(LATE)));
+        }
+        give(w, LATE, CHAT, &[101]);
+    });
+    assert_eq!(later, wider);
     let not_in_force: [&dyn Fn(&mut World); 4] = [
         // The order has expired.
         &|w| give(w, T0 + 16 * DAY, CHAT, &[1]),

@@ -168,8 +168,12 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     let mut order =
         vec!["order", "open", CH, "is", "--key", o.file("clerk"), "--issuer", "a court"];
     order.extend(["--legal-basis", "file 7", "--document", ruling.to_str().unwrap()]);
-    order.extend(["--chat", &chat, "--from", "2020-01-01", "--to", "2100-01-01"]);
     order.extend(["--reason", "served", "--recipient", &recipient]);
+    order.extend(["--chat", &chat, "--from", "2020-01-01", "--to"]);
+    let ahead = world.quorate(&[&order[..], &["2100-01-01"]].concat());
+    assert!(ahead.code != Some(0) && ahead.out.contains("ends in the future"), "{ahead:?}");
+    let to = quorate_client::now_ms().to_string();
+    order.push(&to);
     let answer = world.quorate(&[&["--json"], &order[..]].concat());
     // The other custodian has no officers, so it rejects the order.
     assert_eq!(answer.code, Some(6), "{answer:?}");
@@ -183,14 +187,14 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     assert_eq!(pending[0]["id"], id);
     let shown = o.json(&["order", "show", CH, &id]);
     assert_eq!(shown["scope"][0]["chat"], chat);
-    assert_eq!(shown["scope"][0]["epochs"][0]["closed"], false);
+    assert_eq!(shown["scope"][0]["epochs"][0]["epoch"], 0);
     refused(o.as_officer("clerk", &["order", "approve", CH, &id]), "may not decide");
     done(o.as_officer("cy", &["order", "approve", CH, &id]));
     let second = done(o.as_officer("anna", &["order", "approve", CH, &id]));
     assert!(second.contains("cooling_off"), "{second}");
     assert_eq!(o.json(&["order", "list", CH, "--pending"]), Value::Array(Vec::new()));
     let shown = world.quorate_ok(&["order", "show", CH, &id]);
-    assert!(shown.contains("approved by anna") && shown.contains("still being written"), "{shown}");
+    assert!(shown.contains("approved by anna") && shown.contains("epoch 0 from"), "{shown}");
     done(o.as_officer("clerk", &["order", "withdraw", CH, &id]));
     refused(o.as_officer("bo", &["order", "approve", CH, &id]), "withdrawn");
 

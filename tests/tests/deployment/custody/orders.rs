@@ -289,6 +289,49 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     }
 }
 
+#[test]
+fn an_order_gets_the_last_words_of_a_quiet_chat_and_nothing_that_follows() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = world.chat("quiet");
+    world.send(&chat, &["the last words".into()]);
+    let to = moment();
+    let [key, order] = ["court.key", "order.json"].map(|name| world.scratch().join(name));
+    let (ruling, recipient) = (ruling_of(world.scratch()), format!("{}.pub", text(&key)));
+    world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
+    let (id, officers) = {
+        let mut o = Officers::new(&world);
+        o.key("clerk");
+        let mut open = vec!["order", "open", "ch", "is", "--key", o.file("clerk")];
+        open.extend(["--issuer", "a court", "--legal-basis", "file 7", "--reason", "served"]);
+        open.extend(["--document", text(&ruling), "--recipient", &recipient]);
+        open.extend(["--chat", &chat, "--from", "2020-01-01", "--to", &to, "--out", text(&order)]);
+        let id = o.json(&open)["order"].as_str().unwrap().to_owned();
+        (id, ["anna", "bo"].map(|name| (name, PathBuf::from(o.file(name)))))
+    };
+    for custodian in ["ch", "is"] {
+        approve(&mut world, &officers, custodian, &id);
+    }
+    // Returns whether the result is complete, and its messages.
+    let execute = |name: &str, code: i32| {
+        let dir = world.scratch().join(name);
+        let ran = world.quorate(&["order", "execute", text(&order), "--out", text(&dir)]);
+        assert_eq!(ran.code, Some(code), "{ran:?}");
+        let ran = world.quorate(&["order", "open-result", text(&dir), "--key", text(&key)]);
+        assert_eq!(ran.code, Some(code), "{ran:?}");
+        let read = std::fs::read(dir.join("records.json")).unwrap();
+        let read: Value = serde_json::from_slice(&read).unwrap();
+        let messages = read["records"].as_array().unwrap().iter().filter(|r| r["message"] != 0);
+        let texts = Value::from_iter(messages.map(|r| r["content"]["text"].clone()));
+        serde_json::json!([read["complete"], texts])
+    };
+    let whole = serde_json::json!([true, ["the last words"]]);
+    assert_eq!(execute("first", 0), whole);
+    world.send(&chat, &["after the order".into()]);
+    assert_eq!(execute("second", 0), whole);
+    world.quorate_ok(&["message", "edit", &chat, "1", "other words"]);
+    assert_eq!(execute("third", 6), serde_json::json!([false, []]));
+}
+
 /// Audits an executed order while all custodians' clocks are two hours ahead.
 fn audit_needs_result_and_document(world: &World, result: &Path) {
     let key = crate::audits::audit::auditor(world);
@@ -374,7 +417,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         assert_eq!(found, want, "{shown}");
         for chat in chats {
             assert_eq!(chat["named"], false, "{chat}");
-            assert_eq!(chat["epochs"][0]["closed"], true, "{chat}");
+            assert_eq!(chat["epochs"][0]["epoch"], 0, "{chat}");
         }
         let words = world.quorate_ok(&["order", "show", "ch", &id]);
         assert!(words.contains("its records only"), "{words}");

@@ -267,10 +267,11 @@ fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear()
         tester.exits(0, &format!("order approve {custodian} {order} {key} --reason lawful --yes"));
     }
     skip(2 * HOUR);
-    tester.exits(0, &format!("order execute {scratch}/order --out {scratch}/result"));
+    tester.exits(6, &format!("order execute {scratch}/order --out {scratch}/result"));
     let keys = format!("--key {scratch}/court.key");
-    let shown = tester.exits(0, &format!("order open-result {scratch}/result {keys}")).out;
+    let shown = tester.exits(6, &format!("order open-result {scratch}/result {keys}")).out;
     assert!(shown.contains("a pending deletion hides content"), "{shown}");
+    assert!(shown.contains("INCOMPLETE") && !shown.contains("complete:"), "{shown}");
     let result = std::fs::read(world.scratch().join("result/records.json")).unwrap();
     let result: serde_json::Value = serde_json::from_slice(&result).unwrap();
     assert!(result["records"].as_array().unwrap().iter().all(|record| record["message"] == 0));

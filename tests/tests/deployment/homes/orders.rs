@@ -25,7 +25,7 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
         (home, chat)
     });
     let to = (quorate_client::now_ms() + 1_000).to_string();
-    // A later message begins the next epoch. An order does not open the last one.
+    // A later message begins an epoch that the order does not cover.
     simulated::skip(Duration::from_secs(8 * 86_400));
     chats.iter().for_each(|(home, chat)| send(&world, home, chat, "later"));
 

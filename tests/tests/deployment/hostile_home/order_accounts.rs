@@ -104,10 +104,11 @@ fn submitted(world: &World, of: &Person) -> OrderId {
     let mut o = Officers::new(world);
     o.key("clerk");
     let (account, recipient) = (of.account.to_string(), format!("{court}.pub"));
+    let to = (quorate_client::now_ms() + 1_000).to_string();
     let mut open = vec!["order", "open", "ch", "--key", o.file("clerk")];
     open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);
     open.extend(["--document", ruling, "--reason", "served"]);
-    open.extend(["--from", "2020-01-01", "--to", "2100-01-01"]);
+    open.extend(["--from", "2020-01-01", "--to", &to]);
     open.extend(["--recipient", &recipient]);
     refused(world.quorate(&open), "--chat");
     open.extend(["--account", &account]);
