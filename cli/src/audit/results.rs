@@ -123,21 +123,21 @@ fn part(
         signed_by(home, &signed.manifest, by).map_err(|e| wrong(n, e))?;
     let one = |bytes| Volume { records: 1, bytes };
     let json = &signed.manifest;
-    let (order, made_ms, volumes, opened) =
+    let (order, made_ms, is_incomplete, volumes, opened) =
         if let Ok(m) = serde_json::from_str::<ObjectsManifest>(json) {
             let sizes = m.objects.iter().map(|o| ("files", one(Some(o.length))));
-            (m.order, m.made_ms, Volume::totals(sizes), m.opened)
+            (m.order, m.made_ms, m.is_incomplete(), Volume::totals(sizes), m.opened)
         } else if let Ok(m) = serde_json::from_str::<Manifest>(json) {
             // Message 0 is the chat's own description.
             let category = |message| if message == 0 { "chat profiles" } else { "messages" };
             let sizes = m.records.iter().map(|r| (category(r.message), one(r.bytes)));
-            (m.order, m.made_ms, Volume::totals(sizes), m.opened)
+            (m.order, m.made_ms, m.is_incomplete(), Volume::totals(sizes), m.opened)
         } else {
             return Ok(None);
         };
     let keys = opened.iter().map(|epoch| epoch.key).collect();
     let releases = opened.into_iter().flat_map(|epoch| epoch.releases).collect();
-    Ok(Some(ResultPart { home, order, made_ms, volumes, keys, releases }))
+    Ok(Some(ResultPart { home, order, made_ms, is_incomplete, volumes, keys, releases }))
 }
 
 /// Returns the trusted home that the result in `path` claims to be from. It verifies no signature.

@@ -68,6 +68,8 @@ pub struct Audit {
     pub receipts: Option<u64>,
     /// Data disclosed under orders in the period, by category.
     pub disclosed: Option<BTreeMap<String, Volume>>,
+    /// Results of the period that withheld content, once for each order and home.
+    pub incomplete_results: Option<u64>,
     /// The sum over all homes. `None` if one of them is unknown.
     pub metadata: Option<Metadata>,
     /// Likewise: the takedowns that homes declare for the hours that begin in the period.
@@ -201,6 +203,9 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
             parts.iter().filter(|p| request.period.has(p.made_ms)).flat_map(|p| &p.volumes);
         Volume::totals(volumes.map(|(category, volume)| (category.as_str(), *volume)))
     });
+    let incomplete = parts.iter().filter(|p| p.is_incomplete && request.period.has(p.made_ms));
+    let incomplete = BTreeSet::from_iter(incomplete.map(|p| (p.order, &p.home))).len() as u64;
+    let incomplete_results = disclosed.is_some().then_some(incomplete);
     let orders = documents::orders(files, all_orders, &executed, &mut notes);
     let answers = answers.filter(|_| !homes.policies.is_empty());
     let possession = answers.map(|answers| answers.view(&homes.policies, &serving));
@@ -250,6 +255,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
         logs: all,
         receipts: homes.each(&request.period, |home| home.receipts).map(sum),
         disclosed,
+        incomplete_results,
         metadata,
         takedowns: homes.each(&request.period, |home| home.takedowns).map(sum),
         homes: homes.all,

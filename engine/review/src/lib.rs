@@ -64,6 +64,7 @@ pub use replay::alarms::{Alarm, AlarmKind, Alarms};
 pub use replay::changes::Change;
 pub use replay::orders::OrderProgress;
 pub use replay::tally::{ByReason, DAY_MS, NodeSoftware, Tally};
+pub use report::OrderGroup;
 pub use report::{Company, Decision, Figure, HomeReport, LogPosition, Report, Topic, report};
 pub use verdict::Verdict;
 pub use words::{counted, one_line, short, span, time};

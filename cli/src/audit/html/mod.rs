@@ -124,6 +124,7 @@ fn figures(r: &Report, topic: Topic) -> String {
 fn authorities(r: &Report, out: &mut String) {
     out.push_str("<section>\n<h2>Demands of courts and authorities</h2>\n<p>Content can be disclosed only with keys, and a custodian releases its share only after its officers have approved the order. An order that went to several custodians counts once.</p>\n");
     out.push_str(&figures(r, Topic::Authorities));
+    orders(r, out);
     let content = r.disclosed.iter().flatten();
     let content =
         Vec::from_iter(content.map(|(kind, v)| format!("{} ({})", esc(kind), grouped(v.records))));
@@ -139,6 +140,35 @@ fn authorities(r: &Report, out: &mut String) {
     }
     let _ = writeln!(out, "<p>{}</p>", esc(AUTHORSHIP));
     out.push_str("<p>Metadata needs no keys. The operator records its disclosures in a register that the custodians witness, so it cannot remove an entry. A disclosure counts in the period in which they recorded it. Only the operator knows whether the register is complete.</p>\n</section>\n");
+}
+
+fn orders(r: &Report, out: &mut String) {
+    if r.orders.is_empty() {
+        return;
+    }
+    let count = |n: Option<u64>| n.map_or(UNKNOWN.into(), grouped);
+    let rows = r.orders.iter().map(|group| {
+        let country = group.country.as_deref().map_or("country not stated", markup::country);
+        let kind = group.basis_kind.map_or("basis not stated".into(), |kind| kind.to_string());
+        vec![
+            format!("{}, {}", esc(country), kind.replace('-', " ")),
+            grouped(group.received),
+            count(group.accounts),
+            count(group.chats),
+            grouped(group.approved),
+            grouped(group.executed),
+        ]
+    });
+    let header = [
+        "issuing country, legal basis",
+        "received",
+        "accounts named",
+        "chats named",
+        "approved",
+        "carried out",
+    ];
+    out.push_str(&table("orders", &header, rows));
+    out.push_str("<p>Country and legal basis are as each order states them. An account that several orders name counts for each. An order that names a chat covers all its members.</p>\n");
 }
 
 fn access(r: &Report, out: &mut String) {

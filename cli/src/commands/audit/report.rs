@@ -110,6 +110,17 @@ fn text(r: &Report, signed: Option<&SignedStatement>) -> String {
         out += &format!("\nEvents after {} may be missing.", time(r.complete_ms));
     }
     out.extend(r.figures.iter().map(|f| format!("\n{}", figure(f))));
+    for group in &r.orders {
+        let country = group.country.as_deref().map_or("country not stated".into(), one_line);
+        let kind = group.basis_kind.map_or("basis not stated".into(), |kind| kind.to_string());
+        let named = group.accounts.zip(group.chats).map_or("an unknown scope".into(), |(a, c)| {
+            format!("{} and {}", counted(a, "account"), counted(c, "whole chat"))
+        });
+        out += &format!(
+            "\norders from {country}, {kind}: {} received for {named}, {} approved, {} carried out",
+            group.received, group.approved, group.executed
+        );
+    }
     for (custodian, log) in &r.logs {
         for (node, runs) in &log.running {
             let (binary, config) = (short(&runs.binary), short(&runs.config));
@@ -149,6 +160,7 @@ fn differences(claimed: &Report, own: &Report) -> Vec<String> {
         ("key files", claimed.key_files == own.key_files),
         ("policies", claimed.policies == own.policies),
         ("findings", claimed.findings == own.findings),
+        ("orders by country", claimed.orders == own.orders),
         ("disclosed records", claimed.disclosed == own.disclosed),
         ("metadata", claimed.metadata == own.metadata),
         ("freezes", claimed.unavailable == own.unavailable),

@@ -17,6 +17,10 @@ pub struct Order {
     pub issuer: String,
     /// The law and the case number.
     pub legal_basis: String,
+    /// The issuer's country, as two capital letters (ISO 3166). Reports publish it.
+    pub country: Option<String>,
+    /// Reports publish this instead of `legal_basis`, whose text can identify a case.
+    pub basis_kind: Option<BasisKind>,
     /// BLAKE3 of the document that was served.
     pub document_hash: DocumentHash,
     pub scope: OrderScope,
@@ -26,6 +30,33 @@ pub struct Order {
     pub expires_ms: WallMs,
     /// The key that results are sealed to, in hex.
     pub recipient: String,
+}
+
+/// The kind of an order's legal basis.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::Display,
+    strum::EnumString,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum BasisKind {
+    Criminal,
+    Civil,
+    Administrative,
+    NationalSecurity,
+    /// A danger to life.
+    Emergency,
+    /// Legal assistance for another country.
+    MutualAssistance,
 }
 
 /// What an order covers.

@@ -125,6 +125,10 @@ fn check(order: &Order) -> Result<(), OfficerRefusal> {
             return bad(what, "must be 1 to 1024 printable bytes");
         }
     }
+    let is_code = |text: &String| text.len() == 2 && text.bytes().all(|b| b.is_ascii_uppercase());
+    if !order.country.as_ref().is_none_or(is_code) {
+        return bad("country", "must be two capital letters, such as CH");
+    }
     let scope = &order.scope;
     if scope.chats.is_empty() && scope.accounts.is_empty() {
         return bad("scope", "names no chat and no account");

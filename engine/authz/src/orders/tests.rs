@@ -13,6 +13,8 @@ fn order() -> Order {
     Order {
         issuer: "Tribunal de première instance".into(),
         legal_basis: "CPP 269, file 4711".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([5; 32]),
         scope: OrderScope {
             chats: BTreeSet::from([ChatId([1; 32])]),
@@ -142,9 +144,11 @@ fn an_approval_taken_back_stops_even_an_executed_order() {
 #[test]
 fn malformed_orders_are_refused() {
     type Bend = fn(&mut Order);
-    let bends: [(&str, Bend); 10] = [
+    let bends: [(&str, Bend); 12] = [
         ("issuer", |o| o.issuer.clear()),
         ("legal basis", |o| o.legal_basis = "x\ny".into()),
+        ("country", |o| o.country = Some("ch".into())),
+        ("country", |o| o.country = Some("ANNA".into())),
         ("reason", |o| o.reason = "x".repeat(1025)),
         ("scope", |o| o.scope.chats.clear()),
         ("scope", |o| o.scope.to_ms = o.scope.from_ms),

@@ -27,6 +27,8 @@ fn signed_statement(scope: OrderScope) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope,
         reason: "served".into(),

@@ -204,6 +204,8 @@ mod tests {
         let mut order = Order {
             issuer: "a court".into(),
             legal_basis: "file 1".into(),
+            country: None,
+            basis_kind: None,
             document_hash: quorate_authz::officers::DocumentHash([1; 32]),
             scope: OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: end_ms },
             reason: "served".into(),

@@ -413,6 +413,8 @@ fn order() -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: Some("CH".into()),
+        basis_kind: Some(quorate_authz::officers::BasisKind::Criminal),
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: BTreeSet::from([CHAT]),
@@ -604,6 +606,7 @@ impl World {
             home: home(),
             order: self.order,
             made_ms: T0 + 8 * DAY,
+            is_incomplete: false,
             volumes,
             keys,
             releases,

@@ -124,6 +124,8 @@ async fn an_order_shows_what_it_would_open_before_anybody_signs() {
     let order = Statement::Order(Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: BTreeSet::from([chat()]),

@@ -39,6 +39,8 @@ fn signed_order(chats: &[ChatId], from_ms: u64, to_ms: u64) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: chats.iter().copied().collect(),

@@ -115,6 +115,9 @@ fn report_counts(world: &World, result: &Path) {
     let made = world.quorate(&[&of[..], &dates].concat());
     assert!(matches!(made.code, Some(0..=2)), "{made:?}");
     let report: Value = serde_json::from_slice(&std::fs::read(report).unwrap()).unwrap();
+    let group = &report["orders"][0];
+    assert!(group["country"] == "CH" && group["basis_kind"] == "national-security", "{group}");
+    assert!(group["executed"] == 1 && !report.to_string().contains("file 7"), "{report:#}");
     let disclosed = &report["disclosed"];
     assert_eq!(disclosed["messages"]["records"], 2, "{report:#}");
     let files = &disclosed["files"];
@@ -152,6 +155,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);
         open.extend(["--document", text(&ruling), "--reason", "served"]);
         open.extend(["--chat", &chat, "--from", &from, "--to", &to]);
+        open.extend(["--country", "ch", "--basis-kind", "national-security"]);
         open.extend(["--recipient", &recipient, "--out", text(&signed_statement)]);
         let answer = o.json(&open);
         assert_eq!(o.json(&open)["order"], answer["order"], "a repetition makes no second order");

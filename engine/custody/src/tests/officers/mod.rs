@@ -248,6 +248,8 @@ pub(super) fn order(from_ms: u64, to_ms: u64, chats: &[u8]) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: chats.iter().map(|c| chat(*c)).collect(),
