@@ -63,9 +63,10 @@ pub use replay::Replay;
 pub use replay::alarms::{Alarm, AlarmKind, Alarms};
 pub use replay::changes::Change;
 pub use replay::orders::OrderProgress;
-pub use replay::tally::{ByReason, DAY_MS, NodeSoftware, Tally};
-pub use report::OrderGroup;
-pub use report::{Company, Decision, Figure, HomeReport, LogPosition, Report, Topic, report};
+pub use replay::tally::{AuthorityTally, ByReason, DAY_MS, NodeSoftware, Tally};
+pub use report::{
+    Company, Decision, Figure, HomeReport, LogPosition, OrderGroup, Report, Topic, report,
+};
 pub use verdict::Verdict;
 pub use words::{counted, one_line, short, span, time};
 

@@ -340,9 +340,7 @@ impl Replay {
                 if link.change == LoggedName::ReplaceTip {
                     self.change(entry, "replaced a chat's newest statement by its peers'".into());
                 }
-                if self.accounts.statement(entry, link, &fields) {
-                    self.tally.statement(&self.period, entry.time_ms, &link.change);
-                }
+                self.accounts.statement(entry, link, &fields);
             }
             Event::AccountClosed { .. } => {
                 if !self.accounts.close(entry, &fields) {
@@ -359,7 +357,7 @@ impl Replay {
                 let kept_ms = last.and_then(|at| self.times.get(usize::try_from(at).ok()?));
                 self.governance.lose(entry, checkpoint, (kept.unwrap_or(0), kept_ms.copied()));
             }
-            Event::RotateAuthority { identity_authority: authority } => {
+            Event::RotateAuthority { identity_authority: authority, .. } => {
                 self.change(entry, format!("accepted a new key of identity authority {authority}"));
             }
             Event::Takeover { number, is_confirmed, .. } => {

@@ -6,7 +6,10 @@ use crate::checks::register::Metadata;
 use crate::examine::Audit;
 use crate::finding::Claim::{self, Attested, Declared, Proven};
 use crate::finding::Code;
-use crate::replay::{orders::OrderProgress, tally::Tally};
+use crate::replay::{
+    orders::OrderProgress,
+    tally::{AuthorityTally, Tally},
+};
 use quorate_core::types::{CustodianId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +24,8 @@ pub enum Topic {
     Access,
     /// Deletions, losses, freezes and recoveries.
     Protection,
+    /// What identity authorities signed.
+    Identity,
     /// The audit's own tests.
     Tests,
     /// The audit's result, which does not depend on the period.
@@ -216,6 +221,28 @@ impl Figures<'_> {
         self.given("restores", what, Attested, restores);
     }
 
+    fn identity(&mut self) {
+        self.topic = Topic::Identity;
+        let logs = self.audit.logs.values().filter(|log| log.read);
+        for id in BTreeSet::from_iter(logs.flat_map(|log| log.tally.authorities.keys())) {
+            let all = format!("changes of accounts that identity authority {id} signed");
+            let rows: [(&str, &str, fn(&AuthorityTally) -> u64); 6] = [
+                ("signed", &all, |a| a.signed),
+                ("accounts", "… new accounts", |a| a.accounts),
+                ("devices", "… devices added to an account", |a| a.devices),
+                ("recoveries", "… recoveries of lost accounts", |a| a.recoveries),
+                ("revocations", "… revocations of devices", |a| a.revocations),
+                ("revocations_alone", "… revocations without a device of the account", |a| {
+                    a.revocations_alone
+                }),
+            ];
+            for (name, what, of) in rows {
+                let name = format!("authority_{name}/{id}");
+                self.most(&name, what, Attested, |t| t.authorities.get(id).map_or(0, of));
+            }
+        }
+    }
+
     fn audit(&mut self, openings: &Openings) {
         self.topic = Topic::Tests;
         let audit = self.audit;
@@ -268,6 +295,7 @@ pub(super) fn all(audit: &Audit, openings: &Openings, has_gaps: bool) -> Vec<Fig
     out.access(openings);
     out.protection();
     out.losses();
+    out.identity();
     out.audit(openings);
     out.shares();
     out.all

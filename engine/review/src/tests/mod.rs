@@ -15,6 +15,7 @@ mod possession;
 mod programs;
 mod report;
 mod retention;
+mod signers;
 mod signing;
 mod subscribers;
 mod tenure;

@@ -120,7 +120,7 @@ impl Line {
 }
 
 pub(super) fn link(number: u64, change: &str) -> ChainLink {
-    ChainLink { number, change: change.into() }
+    ChainLink::new(number, change)
 }
 
 /// A custodian and its log.
