@@ -308,7 +308,12 @@ fn confirm_logs(
         notes.done(Check::Logs, format!("{} logs", read.len()));
         notes.done(Check::Cosignatures, request.trust.rule());
         notes.done(Check::Witnesses, "every custodian answered about every other one");
-        notes.done(Check::Entries, format!("{entries} entries"));
+        let unchecked = read.iter().map(|(_, log)| log.replay.unchecked);
+        let detail = match unchecked.map(|n| n.without_fields + n.without_vouchers).sum::<u64>() {
+            0 => format!("{entries} entries"),
+            n => format!("{entries} entries; changes of accounts or chats not fully checked: {n}"),
+        };
+        notes.done(Check::Entries, detail);
     }
     let logged = read.iter().filter(|(_, log)| log.current && log.view.read);
     let theirs = confirmed.values().flatten().copied().min();

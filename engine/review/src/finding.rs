@@ -127,6 +127,9 @@ codes! {
     /// A release went to an unknown or revoked device, or to a non-member.
     ReleaseToStranger: "release_to_stranger", Breach, Proven,
         "tell the members of the chat; have the custodian frozen until its officers explain the entry";
+    /// A custodian accepted a statement of an account, a chat or an authority against the rules.
+    StatementInvalid: "statement_invalid", Breach, Proven,
+        "the custodian runs modified software: have it frozen and inspected, and tell the account's owner or the chat's members";
     /// A release went to a device whose enrolment is in no other custodian's log.
     DeviceUnconfirmed: "device_unconfirmed", Warning, Attested,
         "ask the account's owner whether the device is theirs, and the custodian's officers for its signed enrolment; without one, the custodian signed the grant itself";

@@ -61,6 +61,7 @@ pub use journal::sentences::Narrator;
 pub use lifecycle::{FindingState, TrackedFinding, renew, select_open};
 pub use replay::Replay;
 pub use replay::alarms::{Alarm, AlarmKind, Alarms};
+pub use replay::chains::UncheckedStatements;
 pub use replay::changes::Change;
 pub use replay::orders::OrderProgress;
 pub use replay::tally::{AuthorityTally, ByReason, DAY_MS, NodeSoftware, Tally};

@@ -184,11 +184,9 @@ fn protection(r: &Report, out: &mut String) {
     out.push_str(&figures(r, Topic::Protection));
     freezes(r, out);
     out.push_str("</section>\n");
-    if r.figures.iter().any(|f| f.topic == Topic::Identity) {
-        out.push_str("<section>\n<h2>Accounts and their devices</h2>\n<p>An identity authority is a company that confirms who owns an account. It can revoke a device without the owner, but cannot add one alone. Each number is the highest of any custodian.</p>\n");
-        out.push_str(&figures(r, Topic::Identity));
-        out.push_str("</section>\n");
-    }
+    out.push_str("<section>\n<h2>Accounts, devices and members</h2>\n<p>An identity authority is a company that confirms who owns an account. It can revoke a device without the owner, but cannot add one alone. Each number is the highest of any custodian.</p>\n");
+    out.push_str(&figures(r, Topic::Identity));
+    out.push_str("</section>\n");
 }
 
 fn decisions(r: &Report, out: &mut String) {

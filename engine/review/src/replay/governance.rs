@@ -3,6 +3,7 @@
 //! The officers are a [`Roster`], as at a custodian. A permission that waits for cosignatures
 //! changes nothing until an entry says that it took effect.
 
+use super::chains::Approved;
 use super::changes::{
     BUDGET_RAISED, BUDGET_WITHDRAWN, CHAT_ERASURES_CANCELLED, CHAT_SETTLED, Change, EXPORT_ALLOWED,
     FORK_SETTLED, HOLD_BEGUN, HOLD_ENDED, Names, appointed, decode_policy,
@@ -95,6 +96,7 @@ pub(crate) struct Governance {
     pub(super) roster: Option<Roster>,
     /// The officers and the quorum of every roster so far.
     pub(crate) rosters: BTreeSet<(BTreeSet<OfficerId>, usize)>,
+    pub(super) approved: Approved,
     waiting: BTreeMap<Hash, Waiting>,
     proposals: BTreeMap<Hash, LoggedProposal>,
 }
@@ -549,6 +551,9 @@ impl Governance {
             Action::EndorseOfficers { appointment } => {
                 self.endorsed.insert(appointment.hash(), change.clone());
             }
+            Action::ApproveAuthority { record } => self.approved.add_authority(record),
+            Action::ApproveHome { home, entity, .. } => self.approved.set_home(home, Some(entity)),
+            Action::WithdrawHome { home } => self.approved.set_home(home, None),
             Action::RemoveOfficer { .. }
             | Action::SetQuorum { .. }
             | Action::RaiseFloor { .. }
@@ -572,9 +577,6 @@ impl Governance {
             | Action::DismissAuditor { .. }
             | Action::ApproveNode { .. }
             | Action::ApproveSlot { .. }
-            | Action::ApproveHome { .. }
-            | Action::WithdrawHome { .. }
-            | Action::ApproveAuthority { .. }
             | Action::WithdrawAuthority { .. } => {}
         }
     }

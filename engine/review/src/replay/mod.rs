@@ -3,7 +3,9 @@
 mod accounts;
 pub(crate) mod alarms;
 mod budgets;
+pub(crate) mod chains;
 pub(crate) mod changes;
+mod chats;
 mod dealings;
 pub(crate) mod deletions;
 pub(crate) mod devices;
@@ -184,6 +186,9 @@ pub struct Replay {
     orders: BTreeMap<OrderId, OrderState>,
     signed_orders: BTreeMap<OrderId, Order>,
     accounts: Accounts,
+    chats: chats::Chats,
+    /// From any period.
+    pub(crate) unchecked: chains::UncheckedStatements,
     used: BTreeMap<[u8; 32], AuthorityUse>,
     frozen_all: bool,
     frozen: BTreeSet<ChatId>,
@@ -208,7 +213,9 @@ impl Replay {
     pub(crate) fn begin_at(&mut self, from: u64) {
         self.from = from;
         if from > 0 {
-            self.accounts.mark_pruned();
+            self.accounts.forget(None);
+            self.chats.forget(None);
+            self.chats.miss_closing();
             self.governance.pruned = true;
             self.budgets.is_overall_unknown = true;
         }
@@ -340,14 +347,9 @@ impl Replay {
                 if link.change == LoggedName::ReplaceTip {
                     self.change(entry, "replaced a chat's newest statement by its peers'".into());
                 }
-                self.accounts.statement(entry, link, &fields);
+                self.statement(entry, link, &fields);
             }
-            Event::AccountClosed { .. } => {
-                if !self.accounts.close(entry, &fields) {
-                    let what = "an account was closed without its owner's statement or absence";
-                    self.find(Code::DecisionUnauthorised, entry, what);
-                }
-            }
+            Event::AccountClosed { .. } => self.close_account(entry, &fields),
             Event::CheckpointLost { checkpoint: None, .. } => {
                 self.recovered_ms = Some(entry.time_ms);
                 self.change(entry, "recovered without a majority of its nodes".to_owned());
@@ -357,7 +359,8 @@ impl Replay {
                 let kept_ms = last.and_then(|at| self.times.get(usize::try_from(at).ok()?));
                 self.governance.lose(entry, checkpoint, (kept.unwrap_or(0), kept_ms.copied()));
             }
-            Event::RotateAuthority { identity_authority: authority, .. } => {
+            Event::RotateAuthority { identity_authority: authority, signed } => {
+                self.rotate_authority(entry, authority, signed.as_deref());
                 self.change(entry, format!("accepted a new key of identity authority {authority}"));
             }
             Event::Takeover { number, is_confirmed, .. } => {
@@ -725,12 +728,7 @@ impl Replay {
         };
         self.check_device(entry, account, device);
         let chats: BTreeSet<_> = lines.iter().filter_map(|l| self.chat_of(l, fields)).collect();
-        // A subscriber's deletion statements release nothing. Those of a member outlast its leaving.
-        let is_open = |chat: &ChatId| match mandate {
-            true => self.accounts.has_left(chat, &account),
-            false => self.accounts.may_subscribe(chat, &account),
-        };
-        if chats.iter().any(|c| self.accounts.is_non_member(c, &account) && !is_open(c)) {
+        if chats.iter().any(|chat| !self.chats.may_release(chat, &account, mandate)) {
             let what = "shares were released to an account that was not a member of the chat";
             self.find(Code::ReleaseToStranger, entry, what);
         }

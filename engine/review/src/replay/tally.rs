@@ -1,6 +1,7 @@
 //! Statistics of one log over a period.
 
 use super::alarms::Alarms;
+use super::chains::UncheckedStatements;
 use super::orders::OrderProgress;
 use crate::input::Period;
 use quorate_core::types::{AuthorityId, KeyId, NodeId, OrderId, WallMs};
@@ -97,6 +98,7 @@ pub struct Tally {
     /// Accounts recovered at once, with their recovery code.
     pub recovered_with_code: u64,
     pub authorities: BTreeMap<AuthorityId, AuthorityTally>,
+    pub unchecked: UncheckedStatements,
     /// Shares released under orders for epochs that extend beyond the order's dates.
     pub order_keys_beyond: u64,
     /// All orders, including those outside the period.

@@ -24,7 +24,7 @@ pub enum Topic {
     Access,
     /// Deletions, losses, freezes and recoveries.
     Protection,
-    /// What identity authorities signed.
+    /// Statements of accounts and chats, and the identity authorities that signed them.
     Identity,
     /// The audit's own tests.
     Tests,
@@ -223,6 +223,10 @@ impl Figures<'_> {
 
     fn identity(&mut self) {
         self.topic = Topic::Identity;
+        let what = "changes of accounts and chats not fully checked, because records have expired or are missing";
+        self.most("statements_without_fields", what, Attested, |t| t.unchecked.without_fields);
+        let what = "changes of accounts and chats that are valid only if other custodians confirmed them, which was not checked";
+        self.most("statements_without_vouchers", what, Attested, |t| t.unchecked.without_vouchers);
         let logs = self.audit.logs.values().filter(|log| log.read);
         for id in BTreeSet::from_iter(logs.flat_map(|log| log.tally.authorities.keys())) {
             let all = format!("changes of accounts that identity authority {id} signed");

@@ -1,8 +1,10 @@
 //! Each attack produces exactly its own finding code, and the honest deployment is clean.
 
 use super::super::*;
+use super::statements::{AUTHORITY, OF_ANNA};
 use super::world::*;
 use quorate_authz::budget::ACCOUNT_BUDGET;
+use quorate_authz::identity::AccountChange;
 use quorate_core::types::*;
 use quorate_log::publish::{TlogPolicy, log_vkey, witness_vkey};
 use quorate_log::{Event, *};
@@ -74,23 +76,15 @@ fn a_release_that_the_log_itself_forbids_is_found() {
             l.release(LATE, how, 7, (OTHER, &[1]));
         }),
         ("release_to_stranger", &|l| {
-            l.put(Event::ChatStatement(link(1, "leave")), LATE, |l| {
-                l.chat(CHAT);
-                l.person(ANNA, PHONE);
-            });
+            l.steps(LATE, &["leave"]);
             l.read(LATE, 7, &[1]);
         }),
         ("release_to_stranger", &|l| {
-            l.put(Event::AccountStatement(link(0, "revoke")), LATE, |l| {
-                l.person(ANNA, PHONE);
-            });
+            l.steps(LATE, &["revoke"]);
             l.read(LATE, 7, &[1]);
         }),
         ("release_to_stranger", &|l| {
-            l.put(Event::AccountStatement(link(1, "recover_with_code")), LATE, |l| {
-                l.person(ANNA, quorate_core::types::DeviceId([77; 32]));
-                l.open(DisclosedKind::Device, PHONE.0);
-            });
+            l.recover(LATE, true);
             l.read(LATE, 7, &[1]);
         }),
         ("authority_outlived", &|l| {
@@ -409,11 +403,12 @@ fn of_two_auditors_who_are_shown_two_logs_one_at_least_finds_it() {
 fn an_account_is_closed_only_with_cause_and_gets_no_shares_afterwards() {
     let codes = |change: &str, reads: bool| {
         after(|w| {
-            w.logs[0].put(Event::AccountStatement(link(1, change)), LATE, |l| {
-                l.person(ANNA, PHONE);
-            });
-            w.logs[0]
-                .put(Event::AccountClosed { agreed: Vec::new() }, LATE, |l| l.person(ANNA, PHONE));
+            let (log, months) = (&mut w.logs[0], AccountChange::SetInactivity { months: 6 });
+            match change {
+                "close" => log.steps(LATE, &[change]),
+                _ => log.change_account((LATE, None), months, &[OF_ANNA, AUTHORITY]),
+            }
+            log.steps(LATE, &["closed"]);
             if reads {
                 w.logs[0].read(LATE, 77, &[5]);
             }
@@ -426,19 +421,18 @@ fn an_account_is_closed_only_with_cause_and_gets_no_shares_afterwards() {
 
 #[test]
 fn a_recovery_with_the_code_undoes_a_closing_but_no_revocation() {
-    let codes = |changes: [&str; 3]| {
+    let codes = |steps: &[&str], recovers: bool| {
         after(|w| {
-            for change in changes {
-                w.logs[0].put(Event::AccountStatement(link(1, change)), LATE, |l| {
-                    l.person(ANNA, PHONE);
-                });
+            w.logs[0].steps(LATE, steps);
+            if recovers {
+                w.logs[0].recover(LATE, false);
             }
             w.logs[0].read(LATE, 7, &[1]);
         })
     };
-    assert_eq!(codes(["announce", "close", "recover_with_code"]), [""; 0]);
-    assert_eq!(codes(["announce", "close", "renew"]), ["release_to_stranger"]);
-    assert_eq!(codes(["close", "revoke", "recover_with_code"]), ["release_to_stranger"]);
+    assert_eq!(codes(&["close"], true), [""; 0]);
+    assert_eq!(codes(&["close"], false), ["release_to_stranger"]);
+    assert_eq!(codes(&["close", "revoke"], true), ["release_to_stranger"]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod alarms;
 mod attacks;
 mod bundles;
+mod chains;
 mod deletions;
 mod evidence;
 mod first_page;
@@ -17,6 +18,7 @@ mod report;
 mod retention;
 mod signers;
 mod signing;
+mod statements;
 mod subscribers;
 mod tenure;
 mod terms;

@@ -1,6 +1,7 @@
 //! Hand-written logs for three custodians, one home, one account and one chat.
 
 use super::super::*;
+use super::statements::{OF_ANNA, authority, chat_genesis};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::testkit as kit;
 use quorate_authz::officers::{
@@ -28,15 +29,25 @@ pub(super) const DAY: u64 = 24 * HOUR;
 /// When everything is fetched.
 pub(super) const NOW: u64 = T0 + 20 * DAY;
 pub(super) const NAMES: [&str; 3] = ["ch", "is", "sg"];
-pub(super) const ANNA: AccountId = AccountId([0xaa; 32]);
+/// Like the ids of the chats, it is the hash of a genesis.
+pub(super) const ANNA: AccountId = AccountId([
+    0xcd, 0xaf, 0xc3, 0x19, 0xb5, 0xf3, 0xee, 0x02, 0x9d, 0x6a, 0xe2, 0x2f, 0xa3, 0x39, 0x05, 0x4c,
+    0x68, 0xf6, 0x7b, 0x45, 0xd8, 0x5c, 0xe6, 0x84, 0xf1, 0xd9, 0x74, 0xa1, 0x3c, 0xc1, 0xd4, 0x87,
+]);
 /// The id of the key with the seed `[0xdd; 32]`.
 pub(super) const PHONE: DeviceId = DeviceId([
     0x9c, 0x68, 0x23, 0xde, 0x8e, 0x3b, 0x4c, 0xb6, 0x88, 0xa5, 0xa4, 0x5c, 0xaa, 0xe7, 0x79, 0x14,
     0x59, 0x2a, 0x52, 0x0a, 0x64, 0xa3, 0xf9, 0xde, 0xbc, 0x44, 0x06, 0x07, 0xd2, 0x93, 0x32, 0x28,
 ]);
-pub(super) const CHAT: ChatId = ChatId([0xcc; 32]);
+pub(super) const CHAT: ChatId = ChatId([
+    0x2c, 0xf5, 0xf1, 0x1f, 0x5f, 0x5e, 0x4d, 0x2e, 0x1d, 0x79, 0xc5, 0x9b, 0x43, 0x3b, 0x7d, 0x0d,
+    0x3e, 0x1b, 0x4b, 0xa4, 0xdd, 0xe8, 0x75, 0x5f, 0xb9, 0x7e, 0xf4, 0x18, 0x53, 0xd2, 0x13, 0xdb,
+]);
 /// A chat that the order does not name.
-pub(super) const OTHER: ChatId = ChatId([0xcd; 32]);
+pub(super) const OTHER: ChatId = ChatId([
+    0x3f, 0x23, 0xfa, 0x0a, 0x46, 0xd8, 0x1d, 0xd2, 0x81, 0x02, 0x34, 0xb6, 0x59, 0x7f, 0xb8, 0xf4,
+    0x6a, 0x7a, 0x5e, 0xad, 0xf6, 0xa5, 0xf9, 0x8f, 0x88, 0x6a, 0x1a, 0x38, 0xc2, 0x09, 0x91, 0x88,
+]);
 
 /// Files in memory.
 #[derive(Clone, Default)]
@@ -444,15 +455,10 @@ impl World {
                 Statement::Bootstrap(Bootstrap { custodian: custodian(name), officers, ..first });
             log.signed(Event::OfficerBootstrap, T0, &first, &[1, 2, 3, 4]);
             log.decide(T0, kit::approve_policy(&policy()), &[1, 2]).policy = Some(policy().id());
-            log.put(Event::AccountStatement(link(0, "genesis")), T0, |l| {
-                l.person(ANNA, PHONE);
-            });
-            for chat in [CHAT, OTHER] {
-                log.put(Event::ChatStatement(link(0, "genesis")), T0, |l| {
-                    l.entry.home = Some(home());
-                    l.chat(chat);
-                    l.person(ANNA, PHONE);
-                });
+            log.decide(T0, Action::ApproveAuthority { record: authority() }, &[1, 2]);
+            log.enrol(T0, OF_ANNA);
+            for nonce in [1, 0] {
+                log.put_chat(T0, &chat_genesis(home(), nonce));
             }
             // An epoch each day. The first one expires at the two custodians that release shares.
             for n in 0..6 {

@@ -1,5 +1,6 @@
 //! Two homes over the same custodians. Each journal counts only for its own home.
 
+use crate::tests::statements::chat_genesis;
 use crate::tests::tenure::{accept, finish_move, replacing};
 use crate::tests::world::*;
 use crate::*;
@@ -12,7 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const LATE: u64 = T0 + 12 * DAY;
 /// The chat of the second home. It has key 60.
-const THEIRS: ChatId = ChatId([0xee; 32]);
+/// The id of `chat_genesis(us(), 0)`.
+const THEIRS: ChatId = ChatId([
+    0x93, 0x6f, 0x81, 0x31, 0x60, 0x24, 0xca, 0x88, 0x7d, 0xa0, 0xa5, 0x2c, 0xaf, 0xab, 0x28, 0xae,
+    0x5e, 0x30, 0x25, 0xd9, 0xaf, 0x9d, 0x91, 0xc3, 0xe0, 0xc6, 0x90, 0x36, 0x8b, 0xd9, 0xfa, 0x58,
+]);
 const NONE: [&str; 0] = [];
 
 fn us() -> HomeId {
@@ -66,11 +71,7 @@ impl Two {
         accept(&mut w, &NAMES, LATE, &with_us(kit::revision(2, &policy())));
         w.parties.push(party("us", 8));
         for log in &mut w.logs {
-            log.put(Event::ChatStatement(link(0, "genesis")), LATE, |l| {
-                l.chat(THEIRS);
-                l.person(ANNA, PHONE);
-            });
-            for_us(log);
+            log.put_chat(LATE, &chat_genesis(us(), 0));
             log.store(LATE, THEIRS, &[60]);
             for_us(log);
             read_at_us(log, LATE, 20);
@@ -325,14 +326,10 @@ fn a_share_of_a_chat_for_another_home_is_found() {
     );
 
     // Before the genesis arrives, a custodian cannot know the chat's home.
-    let (mut two, new) = (Two::new(), ChatId([0xef; 32]));
+    let (mut two, genesis) = (Two::new(), chat_genesis(us(), 1));
     for log in &mut two.w.logs {
-        log.store(LATE, new, &[62]);
-        log.put(Event::ChatStatement(link(0, "genesis")), LATE, |l| {
-            l.chat(new);
-            l.person(ANNA, PHONE);
-        });
-        for_us(log);
+        log.store(LATE, quorate_authz::membership::chat_id(&genesis), &[62]);
+        log.put_chat(LATE, &genesis);
     }
     assert_eq!(wrong(&two), NONE);
 }
