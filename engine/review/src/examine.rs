@@ -1,6 +1,6 @@
 //! Runs all checks of an audit and collects their results.
 
-use crate::acknowledgement::{self, admitted_auditor};
+use crate::acknowledgement::{self, admitted_auditor, admitted_by};
 use crate::checklist::{Check, ChecklistItem, DESCRIPTOR_NEXT, Inconclusive, checklist};
 use crate::checks::charter::{CharterHistory, RevisionView, vouched};
 use crate::checks::documents::{self, ExecutedOrders, OrderView};
@@ -236,7 +236,12 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     notes.inconclusive.sort();
     notes.inconclusive.dedup();
     let (more, mut findings) = (notes.found.more, notes.found.sorted());
-    let auditor = |key: &_| admitted_auditor(key, &all, &present);
+    let auditor = |key: &_| {
+        admitted_auditor(key, &all, &present).or_else(|why| {
+            let mut revisions = charter.0.iter().rev().filter(|revision| revision.is_confirmed);
+            revisions.find_map(|r| admitted_by(key, &all, &r.working()).ok()).ok_or(why)
+        })
+    };
     acknowledgement::attach(files, &about.deployment, auditor, &mut findings)?;
     let sum = |all: Vec<u64>| all.into_iter().fold(0, u64::saturating_add);
     let metadata = homes.each(&request.period, |home| home.metadata.as_ref());

@@ -172,6 +172,25 @@ fn a_former_custodian_is_still_judged_by_its_kept_log() {
 }
 
 #[test]
+fn an_acknowledgement_outlasts_a_custodian_that_admitted_its_auditor() {
+    for (admitting, counts) in [(&["ch", "sg"][..], true), (&["sg"][..], false)] {
+        let mut w = World::honest();
+        w.receipts.pop_first();
+        let logs = w.logs.iter_mut().filter(|log| admitting.contains(&log.name));
+        logs.for_each(super::lifecycle::admit);
+        accept(&mut w, &NAMES, LATE, &kit::revision(1, &policy()));
+        accept(&mut w, &STAYING, LATE, &removing(2));
+        let mut files = files_without(&w, &["sg"]);
+        let found = w.audit_of(&files).unwrap().findings;
+        let finding = found.iter().find(|f| f.code == Code::ReceiptHidden).unwrap();
+        let signed = Acknowledgement::sign(&kit::key(9), &D, finding, ("Ada", "known"), NOW);
+        let all = serde_json::json!({&finding.id: signed.unwrap()});
+        files.0.insert(ACKNOWLEDGEMENTS.into(), all.to_string().into());
+        assert_eq!(w.audit_of(&files).unwrap().acknowledged(), usize::from(counts));
+    }
+}
+
+#[test]
 fn the_shares_of_a_lost_custodian_do_not_count() {
     let mut w = chartered();
     let lost = CharterRevision { lost: [custodian("sg")].into(), ..kit::revision(2, &policy()) };
