@@ -2,7 +2,7 @@
 
 use super::statement::{self, StatementArgs};
 use super::{conclusion, examine};
-use crate::audit::case::{RETIRED, before_retirement};
+use crate::audit::case::with_doubts;
 use crate::audit::files::write_private;
 use crate::audit::html::{self, PageInputs, SignedStatement};
 use crate::audit::text;
@@ -182,16 +182,18 @@ fn verify(
     context: &Context,
 ) -> CommandResult {
     let text = std::fs::read_to_string(path).map_err(|e| Failure::file("read", path, &e))?;
-    let mut retired = Vec::new();
+    let case = super::case(bundle, context)?;
+    let mut doubts = Vec::new();
     let mut as_reported = |period: Period| {
-        let (case, audit) = examine(bundle, policy, period, context)?;
-        retired.extend(audit.inconclusive.iter().filter(|gap| gap.what == RETIRED).cloned());
-        let audit = if text.contains(RETIRED) { audit } else { before_retirement(audit) };
-        Ok::<_, Failure>((case, audit))
+        let audit = case.examine_files(policy, period)?;
+        doubts = case.doubts(&audit);
+        let mut of_author = case.possible_doubts();
+        of_author.retain(|doubt| text.contains(&doubt.what));
+        Ok::<_, Failure>(with_doubts(audit, of_author))
     };
-    let (mut found, signed, case, audit) = match PageInputs::read(&text) {
+    let (mut found, signed, audit) = match PageInputs::read(&text) {
         Some(PageInputs { period, signed }) => {
-            let (case, audit) = as_reported(period)?;
+            let audit = as_reported(period)?;
             let signed = signed
                 .map(|s| statement::verify(s.note.as_bytes(), &s.key, &case, &audit))
                 .transpose()?;
@@ -200,7 +202,7 @@ fn verify(
                 case.id.as_deref(),
                 signed.clone(),
             );
-            (Vec::from_iter(html::difference(&text, &own)), signed, case, audit)
+            (Vec::from_iter(html::difference(&text, &own)), signed, audit)
         }
         None => {
             let claimed: Report = serde_json::from_str(&text).map_err(|e| {
@@ -210,8 +212,8 @@ fn verify(
                     "give the file that `audit report` wrote, not a copy that a browser saved",
                 )
             })?;
-            let (case, audit) = as_reported(claimed.period)?;
-            (differences(&claimed, &report(&audit, &case.parties, &case)), None, case, audit)
+            let audit = as_reported(claimed.period)?;
+            (differences(&claimed, &report(&audit, &case.parties, &case)), None, audit)
         }
     };
     if auditor.is_some_and(|key| signed.as_ref().is_none_or(|s| s.key != key)) {
@@ -230,16 +232,16 @@ fn verify(
     for (name, fingerprint) in &case.to_compare {
         state += &format!("\nCompare with its owner: {name} has the fingerprint {fingerprint}");
     }
-    state += &text::inconclusive(&retired);
+    state += &text::inconclusive(&doubts);
     let same = found.is_empty();
     context.show(
-        &json!({"same": same, "differences": found, "signed": signed, "to_compare": case.to_compare, "inconclusive": retired}),
+        &json!({"same": same, "differences": found, "signed": signed, "to_compare": case.to_compare, "inconclusive": doubts}),
         || match same {
             true => format!("The bundle gives the same report\n{by}\n{state}"),
             false => format!("The bundle gives another report:\n  {}", found.join("\n  ")),
         },
     )?;
-    Ok(match (same, retired.is_empty()) {
+    Ok(match (same, doubts.is_empty()) {
         (false, _) => Exit::Failed,
         (true, false) => Exit::Usage,
         (true, true) => Exit::Ok,

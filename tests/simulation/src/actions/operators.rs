@@ -16,6 +16,7 @@ use crate::world::{SETTLE_MS, World};
 use quorate_client::deployment::ClientFile;
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::charter::CHARTER_FILE;
+use quorate_deployment::pki::trust::revisions::is_former_file;
 use quorate_home::rows::table;
 use quorate_log::Event;
 use std::fs;
@@ -452,7 +453,7 @@ pub(super) fn write_auditors_addresses() {
     file.write(Path::new(AUDITOR_DIR)).unwrap();
 }
 
-/// Gives the auditor the charter and its members' descriptors. Those of former members may stay.
+/// Gives the auditor all revisions and the members' descriptors. Those of former members may stay.
 pub(super) fn update_auditor(w: &mut World) {
     let trust = Path::new(AUDITOR_DIR).join("trust");
     if w.move_stage() == Some(MoveStage::Left) && w.chance(0.3) {
@@ -460,6 +461,11 @@ pub(super) fn update_auditor(w: &mut World) {
     }
     let charter = w.model.charters.newest();
     fs::write(trust.join(CHARTER_FILE), charter.to_json()).unwrap();
+    for file in fs::read_dir(format!("{DIR}/{}/trust", HOMES[0])).unwrap().flatten() {
+        if is_former_file(&file.path()) {
+            fs::copy(file.path(), trust.join(file.file_name())).unwrap();
+        }
+    }
     for name in charter.members.keys() {
         fs::copy(format!("{DIR}/{name}/descriptor.json"), trust.join(format!("{name}.json")))
             .unwrap();

@@ -13,10 +13,11 @@ use crate::output::{remark, time};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_client::accounts::TrustedCustodians;
-use quorate_client::accounts::trust::TRUST_NEXT;
+use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, now_ms, small_file};
 use quorate_core::types::{ChatId, CustodianId, StatementHash};
+use quorate_deployment::pki::trust::revisions::Trusted;
 use quorate_protocol::api::{
     Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof, ShareStatus,
 };
@@ -263,6 +264,9 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     })?;
     let trusted = context.trusted(context.deployment().ok().as_ref());
     let trusted = trusted.and_then(|found| found.ok_or_else(unverified)).map_err(as_usage)?;
+    let revisions = context.revisions()?.ok_or_else(|| as_usage(unverified()))?;
+    let (trusted, former) = trusted.for_saved_proof(&proof, &revisions);
+    former.and_then(Trusted::caveat).into_iter().for_each(remark);
     let proven = trusted.verify_deletion(&proof);
     let reached = proven.as_ref().ok().map(|deletion| deletion.level);
     let unproven = trusted.unproven_deletion(&proof);
@@ -276,6 +280,14 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     let mandate = Mandate::read(&(&proof.statement).into()).map_err(Failure::internal)?;
     let signed = mandate.deletion();
     let (chat, device, at) = (signed.chat, signed.device, time(signed.at_ms));
+    let is_known = |id: &CustodianId| trusted.custodians().any(|known| known == id);
+    if deletion.level < level.min(proof.deletion.level)
+        && revisions.has_gap_since(signed.at_ms)
+        && let Some(unknown) = proof.attestations.iter().find(|a| !is_known(&a.custodian))
+    {
+        let name = &unknown.custodian;
+        return Err(unknown_signer(format!("the proof needs {name}, which may have left since")));
+    }
     let mut value = json!(deletion);
     value["chat"] = json!(chat);
     value["device"] = json!(device);
@@ -300,6 +312,12 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
         }
         failure
     })?;
+    if is_unproven {
+        remark(format!(
+            "next: if you did not verify the proof when you got it, its signer writes a new one with `quorate deletion show {chat} {} --proof FILE`",
+            deletion.id
+        ));
+    }
     Ok(if is_unproven { Exit::Partial } else { Exit::Ok })
 }
 
