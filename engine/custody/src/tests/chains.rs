@@ -835,7 +835,9 @@ fn a_closing_that_a_recovery_overrides_is_not_logged_as_a_closing() {
             w.b.effect(of_account(w.account_next(recovery, &[3, 100, CODE, 78]), Source::Client));
         }
         assert_eq!(w.b.effect(of_account(withheld, Source::Vouched)).into_acceptance(), Ok(true));
-        let signers = [Signer::Device, Signer::Code, by_authority("bank")].into();
+        // The recovery has revoked the device, and replaced the code.
+        let owner = [Signer::Device, Signer::Code].into_iter().filter(|_| !is_recovered);
+        let signers = owner.chain([by_authority("bank")]).collect();
         let link = ChainLink { signers, ..ChainLink::new(1, change) };
         assert_eq!(w.b.last_entry().event, Event::AccountStatement(link));
         assert_eq!(is_due_to_close(&w.b.kv, &w.accounts[0], T0).unwrap(), !is_recovered);

@@ -217,7 +217,12 @@ impl Made {
         };
         let (by, change) = match name {
             "close" => {
-                return self.change_account(at, AccountChange::Close, &[OF_ANNA, AUTHORITY, CODE]);
+                let is_revoked = self.lines.iter().any(|line| {
+                    matches!(&line.entry.event, Event::AccountStatement(link) if link.change == "revoke".into())
+                });
+                self.change_account(at, AccountChange::Close, &[OF_ANNA, AUTHORITY, CODE]);
+                self.last().link().signers.retain(|by| !is_revoked || *by != Signer::Device);
+                return;
             }
             "closed" => {
                 let event = Event::AccountClosed { agreed: Vec::new() };
