@@ -302,18 +302,17 @@ fn an_order_gets_the_last_words_of_a_quiet_chat_and_nothing_that_follows() {
     let [key, order] = ["court.key", "order.json"].map(|name| world.scratch().join(name));
     let (ruling, recipient) = (ruling_of(world.scratch()), format!("{}.pub", text(&key)));
     world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
-    let (id, officers) = {
+    let id = {
         let mut o = Officers::new(&world);
         o.key("clerk");
         let mut open = vec!["order", "open", "ch", "is", "--key", o.file("clerk")];
         open.extend(["--issuer", "a court", "--legal-basis", "file 7", "--reason", "served"]);
         open.extend(["--document", text(&ruling), "--recipient", &recipient]);
         open.extend(["--chat", &chat, "--from", "2020-01-01", "--to", &to, "--out", text(&order)]);
-        let id = o.json(&open)["order"].as_str().unwrap().to_owned();
-        (id, ["anna", "bo"].map(|name| (name, PathBuf::from(o.file(name)))))
+        o.json(&open)["order"].as_str().unwrap().to_owned()
     };
     for custodian in ["ch", "is"] {
-        approve(&mut world, &officers, custodian, &id);
+        approve(&mut world, custodian, &id);
     }
     // Returns whether the result is complete, and its messages.
     let execute = |name: &str, code: i32| {
