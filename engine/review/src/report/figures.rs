@@ -230,7 +230,8 @@ impl Figures<'_> {
         let logs = self.audit.logs.values().filter(|log| log.read);
         for id in BTreeSet::from_iter(logs.flat_map(|log| log.tally.authorities.keys())) {
             let all = format!("changes of accounts that identity authority {id} signed");
-            let rows: [(&str, &str, fn(&AuthorityTally) -> u64); 6] = [
+            type Count = fn(&AuthorityTally) -> u64;
+            let rows: [(&str, &str, Count); 6] = [
                 ("signed", &all, |a| a.signed),
                 ("accounts", "… new accounts", |a| a.accounts),
                 ("devices", "… devices added to an account", |a| a.devices),

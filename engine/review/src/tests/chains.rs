@@ -170,7 +170,8 @@ fn an_honest_custodian_gets_no_finding_for_forks_settlements_or_vouched_statemen
         let keep = vec![StatementHash([1; 32])];
         decide(l, Action::SettleChat(ChatBranch { chat: CHAT, from, keep }));
     };
-    let cases: [(u64, &dyn Fn(&mut Made)); 7] = [
+    type Act<'a> = &'a dyn Fn(&mut Made);
+    let cases: [(u64, Act); 7] = [
         (0, &|l| {
             invite(l);
             join(l, &[OF_BO, 9]);

@@ -43,7 +43,8 @@ fn a_release_to_a_non_member_is_found_unless_the_chat_allows_subscribers() {
 fn a_replaced_tip_undoes_only_the_newest_statement_and_is_listed() {
     let replace = "replace_tip";
     let (stranger, invalid) = ("release_to_stranger", "statement_invalid");
-    let cases: [(&[(u64, &str)], &[&str]); 5] = [
+    type Changes<'a> = &'a [(u64, &'a str)];
+    let cases: [(Changes, &[&str]); 5] = [
         (&[(1, "remove"), (1, replace), (1, "public"), (2, "private")], &[]),
         (&[(1, "public"), (1, replace), (1, "remove"), (2, "public")], &[stranger]),
         (&[(1, "remove"), (2, "add"), (2, replace), (2, "public")], &[stranger]),
