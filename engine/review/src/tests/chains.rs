@@ -156,8 +156,7 @@ fn a_join_role_or_device_that_no_valid_statement_gives_is_found() {
 #[test]
 fn an_invalid_statement_excuses_no_release() {
     let found = codes(|l| {
-        l.hand_over(LATE);
-        l.steps(LATE, &["join"]);
+        l.steps(LATE, &["add_bo_as_admin", "leave", "join"]);
         l.read(LATE, 7, &[1]);
     });
     assert_eq!(found, ["release_to_stranger", "statement_invalid"]);

@@ -110,7 +110,8 @@ fn a_forked_chat_keeps_its_keys() {
     w.b.effect(by_quorum(kit::approve_custodians(&policy())));
     let group = w.chat();
     store_keys(&mut w.b, group, 0..2);
-    let rival = w.add(group);
+    w.b.effect(of_chat(w.next(group, ChatChange::SetPublic { public: true }), Source::Client));
+    let rival = w.next_by(2, group, ChatChange::Join { invite: None, from_epoch: 0 });
     w.b.effect(of_chat(w.next(group, ChatChange::Leave), Source::Client));
     assert_eq!(w.b.effect(of_chat(rival, Source::Held)), Effect::Forked { marked: true });
     assert_eq!(after(&mut w, 2 * ERASURE_TIMER_MS).0, 2);
