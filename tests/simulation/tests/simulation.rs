@@ -62,6 +62,11 @@ const MODERATION: Planted = failpoint(
     "home::check_takedown=return",
     "add-bot 1, block 1, ban 1, take-down 1, lift-restriction 1",
 );
+const DISCLOSURE: Planted = failpoint(
+    "disclosure",
+    "home::order_scope=return",
+    "send 1, wait 4, open-order 2, pass-weeks 1, execute-order 1",
+);
 const EVIDENCE: Planted = failpoint(
     "evidence",
     "audit::former_revisions=return",
@@ -321,6 +326,14 @@ finds_planted_fault! {
     a_panic_is_found: NO_CRASH,
     #[ignore = "slow"]
     entries_that_are_dropped_before_their_upload_are_found: LOST_BUNDLE,
+}
+
+/// Too few random lives execute an order.
+#[test]
+#[ignore = "slow"]
+fn a_home_that_leaves_records_out_of_a_result_is_found() {
+    let ran = simulate("--replay steps", &plan(1, DISCLOSURE.steps), Some(DISCLOSURE.switch));
+    ran.assert_violates(DISCLOSURE.invariant);
 }
 
 /// Too few random lives have a report from before a custodian left.

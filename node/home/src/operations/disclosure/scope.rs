@@ -106,6 +106,7 @@ impl OrderScope {
     }
 
     pub fn contains(&self, device: &DeviceId, written_ms: WallMs) -> bool {
+        quorate_net::failpoint!("home::order_scope", |_| false);
         let theirs = self.devices.as_ref().is_none_or(|d| d.contains(device));
         theirs && (self.order.scope.from_ms..self.order.scope.to_ms).contains(&written_ms)
     }
