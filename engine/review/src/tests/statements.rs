@@ -5,7 +5,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::evidence;
 use quorate_authz::identity::*;
 use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatStatement, chat_id};
-use quorate_authz::officers::testkit as kit;
+use quorate_authz::officers::{Action, testkit as kit};
 use quorate_authz::standing::Role;
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_MEMBERSHIP};
 use quorate_core::types::*;
@@ -109,6 +109,15 @@ impl Line {
 }
 
 impl Made {
+    /// Logs the approval of the authority, Anna's account, and the chats [`OTHER`] and [`CHAT`].
+    pub(super) fn begin_anna_and_her_chats(&mut self) {
+        self.decide(T0, Action::ApproveAuthority { record: authority() }, &[1, 2]);
+        self.enrol(T0, OF_ANNA);
+        for nonce in [1, 0] {
+            self.put_chat(T0, &chat_genesis(home(), nonce));
+        }
+    }
+
     /// Returns the number of a new statement, by default the next one, and its predecessor.
     fn next(&self, kind: DisclosedKind, id: [u8; 32], number: Option<u64>) -> (u64, StatementHash) {
         let mut known = self.lines.iter().rev().filter_map(|line| line.position_in(kind, id));

@@ -1,7 +1,6 @@
 //! Hand-written logs for three custodians, one home, one account and one chat.
 
 use super::super::*;
-use super::statements::{OF_ANNA, authority, chat_genesis};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::testkit as kit;
 use quorate_authz::officers::{
@@ -455,11 +454,7 @@ impl World {
                 Statement::Bootstrap(Bootstrap { custodian: custodian(name), officers, ..first });
             log.signed(Event::OfficerBootstrap, T0, &first, &[1, 2, 3, 4]);
             log.decide(T0, kit::approve_policy(&policy()), &[1, 2]).policy = Some(policy().id());
-            log.decide(T0, Action::ApproveAuthority { record: authority() }, &[1, 2]);
-            log.enrol(T0, OF_ANNA);
-            for nonce in [1, 0] {
-                log.put_chat(T0, &chat_genesis(home(), nonce));
-            }
+            log.begin_anna_and_her_chats();
             // An epoch each day. The first one expires at the two custodians that release shares.
             for n in 0..6 {
                 log.store(T0 + u64::from(n) * DAY + 1, CHAT, &[n]);

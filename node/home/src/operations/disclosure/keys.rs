@@ -2,14 +2,14 @@
 
 use crate::context::Context;
 use crate::data_keys::collect::{Authority, KeySplit, UnleasedKey, gather, new_lease_key};
-use crate::error::{OperationError, Result, not_done, quorum_error, quorum_problem, unavailable};
-use crate::operations::disclosure::scope::resolve_accounts;
+use crate::error::{OperationError, Result, not_done, unavailable};
+use crate::operations::disclosure::scope::{resolve_accounts, too_few_releases};
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, EpochNo, KeyId, OrderId};
 use quorate_home::command::Reply;
 use quorate_home::deletion::Opener;
 use quorate_home::deletion::read::rekey;
-use quorate_home::quorum::{NoQuorum, join_names};
+use quorate_home::quorum::NoQuorum;
 use quorate_home::{Command, read};
 use quorate_protocol::api::disclosure::{OpenedEpoch, Withheld, WithheldEpoch};
 use quorate_protocol::peer::{KeyRef, Refusal};
@@ -111,34 +111,4 @@ fn withheld_reason(policy: &Policy, e: &NoQuorum) -> Option<Withheld> {
         return Some(Withheld::Destroyed);
     }
     without(&|why| gone(why) || *why == Refusal::NotAuthorised).then_some(Withheld::OutsideThere)
-}
-
-/// Explains how many more legal systems must release, and which custodians would suffice.
-///
-/// The collector stops once failure is certain, so custodians that were not asked count as willing.
-pub fn too_few_releases(id: &OrderId, policy: &Policy, e: &NoQuorum) -> OperationError {
-    let unwilling = e.refused.iter().map(|(c, _)| c).chain(&e.lied).chain(&e.unreachable);
-    let willing = &policy.custodians() - &unwilling.cloned().collect();
-    let systems = match policy.missing_branches(&willing) {
-        1 => "1 more legal system".to_owned(),
-        n => format!("{n} more legal systems"),
-    };
-    let gone = e.refused.iter();
-    let gone = gone.filter(|(_, why)| matches!(why, Refusal::Tombstoned | Refusal::NotHeld));
-    let gone = gone.map(|(c, _)| c.clone()).collect();
-    let e = NoQuorum { would_suffice: policy.what_would_suffice(&willing, &gone), ..e.clone() };
-    let sets: Vec<_> = e.would_suffice.iter().map(|s| format!("{{{}}}", join_names(s))).collect();
-    let refused: Vec<_> = e.refused.iter().map(|(c, why)| format!("{c} ({why})")).collect();
-    let groups = [
-        ("released", join_names(&e.answered)),
-        ("not asked", join_names(willing.difference(&e.answered))),
-        ("refused", refused.join(", ")),
-        ("gave a false share", join_names(&e.lied)),
-        ("not reached", join_names(&e.unreachable)),
-        ("would suffice in addition", sets.join(" or ")),
-    ];
-    let groups = groups.iter().filter(|(_, who)| !who.is_empty());
-    let groups = groups.map(|(what, who)| format!("{what}: {who}")).collect::<Vec<_>>().join("; ");
-    let detail = format!("order {id} opens nothing: at least {systems} must release. {groups}");
-    quorum_error(detail, quorum_problem(&e))
 }
