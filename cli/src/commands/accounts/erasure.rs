@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 const WAITS_NEXT: &str = "check the id, and that the account is closed; custodians attest about two days after that, unless a legal hold, a freeze, a fork or their budget for erasures delays them";
-const LIMITS: &str = "Public chats, and chats with other members, keep their keys, and the account's messages in them.";
+const LIMITS: &str = "This does not cover public chats, or chats that had other members when the account was closed.";
 
 /// The content of a proof file.
 #[derive(Serialize, Deserialize)]
@@ -143,7 +143,7 @@ fn conclude(
         &json!({"erased": is_erased, "account": account, "custodians": states}),
         || {
             let answer =
-                if is_erased { "yes, the chats that no open account can read" } else { "no" };
+                if is_erased { "yes, the chats that ended with the account" } else { "no" };
             let each =
                 states.iter().map(|(name, state)| format!("\n  {name}: {}", state.describe()));
             format!(

@@ -12,6 +12,7 @@ use crate::audit::text::AUTHORSHIP;
 use crate::commands::Context;
 use crate::key_file;
 use crate::output::{remark, time};
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
 use quorate_authz::orders::ORDER_LIFE_MS_MAX;
@@ -228,7 +229,8 @@ struct DecryptedResult<'a> {
 
 /// Returns the time before which no custodian accepted the order. No signer of a result chose it.
 fn earliest_ms(order: &Order) -> WallMs {
-    order.expires_ms.saturating_sub(ORDER_LIFE_MS_MAX)
+    let by_dates = order.scope.to_ms.saturating_sub(STATEMENT_AHEAD_MS_MAX);
+    by_dates.max(order.expires_ms.saturating_sub(ORDER_LIFE_MS_MAX))
 }
 
 /// The verified results of some homes.
@@ -261,7 +263,12 @@ impl<'a> Results<'a> {
             }
         })?;
         trusted.caveat().into_iter().for_each(remark);
-        self.retired.extend(trusted.retired.get(id.as_str()).cloned());
+        // A home alone vouches for the records, and nobody reports the theft of a former home's keys.
+        let today = trust.today().charter.as_ref();
+        let has_left = today.is_some_and(|charter| !charter.members.contains_key(id.as_str()));
+        if has_left || trusted.retired.contains(id.as_str()) {
+            self.retired.insert(id.to_string());
+        }
         if self.fingerprints.insert(id.clone(), home.fingerprint()).is_some() {
             let what = format!("two of the results are from home {id}");
             return Err(Failure::usage(what, "name only the newest result of each home"));
@@ -476,7 +483,7 @@ impl Coverage {
             );
         }
         if self.complete {
-            text += "\ncomplete: each home has answered for all its chats, and reports nothing as withheld";
+            text += "\ncomplete: each home has answered for all its chats, and reports nothing as withheld\n  Messages that their authors have deleted or hidden are not included, even under a legal hold.";
         }
         text
     }

@@ -6,7 +6,7 @@ use crate::audits::verdicts::select;
 use crate::custody::officers::{Officers, refused};
 use crate::custody::orders::approve;
 use crate::simulated;
-use crate::world::{HOME, SECOND_HOME, World, message, run};
+use crate::world::{CUSTODIANS, HOME, SECOND_HOME, World, message, run};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -95,4 +95,16 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
     assert_eq!(gaps.as_array().unwrap().len(), 1, "{gaps}");
     assert_eq!(select(&gaps, "check", "order_results")[0]["whom"], SECOND_HOME);
     assert_eq!(value(audit(&us), 0)["disclosed"]["messages"]["records"], 2);
+
+    // Whoever gets the keys of a home that has left could sign any result.
+    for custodian in CUSTODIANS {
+        world.decide(custodian, &["withdraw-home", SECOND_HOME]);
+    }
+    let without = world.revise(&["--remove", SECOND_HOME, "--abandon-chats"]);
+    let accepted = world.accept("ch", &without);
+    assert_eq!(accepted.code, Some(0), "{accepted:?}");
+    let (today, out) = (world.dir().join("ch/trust"), world.scratch().join("late.json"));
+    let mut args = vec!["--json", "--trust", text(&today), "order", "open-result"];
+    args.extend([text(&ae), text(&us), "--key", text(&key), "--out", text(&out)]);
+    assert_eq!(value(world.quorate(&args), 6)["retired"], json!([SECOND_HOME]));
 }
