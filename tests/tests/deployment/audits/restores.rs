@@ -59,7 +59,7 @@ fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
 
     simulated::skip(13 * HOURS);
     let audit = value(run(&world, &kept, &[]), 1);
-    assert_eq!(findings(&audit), [("disclosure_lost", HOME), ("home_restored", HOME)]);
+    assert_eq!(findings(&audit), [("home_restored", HOME), ("disclosure_lost", HOME)]);
     assert_eq!(audit["inconclusive"], json!([]));
     let register = &audit["homes"][HOME]["register"];
     assert!(register["restores"][0]["receipts_lost"].as_u64() > Some(0), "{register}");
