@@ -31,8 +31,7 @@ pub use entry::{
     KeyLine, KeyOutcome, Operator, OperatorMark, RESTORE_DRILL, SEARCH, UNLOGGED_SUFFIX,
 };
 pub use event::{
-    ChainLink, EntryKind, Event, InheritedFreeze, MoveBatch, OfficersStatement, Release, Signer,
-    Subject,
+    ChainLink, EntryKind, Event, InheritedFreeze, MoveBatch, OfficersStatement, Release, Subject,
 };
 pub use hex_bytes::HexBytes;
 pub use log::{

@@ -5,7 +5,6 @@ pub(crate) mod announce;
 pub(crate) mod blocks;
 mod changes;
 pub(crate) mod device;
-mod erasure;
 mod estimate;
 mod export;
 pub(crate) mod forks;

@@ -5,11 +5,9 @@
 mod decisions;
 mod figures;
 mod openings;
-mod orders;
 
 pub use decisions::Decision;
 pub use figures::{Figure, Topic};
-pub use orders::OrderGroup;
 
 use crate::checklist::{ChecklistItem, Inconclusive};
 use crate::checks::witnesses::AuditDate;
@@ -31,7 +29,7 @@ use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-const FORMAT: u32 = 6;
+const FORMAT: u32 = 5;
 
 /// The company that runs a home, as its signed descriptor states it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,8 +123,6 @@ pub struct Report {
     pub by_day: BTreeMap<u64, ByReason>,
     /// The decisions of the period, oldest first.
     pub decisions: Vec<Decision>,
-    /// The orders of the period, by country and kind of legal basis.
-    pub orders: Vec<OrderGroup>,
     pub disclosed: Option<BTreeMap<String, Volume>>,
     pub metadata: Option<Metadata>,
     pub unavailable: Vec<FreezeSpan>,
@@ -185,7 +181,6 @@ pub fn report(audit: &Audit, parties: &[Party], files: &dyn Files) -> Report {
         figures: figures::all(audit, &openings, has_gaps),
         by_day: openings.by_day,
         decisions: decisions::list(audit),
-        orders: orders::groups(audit),
         disclosed: audit.disclosed.clone(),
         metadata: audit.metadata.clone(),
         unavailable: audit.unavailable.clone(),

@@ -2,7 +2,6 @@
 
 use super::super::*;
 use super::signing::*;
-use super::statements::{AUTHORITY, OF_ANNA, add_device};
 use super::world::*;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::evidence;
@@ -428,7 +427,8 @@ fn a_device_that_a_custodian_invented_is_found_in_the_other_logs() {
     let is_found = |enrolled_at: usize, others_end_ms| {
         let mut w = World::honest();
         for log in &mut w.logs[..enrolled_at] {
-            log.change_account((LATE, None), add_device(66, OF_ANNA), &[66, OF_ANNA, AUTHORITY]);
+            let event = Event::AccountStatement(link(1, "add_device"));
+            log.put(event, LATE, |l| l.person(ANNA, own_device()));
         }
         read_with_own_device(&mut w.logs[0], LATE);
         w.logs[1..].iter_mut().for_each(|log| _ = log.put(Event::Expire {}, others_end_ms, |_| {}));

@@ -74,9 +74,9 @@ impl ExchangeService {
             ExchangeCall::Statements(chain, from, reply) => {
                 reply.send(self.replica.view(|kv| quorate_custody::statements(kv, &chain, from))?)
             }
-            ExchangeCall::DueToClose(chains, reply) => {
+            ExchangeCall::DueToClose(accounts, reply) => {
                 self.replica.consensus.read_index().await?;
-                reply.send(self.exchange.due_among(chains)?)
+                reply.send(self.exchange.due_among(accounts)?)
             }
             ExchangeCall::Freezes(reply) => {
                 self.replica.consensus.read_index().await?;

@@ -86,8 +86,9 @@ pub fn end_keys(w: &mut World) -> Option<()> {
 
 fn renew_keys_of(w: &mut World, cluster: &'static str) -> Option<()> {
     w.act_alone();
+    // What a retired key has signed proves nothing.
     evidence::verify_all(w);
-    let earlier = std::mem::take(&mut w.model.evidence);
+    w.model.evidence.clear();
     // The copy has the former issuing keys, and a custodian's old disks would need a renewal.
     w.deployment.remove_cluster(HOME_COPY);
     w.model.images.retain(|image| image.cluster != cluster);
@@ -110,7 +111,5 @@ fn renew_keys_of(w: &mut World, cluster: &'static str) -> Option<()> {
     w.wait_for_calm(MINUTE_MS);
     w.homes()
         .into_iter()
-        .try_for_each(|home| operate(w, format!("--deployment {DIR}/{home} setup push")))?;
-    evidence::verify_after_renewal(w, earlier);
-    Some(())
+        .try_for_each(|home| operate(w, format!("--deployment {DIR}/{home} setup push")))
 }

@@ -4,7 +4,6 @@ mod acknowledgements;
 mod advice;
 mod archive;
 pub(crate) mod audit;
-mod first_page;
 mod forger;
 mod guide;
 pub(crate) mod interop;

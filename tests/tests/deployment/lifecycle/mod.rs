@@ -5,7 +5,6 @@ mod backups;
 mod bucket;
 mod drill;
 pub(crate) mod enrolment;
-mod evidence;
 pub mod guide;
 mod install;
 mod join;

@@ -11,7 +11,6 @@ pub(crate) mod kept_deletions;
 pub(crate) mod pending;
 pub(crate) mod pending_deletions;
 pub(crate) mod remaining;
-pub(crate) mod timers;
 
 use super::rows::AcceptedErasure;
 use crate::command::Erase;
@@ -62,7 +61,7 @@ pub(crate) enum EraseStep {
     Wait(ShareRow),
 }
 
-pub(crate) enum ValidCause {
+enum ValidCause {
     Statement(Box<ValidDeletion>),
     AccountsClosed { creator: AccountId },
     Expiry,
@@ -246,7 +245,7 @@ impl<'a> ErasePlan<'a> {
 }
 
 /// Checks that a chat has ended, because its members have left or closed their accounts.
-pub(crate) fn verify_orphan(
+fn verify_orphan(
     kv: &dyn KvRead,
     chat: &ChatId,
     now_ms: WallMs,

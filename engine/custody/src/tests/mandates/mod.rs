@@ -2,7 +2,6 @@
 
 mod brakes;
 mod budget;
-mod ended_chats;
 mod erasure;
 mod evidence;
 mod honest_use;
