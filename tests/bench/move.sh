@@ -26,7 +26,7 @@ quorate_up q 14000 ae
 
 hash=$(quorate --json --deployment "$dir/q/ae" setup revise --replace sg=nz --out "$dir/new.charter" | jq -r .hash)
 accept=(accept "$dir/new.charter" --hash "$hash")
-sign() { quorate --json officer "${accept[@]}" --custodian "$1" --key "$dir/q/officers/$2.key" | jq -r .signature; }
+sign() { quorate --json officer "${accept[@]}" --custodian "$1" --key "$dir/q/officers/$1/$2.key" | jq -r .signature; }
 for name in $old nz; do
     quorate --deployment "$dir/q/$name" setup "${accept[@]}" --signature "$(sign "$name" anna)" --signature "$(sign "$name" bo)" >/dev/null
 done

@@ -26,6 +26,7 @@ use quorate_deployment::pki::expiry::CredentialExpiry;
 use quorate_deployment::pki::files::encrypted;
 use quorate_deployment::pki::people::REQUESTED_KEY_FILE;
 use quorate_deployment::pki::person::Person;
+use quorate_deployment::pki::trust::revisions::Revisions;
 use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_deployment::trust_file::TrustFile;
 use quorate_protocol::code::ErrorCode;
@@ -422,6 +423,17 @@ impl Deployment {
         }
         let embedded = self.layout()?.map(|l| trust::trust_of_layout(&l)).transpose()?;
         Ok(embedded.map(|(trust, _)| trust))
+    }
+
+    /// All revisions of the charter, from the same places as [`Self::trust`].
+    pub fn revisions(&self, given: Option<&Path>) -> Result<Option<Revisions>, Failure> {
+        if let Some(dir) = self.trust_dir(given) {
+            return trust::revisions_of_dir(&dir).map(Some);
+        }
+        let embedded = self.layout()?.map(|l| trust::trust_of_layout(&l)).transpose()?;
+        embedded
+            .map(|(store, dir)| Revisions::load(&dir, store).map_err(trust::unusable))
+            .transpose()
     }
 
     /// The charter beside the descriptors of [`Self::trust`].

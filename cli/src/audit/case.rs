@@ -2,31 +2,80 @@
 
 use super::logs::{Logs, keys_today};
 use super::{files, journal, results};
+use crate::output::remark;
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::policy::Policy;
-use quorate_core::types::HomeId;
+use quorate_core::types::{CustodianId, HomeId, WallMs};
 use quorate_deployment::config::ClusterRole;
-use quorate_deployment::pki::{Descriptor, TrustStore, ca};
+use quorate_deployment::pki::trust::revisions::{Revisions, Trusted, is_same_company};
+use quorate_deployment::pki::{Descriptor, ca};
 use quorate_log::publish::TlogPolicy;
 use quorate_protocol::api::register::RegisterEntry;
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{
-    ABOUT, Audit, AuditInfo, AuditRequest, Check, Code, DESCRIPTOR_NEXT, Files, Finding,
-    HOME_POLICIES, HeldKey, HomePolicies, Inconclusive, Party, Period, descriptor_file, examine,
-    held_keys, home_file, read_json,
+    ABOUT, Audit, AuditInfo, AuditRequest, Check, CheckState, Code, DESCRIPTOR_NEXT, Files,
+    Finding, HOME_POLICIES, HeldKey, HomePolicies, Inconclusive, Party, Period, descriptor_file,
+    examine, held_keys, home_file, read_json,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 
-/// What an audit says about a company whose keys were retired after the files were fetched.
-pub const RETIRED: &str =
-    "its keys in these files are retired, so their thief could have forged the files";
+/// Why a verifier cannot rely on a company's signatures.
+///
+/// This depends on the verifier's trust directory and on the day. So a doubt never makes a report
+/// or a signed statement differ from its bundle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Doubt {
+    Unknown,
+    Retired,
+}
 
-/// Returns the audit as it was while its keys were present, to compare it with a text of then.
-pub fn before_retirement(mut audit: Audit) -> Audit {
-    audit.inconclusive.retain(|gap| gap.what != RETIRED);
+impl Doubt {
+    fn about(self, name: &str) -> Inconclusive {
+        match self {
+            // Invented custodians could supply a majority of cosignatures.
+            Self::Unknown => {
+                let what = format!("the keys of {name} are not in your trust directory");
+                let next = format!(
+                    "{DESCRIPTOR_NEXT}; if it has left, get the files revision-N.former.json from a company's trust directory"
+                );
+                Inconclusive::new(Check::Cosignatures, name, what, next)
+            }
+            Self::Retired => {
+                let what = format!(
+                    "the keys of {name} in these files are retired, so their thief could have forged the files"
+                );
+                let next = "check this machine's clock, and run `quorate audit run` with a new journal once the company has new keys; for a bundle, ask its author for a new one";
+                Inconclusive::new(Check::Date, name, what, next)
+            }
+        }
+    }
+}
+
+/// Adds doubts to the result of [`Case::examine_files`].
+pub fn with_doubts(mut audit: Audit, doubts: Vec<Inconclusive>) -> Audit {
+    for item in &mut audit.checklist {
+        if doubts.iter().any(|doubt| doubt.check == item.check) {
+            item.state = CheckState::NotPossible;
+            item.detail = "it could not be completed".into();
+        }
+    }
+    audit.inconclusive.extend(doubts);
     audit
+}
+
+/// Returns the newest revision that has the company of `d`.
+///
+/// A former one counts only for files with the logs of enough custodians to satisfy its policy.
+fn revision_of<'a>(d: &Descriptor, about: &AuditInfo, known: &'a Revisions) -> Option<&'a Trusted> {
+    let logs = about.parties.iter().filter_map(|name| CustodianId::new(name).ok());
+    let logs = &BTreeSet::from_iter(logs) - &about.ended;
+    let fits = |trusted: &&Trusted| {
+        quorate_net::failpoint!("audit::former_revisions", |_| trusted.until_ms.is_none());
+        trusted.until_ms.is_none() || trusted.policies().iter().any(|p| p.satisfied_by(&logs))
+    };
+    let has = |t: &&Trusted| t.store.get(&d.id).is_some_and(|own| is_same_company(&own, d));
+    known.since(0).filter(fits).find(has)
 }
 
 pub struct Case {
@@ -38,8 +87,10 @@ pub struct Case {
     /// Fingerprints of descriptors that are not trusted locally, for manual comparison.
     pub to_compare: BTreeMap<String, String>,
     impostors: Vec<Finding>,
-    /// The companies for which [`RETIRED`] holds.
-    retired: Vec<String>,
+    known: Option<Revisions>,
+    doubts: BTreeSet<(String, Doubt)>,
+    /// The companies that only a former revision has, and when that ended.
+    departed: BTreeMap<String, WallMs>,
     homes: BTreeMap<HomeId, Descriptor>,
     /// The registers that are here, and that their homes signed.
     registers: BTreeMap<HomeId, Vec<RegisterEntry>>,
@@ -87,21 +138,23 @@ pub fn party(d: &Descriptor) -> Result<Party, Failure> {
 
 impl Case {
     /// Opens a directory or a bundle, and compares its descriptors with the `known` ones.
-    pub fn open(path: &Path, known: Option<&Arc<TrustStore>>) -> Result<Self, Failure> {
+    pub fn open(path: &Path, known: Option<Revisions>) -> Result<Self, Failure> {
         let (files, id) = files::open(path)?;
         let about = read_json(&*files, ABOUT).map_err(unusable)?;
         let about: AuditInfo = about.ok_or_else(|| match id {
             Some(_) => unusable("there is no about.json"),
             None => no_audit(path),
         })?;
-        let known = known.filter(|k| k.own().deployment == about.deployment);
+        let known = known.filter(|k| k.today().store.own().deployment == about.deployment);
         let mut out = Self {
             files,
             id,
             parties: Vec::new(),
             to_compare: BTreeMap::new(),
             impostors: Vec::new(),
-            retired: Vec::new(),
+            known: None,
+            doubts: BTreeSet::new(),
+            departed: BTreeMap::new(),
             homes: BTreeMap::new(),
             registers: BTreeMap::new(),
             custodians: Vec::new(),
@@ -109,8 +162,9 @@ impl Case {
             about,
         };
         for name in out.about.parties.clone() {
-            out.party(&name, known)?;
+            out.party(&name, known.as_ref())?;
         }
+        out.known = known;
         out.verify_journals();
         out.overrides.insert(ABOUT.into(), files::to_json(&out.about)?);
         Ok(out)
@@ -132,21 +186,28 @@ impl Case {
         }
     }
 
-    fn lacks_descriptor(&mut self, check: Check, name: &str, what: &str) {
-        self.about.missing.push(Inconclusive::new(check, name, what, DESCRIPTOR_NEXT));
-    }
-
-    fn party(&mut self, name: &str, known: Option<&Arc<TrustStore>>) -> Result<(), Failure> {
+    fn party(&mut self, name: &str, known: Option<&Revisions>) -> Result<(), Failure> {
         let file = descriptor_file(name);
         let Some(bytes) = self.read(&file).map_err(unusable)? else {
-            self.lacks_descriptor(Check::Logs, name, "its descriptor is not here");
+            let what = "its descriptor is not here";
+            self.about.missing.push(Inconclusive::new(Check::Logs, name, what, DESCRIPTOR_NEXT));
             return Ok(());
         };
         let d = Descriptor::from_json(&bytes, Path::new(&file)).map_err(unusable)?;
         if d.id != name || d.deployment != self.about.deployment {
             return Err(unusable(format!("{file} describes {} in {}", d.id, d.deployment)));
         }
-        let trusted = known.and_then(|k| k.get(name));
+        // The audit compares such a custodian's identity key with the revisions in the logs.
+        let has_ended = d.role == ClusterRole::Custodian && self.about.has_ended(name);
+        let revision = known.and_then(|known| revision_of(&d, &self.about, known));
+        // The name may have belonged to another company, in a revision that is not here.
+        let may_be_unknown =
+            |known: &&Revisions| has_ended || known.has_gap_since(self.about.made_ms);
+        let today = known.filter(|known| !may_be_unknown(known)).map(Revisions::today);
+        let store = revision.or(today).map(|trusted| &*trusted.store);
+        // Only a newer trust directory can tell a new identity key from an impostor's.
+        let trusted =
+            store.and_then(|store| store.get(name)).filter(|own| !d.claims_to_succeed(own));
         let mut is_retired = match d.role {
             ClusterRole::Home => {
                 let id = HomeId::new(name).map_err(unusable)?;
@@ -156,8 +217,19 @@ impl Case {
                     has_new_ca || journal::is_kept_retired(&*self.files, &id, home)
                 })
             }
-            _ => keys_today(&d, known.map(Arc::as_ref)).present.is_none(),
+            _ => keys_today(&d, store).present.is_none(),
         };
+        if let Some(former) = revision.filter(|_| !has_ended)
+            && let Some(until_ms) = former.until_ms
+        {
+            former.caveat().into_iter().for_each(remark);
+            self.departed.insert(name.to_owned(), until_ms);
+            is_retired |= former.retired.contains(name);
+            // Its root keys could otherwise give it new keys for ever.
+            is_retired |= trusted.as_ref().is_some_and(|last| {
+                d.revision > last.revision || d.ca_pem != last.ca_pem || d.period != last.period
+            });
+        }
         match trusted {
             Some(own) if own.claims_to_succeed(&d) => {
                 is_retired = true;
@@ -168,21 +240,13 @@ impl Case {
                 self.impostors.push(Finding::new(Code::IdentityOther, name, Vec::new(), what));
             }
             Some(_) => {}
-            // The audit compares its identity key with the charter's revisions in the logs.
-            None if d.role == ClusterRole::Custodian && self.about.has_ended(name) => {}
+            None if has_ended => {}
             None => {
                 self.to_compare.insert(name.to_owned(), d.fingerprint());
-                // Invented custodians could supply a majority of cosignatures.
-                if known.is_some() {
-                    self.lacks_descriptor(
-                        Check::Cosignatures,
-                        name,
-                        "it is not in your trust directory",
-                    );
-                }
+                self.doubts.extend(known.map(|_| (name.to_owned(), Doubt::Unknown)));
             }
         }
-        self.retired.extend(is_retired.then(|| name.to_owned()));
+        self.doubts.extend(is_retired.then(|| (name.to_owned(), Doubt::Retired)));
         self.parties.push(party(&d)?);
         if d.role == ClusterRole::Home {
             self.homes.insert(HomeId::new(name).map_err(unusable)?, d);
@@ -207,21 +271,43 @@ impl Case {
 
     /// Runs the audit, with the log policy file `policy` and statistics for `period`.
     pub fn examine(&self, policy: Option<&Path>, period: Period) -> Result<Audit, Failure> {
+        let audit = self.examine_files(policy, period)?;
+        let doubts = self.doubts(&audit);
+        Ok(with_doubts(audit, doubts))
+    }
+
+    /// Lists what keeps this verifier from relying on the signatures in the files today.
+    pub fn doubts(&self, audit: &Audit) -> Vec<Inconclusive> {
+        // If these dates differ much, the audit is inconclusive anyway.
+        let (mut all, date_ms) = (self.doubts.clone(), audit.date.ms.min(self.about.made_ms));
+        let late = self.departed.iter().filter(|(_, until_ms)| date_ms >= **until_ms);
+        all.extend(late.map(|(name, _)| (name.clone(), Doubt::Retired)));
+        // Former companies cannot sign again.
+        let is_former = |name: &str| {
+            let mut homes = audit.homes.iter();
+            self.about.has_ended(name)
+                || homes.any(|(id, home)| id.as_str() == name && home.until_ms.is_some())
+        };
+        all.retain(|(name, doubt)| *doubt == Doubt::Unknown || !is_former(name));
+        all.iter().map(|(name, doubt)| doubt.about(name)).collect()
+    }
+
+    /// Lists the doubts that any verifier could have, in the order of [`Self::doubts`].
+    pub fn possible_doubts(&self) -> Vec<Inconclusive> {
+        let about = |party: &Party| [Doubt::Unknown, Doubt::Retired].map(|d| d.about(&party.name));
+        self.parties.iter().flat_map(about).collect()
+    }
+
+    /// Like [`Self::examine`], without the [doubts](Self::doubts).
+    pub fn examine_files(&self, policy: Option<&Path>, period: Period) -> Result<Audit, Failure> {
         let policy = self.log_policy(policy)?;
         let mut results = Vec::new();
         for home in &self.homes {
-            results.extend(results::read(self, home)?);
+            results.extend(results::read(self, home, self.known.as_ref())?);
         }
         let request = AuditRequest { results: Some(&results), ..self.request(&policy, period) };
         let mut out = examine(&request).map_err(unusable)?;
         out.findings.splice(0..0, self.impostors.iter().cloned());
-        // Former companies cannot sign again.
-        for name in self.retired.iter().filter(|name| !self.about.has_ended(name)) {
-            if !out.homes.iter().any(|(id, home)| id.as_str() == name && home.until_ms.is_some()) {
-                let next = "check this machine's clock, and run `quorate audit run` with a new journal once the company has new keys; for a bundle, ask its author for a new one";
-                out.inconclusive.push(Inconclusive::new(Check::Date, name, RETIRED, next));
-            }
-        }
         quorate_net::failpoint!("audit::findings", |_| Ok(Audit {
             findings: Vec::new(),
             ..out.clone()

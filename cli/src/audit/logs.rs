@@ -6,6 +6,7 @@ use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
 use quorate_client::small_file::read_limited;
 use quorate_core::types::{CustodianId, DeploymentId};
+use quorate_deployment::pki::charter::Charter;
 use quorate_deployment::pki::trust::updates::check_update;
 use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_log::publish::{TlogPolicy, TrustError, VerifierKey, log_vkey, witness_vkey};
@@ -125,6 +126,15 @@ impl Logs {
     #[must_use]
     pub fn without(mut self, ended: &BTreeSet<CustodianId>) -> Self {
         self.places.retain(|custodian, _| !ended.contains(custodian));
+        self
+    }
+
+    /// Leaves out the custodians that a charter lacks, or has declared lost.
+    #[must_use]
+    pub fn working_under(mut self, charter: Option<&Charter>) -> Self {
+        self.places.retain(|id, _| {
+            charter.is_none_or(|c| c.members.contains_key(id.as_str()) && !c.lost.contains(id))
+        });
         self
     }
 

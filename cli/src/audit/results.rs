@@ -4,11 +4,13 @@ use super::files::{Dir, to_json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_authz::periods::KeyStanding;
+use quorate_client::accounts::trust::unknown_signer;
 use quorate_client::exit::{Exit, Failure};
-use quorate_core::types::HomeId;
+use quorate_core::types::{DeploymentId, HomeId, WallMs};
 use quorate_deployment::config::ClusterRole;
-use quorate_deployment::pki::attest::{Attestation, attested_by};
-use quorate_deployment::pki::{Descriptor, TrustStore};
+use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::attest::{Attestation, attested_by, claimed_signer};
+use quorate_deployment::pki::trust::revisions::{Revisions, Trusted};
 use quorate_protocol::api::disclosure::objects::ObjectsManifest;
 use quorate_protocol::api::disclosure::{Manifest, SignedBy, SignedPart, signed_bytes};
 use quorate_protocol::code::ErrorCode;
@@ -43,9 +45,10 @@ fn manifests(files: &dyn Files, home: &HomeId) -> Result<Vec<SignedManifest>, Fa
 }
 
 /// Verifies the manifests of results, and adds them to those in `dir`. No record is copied.
-pub fn add(from: &[std::path::PathBuf], dir: &Dir, trust: &TrustStore) -> Result<(), Failure> {
-    let homes: Vec<_> = from.iter().map(|path| home_of(path, trust)).collect::<Result<_, _>>()?;
-    for (result, (id, home)) in from.iter().zip(homes) {
+pub fn add(from: &[std::path::PathBuf], dir: &Dir, trust: &Revisions) -> Result<(), Failure> {
+    let homes: Vec<_> =
+        from.iter().map(|path| home_of(path, trust, 0)).collect::<Result<_, _>>()?;
+    for (result, (id, home, _)) in from.iter().zip(homes) {
         let mut manifests = manifests(dir, &id)?;
         for kind in ["part", "objects"] {
             let parts = (1..PARTS_MAX).map(|n| result.join(format!("{kind}-{n:06}.json")));
@@ -69,14 +72,42 @@ fn load(path: &Path, n: usize) -> Result<SignedPart, Failure> {
     serde_json::from_slice(&bytes).map_err(|e| wrong(n, e))
 }
 
-/// Reads and verifies the manifests of one home.
+impl SignedManifest {
+    /// Returns the home that it names, unless it differs from what that home's certificate signed.
+    fn claimed_home(&self, deployment: &DeploymentId) -> Result<HomeId, String> {
+        let by: SignedBy = serde_json::from_str(&self.manifest).map_err(|e| e.to_string())?;
+        let bytes = signed_bytes(deployment, &self.manifest);
+        let attestation = decode((&self.certificate, &self.signature))?;
+        claimed_signer(by.home.as_str(), &bytes, &attestation).map_err(|e| e.to_string())?;
+        Ok(by.home)
+    }
+
+    fn is_by(&self, home: &Descriptor) -> bool {
+        signed_by(home, &self.manifest, (&self.certificate, &self.signature)).is_ok()
+    }
+}
+
+/// Reads and verifies the manifests of one home. Older ones may be from a CA that it has replaced.
 pub fn read(
     files: &dyn Files,
     (id, home): (&HomeId, &Descriptor),
+    trust: Option<&Revisions>,
 ) -> Result<Vec<ResultPart>, Failure> {
+    let revisions = trust.into_iter().flat_map(|trust| trust.since(0));
+    let former = Vec::from_iter(revisions.filter_map(|trusted| trusted.store.get(id.as_str())));
     let mut out = Vec::new();
     for (n, signed) in manifests(files, id)?.into_iter().enumerate() {
-        out.extend(part(home, n, &signed)?);
+        // An old order cannot be executed again, so retired keys count. The logs confirm the part.
+        if !signed.is_by(home) && !former.iter().any(|home| signed.is_by(home)) {
+            let claimed = signed.claimed_home(&home.deployment).map_err(|e| wrong(n, e))?;
+            return Err(match claimed == *id {
+                true => {
+                    unknown_signer(format!("no known CA of {id} signed part {n} of its results"))
+                }
+                false => wrong(n, format!("it is from home {claimed}")),
+            });
+        }
+        out.extend(part(id.clone(), &signed.manifest));
     }
     Ok(out)
 }
@@ -97,6 +128,11 @@ pub fn signed_by(
     Ok((by, standing))
 }
 
+fn decode((certificate, signature): (&str, &str)) -> Result<Attestation, String> {
+    let decoded = |text: &str| STANDARD.decode(text).map_err(|e| e.to_string());
+    Ok(Attestation { certificate: decoded(certificate)?, signature: decoded(signature)? })
+}
+
 /// Verifies a node's signature as of `made_ms`, and returns the name of its cluster.
 pub(super) fn node_of(
     home: &Descriptor,
@@ -104,58 +140,49 @@ pub(super) fn node_of(
     bytes: &[u8],
     (certificate, signature): (&str, &str),
 ) -> Result<(String, KeyStanding), String> {
-    let decoded = |text: &str| STANDARD.decode(text).map_err(|e| e.to_string());
-    let attestation =
-        Attestation { certificate: decoded(certificate)?, signature: decoded(signature)? };
-    let who = attested_by(home, made_ms, bytes, &attestation);
+    let who = attested_by(home, made_ms, bytes, &decode((certificate, signature))?);
     who.map(|(who, standing)| (who.cluster, standing)).map_err(|e| e.to_string())
 }
 
 /// `None` for the part that only lists chats.
-fn part(
-    home: &Descriptor,
-    n: usize,
-    signed: &SignedManifest,
-) -> Result<Option<ResultPart>, Failure> {
-    let by = (signed.certificate.as_str(), signed.signature.as_str());
-    // An old order cannot be executed again. The audit compares the part with the logs instead.
-    let (SignedBy { home, .. }, _) =
-        signed_by(home, &signed.manifest, by).map_err(|e| wrong(n, e))?;
+fn part(home: HomeId, json: &str) -> Option<ResultPart> {
     let one = |bytes| Volume { records: 1, bytes };
-    let json = &signed.manifest;
-    let (order, made_ms, volumes, opened) =
+    let (order, made_ms, is_incomplete, volumes, opened) =
         if let Ok(m) = serde_json::from_str::<ObjectsManifest>(json) {
             let sizes = m.objects.iter().map(|o| ("files", one(Some(o.length))));
-            (m.order, m.made_ms, Volume::totals(sizes), m.opened)
+            (m.order, m.made_ms, m.is_incomplete(), Volume::totals(sizes), m.opened)
         } else if let Ok(m) = serde_json::from_str::<Manifest>(json) {
             // Message 0 is the chat's own description.
             let category = |message| if message == 0 { "chat profiles" } else { "messages" };
             let sizes = m.records.iter().map(|r| (category(r.message), one(r.bytes)));
-            (m.order, m.made_ms, Volume::totals(sizes), m.opened)
+            (m.order, m.made_ms, m.is_incomplete(), Volume::totals(sizes), m.opened)
         } else {
-            return Ok(None);
+            return None;
         };
     let keys = opened.iter().map(|epoch| epoch.key).collect();
     let releases = opened.into_iter().flat_map(|epoch| epoch.releases).collect();
-    Ok(Some(ResultPart { home, order, made_ms, volumes, keys, releases }))
+    Some(ResultPart { home, order, made_ms, is_incomplete, volumes, keys, releases })
 }
 
-/// Returns the trusted home that the result in `path` claims to be from. It verifies no signature.
-pub fn home_of(path: &Path, trust: &TrustStore) -> Result<(HomeId, Arc<Descriptor>), Failure> {
+/// Finds the home that signed the first part of a result, among the revisions since `date_ms`.
+pub fn home_of<'a>(
+    path: &Path,
+    trust: &'a Revisions,
+    date_ms: WallMs,
+) -> Result<(HomeId, Arc<Descriptor>, &'a Trusted), Failure> {
     let (first, shown) = (path.join("part-000001.json"), path.display());
     if !first.exists() {
         let what = format!("{shown} holds no result of an order, or its first part is missing");
         return Err(Failure::usage(what, "name a directory that `quorate order execute` wrote"));
     }
-    let by: SignedBy =
-        serde_json::from_str(&load(&first, 1)?.part.manifest).map_err(|e| wrong(1, e))?;
-    let home = trust.get(by.home.as_str()).filter(|d| d.role == ClusterRole::Home);
-    let home = home.ok_or_else(|| {
-        let what = format!("{shown} is from home {}, whose descriptor is not here", by.home);
-        Failure::usage(
-            what,
-            "compare its fingerprint with its owner, and put it into the trust directory",
-        )
-    })?;
-    Ok((by.home, home))
+    let SignedPart { part, certificate, signature } = load(&first, 1)?;
+    let signed = SignedManifest { manifest: part.manifest, certificate, signature };
+    let id = signed.claimed_home(&trust.today().store.own().deployment).map_err(|e| wrong(1, e))?;
+    let found = trust.since(date_ms).find_map(|trusted| {
+        let home = trusted.store.get(id.as_str()).filter(|d| d.role == ClusterRole::Home)?;
+        signed.is_by(&home).then(|| (id.clone(), home, trusted))
+    });
+    found.ok_or_else(|| {
+        unknown_signer(format!("{shown} is from home {id}, but from no CA that is known for it"))
+    })
 }

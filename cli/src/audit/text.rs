@@ -4,8 +4,8 @@ use super::case::Case;
 use crate::output::time;
 use quorate_authz::unlock::key_file_notice;
 use quorate_review::{
-    Audit, Change, CheckState, Claim, DrillView, Finding, FindingState, HomeAudit, HomeView,
-    Inconclusive, Tenure, ToleranceCount, TrackedFinding, counted, one_line, short, span,
+    Audit, Change, Claim, DrillView, Finding, FindingState, HomeAudit, HomeView, Inconclusive,
+    Tenure, ToleranceCount, TrackedFinding, Verdict, counted, one_line, short, span,
 };
 
 /// Goes with every result of an order, because a court could take the signatures for the writers' own.
@@ -149,34 +149,18 @@ pub fn audit(case: &Case, a: &Audit) -> String {
     }
     out.extend(a.keep_until_ms().map(|ms| end_date(case, ms)));
     out.extend(receipts_limit(a));
-    let impossible = a.checklist.iter().filter(|item| item.state == CheckState::NotPossible);
-    match impossible.count() {
-        0 if a.open() == 0 && a.has_unknown_entries() => {
-            let verdict = if a.clean() { "clean" } else { "settled" };
-            out + &format!(
-                "\n{verdict}: no finding is open, {as_of}; the note log_ended says what is unknown about a former custodian"
-            )
-        }
-        0 if a.clean() => {
-            out + &format!("\nclean: everything was checked, and nothing is wrong, {as_of}")
-        }
-        0 if a.open() == 0 => {
-            out + &format!(
-                "\nsettled: everything was checked, and every finding is acknowledged, {as_of}"
-            )
-        }
-        0 => {
-            out + &format!(
-                "\n{}; see `quorate audit acknowledge --help`",
-                counted(a.open(), "open finding")
-            )
-        }
-        n if a.open() > 0 => {
-            let (open, all) = (counted(a.open(), "open finding"), a.checklist.len());
-            out + &format!("\n{open}, and {n} of {all} checks were not possible")
-        }
-        n => out + &format!("\nincomplete: {n} of {} checks were not possible", a.checklist.len()),
+    let verdict = Verdict::new(&a.checklist, &a.findings, a.open());
+    let state = match a.open() {
+        0 if !verdict.not_possible.is_empty() => "incomplete:".into(),
+        0 if a.clean() => "clean:".into(),
+        0 => "settled: every finding is acknowledged.".into(),
+        n => format!("{}; see `quorate audit acknowledge --help`.", counted(n, "open finding")),
+    };
+    out += &format!("\n{state} {verdict}");
+    if a.has_unknown_entries() {
+        out += " The note log_ended says what is unknown about a former custodian.";
     }
+    out + &format!(" This is {as_of}.")
 }
 
 fn register(home: &str, view: &HomeView) -> String {

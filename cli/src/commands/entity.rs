@@ -14,6 +14,7 @@ use quorate_deployment::pki::enrolment::{NodeRequest, TOKEN_HOURS};
 use quorate_deployment::pki::entity::{Entity, EntityError, NEXT_IDENTITY_KEY, NodeSpec};
 use quorate_deployment::pki::files::{self, Access};
 use quorate_deployment::pki::trust::bundle::Bundle;
+use quorate_deployment::pki::trust::revisions::is_former_file;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -300,7 +301,11 @@ async fn allow_slot(role: ClusterRole, args: AllowSlotArgs, context: &Context) -
 
 fn catch_up(role: ClusterRole, dir: &Path, files: &[PathBuf], context: &Context) -> CommandResult {
     let (mut entity, next) = (open(role, dir)?, "name all files trust/*.json of a running node");
-    let all: Result<Vec<_>, _> = files.iter().map(|path| Descriptor::load(path)).collect();
+    let all: Result<Vec<_>, _> = files
+        .iter()
+        .filter(|path| !is_former_file(path))
+        .map(|path| Descriptor::load(path))
+        .collect();
     let (all, name) = (all.map_err(|e| Failure::usage(e, next))?, entity.descriptor.id.clone());
     if all.iter().all(|descriptor| descriptor.id != name) {
         return Err(Failure::usage(format!("no file is the descriptor of {name}"), next));

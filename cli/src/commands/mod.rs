@@ -27,6 +27,7 @@ use crate::output::Output;
 pub use officers::statements::{decide_locally, local_keyring};
 use quorate_client::accounts::location::{self, KeystoreChoice};
 use quorate_client::accounts::signer::GRANT_LIFE_S;
+use quorate_client::accounts::trust::revisions_of_dir;
 use quorate_client::accounts::{Keystore, TrustedCustodians};
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
@@ -34,6 +35,7 @@ use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 use quorate_client::homes::Homes;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::HomeId;
+use quorate_deployment::pki::trust::revisions::Revisions;
 
 use accounts::{account, device, login, recover, secrets};
 use admin::{cluster, identity, moves, person, policy, status, support, trust};
@@ -420,6 +422,15 @@ impl Context {
         match at {
             Some(deployment) => deployment.known(given),
             None => given.map(TrustedCustodians::of_dir).transpose(),
+        }
+    }
+
+    /// The revisions of the charter that saved evidence is verified against.
+    fn revisions(&self) -> Result<Option<Revisions>, Failure> {
+        match (&self.global.trust, self.deployment()) {
+            (Some(dir), _) => revisions_of_dir(dir).map(Some),
+            (None, Ok(deployment)) => deployment.revisions(None),
+            (None, Err(_)) => Ok(None),
         }
     }
 

@@ -1,9 +1,10 @@
-//! `quorate demo`: stores chats, attacks and searches them, deletes messages, and loses custodians.
+//! `quorate demo`: stores chats, serves an order, audits, attacks, deletes, and loses custodians.
 //!
 //! Every claim is checked against the running deployment. The home restarts before a step reads, which
 //! wipes its leases, so each read needs a quorum of custodians.
 
 use super::attacks::{self, AGES_DAYS, Attack, DAY_S, search};
+use super::oversight::Desk;
 use super::{READY_WAIT, create_from, failed, log_in, restart_home};
 use crate::output::Output;
 use crate::progress::Progress;
@@ -13,11 +14,9 @@ use crate::telegram::import::{ImportPlan, Phase, import};
 use quorate_authz::unlock::Passphrase;
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::{
-    Client, ClientError, ClientOptions, DeletionScope, Deployment, Failure, SearchOptions, Signer,
-    idempotency_key,
+    Client, ClientError, ClientOptions, DeletionScope, Deployment, Failure, Signer, idempotency_key,
 };
 use quorate_core::types::ChatId;
-use quorate_core::types::content::ContentView;
 use quorate_deployment::topology::Topology;
 use quorate_node::embedded::Embedded;
 use quorate_protocol::api::drills::PostDrill;
@@ -33,8 +32,6 @@ use std::time::{Duration, Instant};
 const STATUS_WAIT: Duration = Duration::from_secs(30);
 /// Longest wait until a deleted message is unreadable.
 const DELETION_WAIT: Duration = Duration::from_secs(60);
-/// Longest word that the demo searches for.
-const WORD_BYTES_MAX: usize = 64;
 /// Attempts for each request: enough to wait for elections.
 const ATTEMPTS_MAX: u32 = 24;
 
@@ -85,9 +82,9 @@ pub async fn run(export: Option<PathBuf>, dir: &Path, output: Output) -> Result<
         let user = demo.start(&words).await?;
         let archive = demo.store(file, &deployment, &user).await?;
         demo.read_back(&original, &archive).await?;
+        demo.order_and_audit(&deployment, &dir.join("oversight")).await?;
         demo.attack(&original, &passphrase, &user).await?;
         demo.delete().await?;
-        demo.search_and_delete().await?;
         demo.lose_custodians().await?;
         demo.send_false_shares().await
     };
@@ -190,6 +187,22 @@ impl Demo {
         self.end(same && logged >= 3, &seen)
     }
 
+    async fn order_and_audit(&mut self, at: &Deployment, dir: &Path) -> Result<(), Failure> {
+        let why = "A court orders a chat disclosed. Two officers each in Switzerland, Iceland and Singapore\n\
+                   approve, which is enough. But custodians then wait at least an hour, so that an officer can\n\
+                   still object. The demo does not wait for that: it shows that the home gets nothing earlier.";
+        self.begin("Serve a court order", why)?;
+        let desk = Desk::new(at, dir)?;
+        let (held, seen) = desk.serve_order(&self.chats[0], &["ch", "is", "sg"]).await?;
+        self.end(held, &seen)?;
+
+        let why = "Each custodian admits an auditor, who verifies the six logs and compares them with each\n\
+                   other and with the home's journal. The auditor must find the order, but can read no message.";
+        self.begin("Audit the custodians", why)?;
+        let (held, seen) = desk.audit().await?;
+        self.end(held, &seen)
+    }
+
     async fn attack(
         &mut self,
         original: &[u8],
@@ -288,44 +301,6 @@ impl Demo {
         }
     }
 
-    async fn search_and_delete(&mut self) -> Result<(), Failure> {
-        let why = "The home stores no index that could keep deleted words. It decrypts the chats under the\n\
-                   user's grant and scans them, so a deleted message cannot be found.";
-        self.begin("Search the chats, delete the hit, search again", why)?;
-        let word = self.choose_word().await?;
-        let chats = self.chats.iter().map(|id| id.parse()).collect::<Result<Vec<ChatId>, _>>();
-        let chats = chats.map_err(failed)?;
-        let find = async || {
-            let options =
-                SearchOptions { limit: usize::MAX, exhaustive: true, ..SearchOptions::new(&word) };
-            let hits = self.client.search(&chats, options).finish().await?;
-            Ok::<_, Failure>(Vec::from_iter(hits.into_iter().map(|(chat, hit)| (chat, hit.id))))
-        };
-        let before = find().await?;
-        let Some(&(chat, id)) = before.first() else {
-            return self.end(false, &format!("found no message with {word:?}"));
-        };
-        self.delete_for_good(chat, id).await?;
-        let after = find().await?;
-        let (found, left) = (before.len(), after.len());
-        let seen = format!("messages with {word:?}: {found} before the deletion, {left} after it");
-        self.end(left + 1 == found && !after.contains(&(chat, id)), &seen)
-    }
-
-    /// Returns a long word of a stored message, because that is probably rare.
-    async fn choose_word(&self) -> Result<String, Failure> {
-        for chat in &self.chats {
-            let page = self.client.page(chat, 1, 50).await?.messages;
-            let texts = Vec::from_iter(page.iter().map(|m| ContentView::new(&m.content).text()));
-            let words = texts.iter().flat_map(|text| text.split(|c: char| !c.is_alphanumeric()));
-            let usable = words.filter(|word| (1..=WORD_BYTES_MAX).contains(&word.len()));
-            if let Some(word) = usable.max_by_key(|word| word.chars().count()) {
-                return Ok(word.to_owned());
-            }
-        }
-        Err(failed("no chat begins with a text to search for"))
-    }
-
     async fn lose_custodians(&mut self) -> Result<(), Failure> {
         let why = "Iceland and Singapore fail. Four are left, which count as three, so everything must keep\n\
                    working. The home must warn its operators.";
@@ -344,14 +319,7 @@ impl Demo {
         self.begin("Lose a third custodian", why)?;
         self.stop(&["br"]).await?;
         self.until(|s| s.policy.margin.is_none()).await?;
-        self.expect_no_quorum(&["br", "is", "sg"]).await?;
-
-        let why = "Two custodians cannot open a chat either. The error must say who is missing.";
-        self.begin("Leave only Brazil and Switzerland", why)?;
-        self.embedded.start_cluster("br").await.map_err(failed)?;
-        self.stop(&["de", "nl"]).await?;
-        self.until(|s| sorted(s.policy.available.clone()) == ["br", "ch"]).await?;
-        self.expect_no_quorum(&["de", "is", "nl", "sg"]).await
+        self.expect_no_quorum(&["br", "is", "sg"]).await
     }
 
     /// Ends a step: a read must fail, name the `missing` custodians, and say that any one would be enough.
@@ -369,14 +337,13 @@ impl Demo {
     async fn send_false_shares(&mut self) -> Result<(), Failure> {
         let why = "Brazil sends false shares. The home must notice it, and still read every chat.";
         self.begin("Let a custodian lie", why)?;
-        for custodian in ["is", "sg", "de"] {
+        for custodian in ["is", "sg"] {
             self.embedded.start_cluster(custodian).await.map_err(failed)?;
         }
-        self.embedded.stop_cluster("br").await.map_err(failed)?;
         let policy = self.status().await?.policy.id;
         self.embedded.start_false_shares("br", policy).await.map_err(failed)?;
         restart_home(&mut self.embedded).await.map_err(failed)?;
-        self.until(|s| s.policy.available.len() >= 5).await?;
+        self.until(|s| s.policy.available.len() >= 6).await?;
         // The home asks only the fastest custodians, so this read names a set that needs Brazil.
         let custodians = ["br", "ch", "de"].map(String::from).into();
         self.client

@@ -3,6 +3,7 @@
 pub mod attacks;
 pub(crate) mod demo;
 pub(crate) mod drill;
+mod oversight;
 
 use quorate_client::accounts::enrolment;
 use quorate_client::exit::{Exit, Failure};

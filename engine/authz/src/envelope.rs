@@ -54,6 +54,9 @@ pub enum EnvelopeError {
     Signature(usize),
 }
 
+/// The outcome of verifying a statement's signatures, or the proofs that stand for them.
+pub(crate) type VerifiedSigners = Result<BTreeSet<[u8; PUBLIC_LEN]>, EnvelopeError>;
+
 pub(crate) fn signed_bytes(label: &str, deployment: &DeploymentId, payload: &[u8]) -> Vec<u8> {
     [label.as_bytes(), &[0], &deployment.0, payload].concat()
 }

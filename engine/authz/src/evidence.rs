@@ -1,22 +1,28 @@
-//! Evidence for auditors that a device signed a grant, a deletion statement or a cancellation.
+//! Evidence for auditors that a grant or a statement was signed.
 //!
 //! It has the signed text, and a [proof](signature_proof) instead of the signature. An auditor can
 //! therefore run a custodian's checks on it, but no home or custodian accepts it.
 //!
-//! The form is `base64url(public key ‖ proof)`, a space, and the signed text.
+//! The form is `base64url(public key ‖ proof)` with one such pair for each signer, a space,
+//! and the signed text.
 
 use crate::deletion::pending::Cancellation;
 use crate::deletion::{Mandate, MandateRefusal};
-use crate::envelope::{Envelope, Signature, signed_bytes};
+use crate::envelope::{Envelope, SIGNATURES_MAX, Signature, signed_bytes};
 use crate::grant::{Grant, GrantRefusal};
-use crate::identity::device_id;
+use crate::identity::{
+    self, AccountHistory, AuthorityRecord, AuthorityRefusal, IdentityContext, IdentityRefusal,
+    device_id,
+};
 use crate::jws;
+use crate::membership::{self, ChatSummary, MembershipContext, MembershipDecision};
 use crate::standing::DeviceStanding;
 use quorate_core::crypto::labels::{SIGN_CANCELLATION, SIGN_DELETION};
 use quorate_core::crypto::sign::{PUBLIC_LEN, SIGNATURE_LEN};
 use quorate_core::crypto::signature_proof::{self, SignatureProof};
 use quorate_core::refusal::require;
 use quorate_core::types::{DeploymentId, DeviceId, PublicKey};
+use std::collections::BTreeSet;
 
 /// A statement whose proof is valid for the device that it names.
 #[derive(Clone, Debug)]
@@ -110,4 +116,85 @@ pub fn of_cancellation(statement: &Envelope) -> Option<String> {
 /// Parses the evidence for a cancellation, and verifies its proof.
 pub fn read_cancellation(evidence: &str) -> Result<Cancellation, MandateRefusal> {
     Ok(read_envelope(evidence, Cancellation::read, cancellation_signer)?.0)
+}
+
+/// Returns the evidence for a statement whose signatures under `label` are all valid.
+pub fn of_statement(statement: &Envelope, label: &str, deployment: &DeploymentId) -> String {
+    let signed = signed_bytes(label, deployment, statement.payload.as_bytes());
+    let prove = |s: &Signature| {
+        let public: [u8; PUBLIC_LEN] = hex::FromHex::from_hex(&s.key).ok()?;
+        let signature = hex::FromHex::from_hex(&s.signature).ok()?;
+        let [r, t, z] = signature_proof::prove(&public, &signed, &signature);
+        Some([public, r, t, z].concat())
+    };
+    let head = Vec::from_iter(statement.signatures.iter().filter_map(prove).flatten());
+    format!("{} {}", jws::encode(&head), statement.payload)
+}
+
+/// A statement of an account, a chat or an authority, with a valid proof for each signer.
+#[derive(Clone, Debug)]
+pub struct ProvenStatement {
+    /// It has the signers' keys, but no signature.
+    envelope: Envelope,
+}
+
+impl ProvenStatement {
+    /// Parses the result of [`of_statement`]. Returns `None` unless all proofs are valid.
+    pub fn read(evidence: &str, label: &str, deployment: &DeploymentId) -> Option<Self> {
+        let (head, text) = evidence.split_once(' ')?;
+        let head = jws::decode(head).ok()?;
+        let (pairs, rest) = head.as_chunks::<128>();
+        if !rest.is_empty() || !(1..=SIGNATURES_MAX).contains(&pairs.len()) {
+            return None;
+        }
+        let signed = signed_bytes(label, deployment, text.as_bytes());
+        let verify = |pair: &[u8; 128]| {
+            let [public, r, t, z] = *pair.as_chunks::<32>().0 else { return None };
+            signature_proof::verify(&public, &signed, &[r, t, z]).ok()?;
+            Some(Signature { key: hex::encode(public), signature: String::new() })
+        };
+        let signatures = pairs.iter().map(verify).collect::<Option<_>>()?;
+        Some(Self { envelope: Envelope { payload: text.to_owned(), signatures } })
+    }
+
+    pub fn envelope(&self) -> &Envelope {
+        &self.envelope
+    }
+
+    pub fn signers(&self) -> BTreeSet<[u8; PUBLIC_LEN]> {
+        self.envelope.claimed_signers()
+    }
+
+    /// Runs [`identity::advance`], or [`identity::genesis`] if there is no account yet.
+    pub fn apply_to_account(
+        &self,
+        history: Option<&AccountHistory>,
+        ctx: &IdentityContext<'_>,
+    ) -> Result<AccountHistory, IdentityRefusal> {
+        let signers = Ok(self.signers());
+        match history {
+            Some(history) => identity::advance_by(history, &self.envelope, signers, ctx),
+            None => identity::genesis_by(&self.envelope, signers, ctx).map(|(_, new)| new),
+        }
+    }
+
+    /// Runs [`membership::advance`], or [`membership::genesis`] if there is no chat yet.
+    pub fn apply_to_chat(
+        &self,
+        chat: Option<&ChatSummary>,
+        ctx: &MembershipContext<'_>,
+    ) -> MembershipDecision {
+        match chat {
+            Some(chat) => membership::advance_by(chat, &self.envelope, Ok(self.signers()), ctx),
+            None => membership::genesis(&self.envelope, ctx),
+        }
+    }
+
+    /// Runs [`AuthorityRecord::rotate`].
+    pub fn apply_to_authority(
+        &self,
+        record: &AuthorityRecord,
+    ) -> Result<AuthorityRecord, AuthorityRefusal> {
+        record.rotate_by(&self.envelope, Ok(self.signers()))
+    }
 }

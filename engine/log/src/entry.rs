@@ -286,7 +286,7 @@ pub enum DisclosedKind {
     Account,
     Device,
     Chat,
-    /// A grant, a deletion statement, or a proposal of officers that names a chat or an account.
+    /// A grant, or a signed statement that names a chat or an account.
     Evidence,
 }
 

@@ -3,10 +3,11 @@
 use crate::{HexBytes, LoggedName};
 use quorate_core::types::{
     AuditorId, AuthorityId, CheckpointRef, CustodianId, NodeId, OfficerId, OrderId, PolicyId,
-    RequestId,
+    RequestId, WallMs,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// What an [entry](crate::Entry) records. In JSON, its fields follow the field `kind`.
 //
@@ -100,7 +101,12 @@ pub enum Event {
     /// An account was closed for good, after these custodians had `agreed`.
     AccountClosed { agreed: Vec<CustodianId> },
     /// An identity authority has a new statement key.
-    RotateAuthority { identity_authority: AuthorityId },
+    RotateAuthority {
+        identity_authority: AuthorityId,
+        /// The evidence for the authority's statement, if that was new and accepted.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        signed: Option<String>,
+    },
 
     /// The first officers were installed.
     OfficerBootstrap(OfficersStatement),
@@ -282,6 +288,48 @@ pub struct ChainLink {
     /// The statement's position in its chain, from 0. A revocation or veto has 0.
     pub number: u64,
     pub change: LoggedName,
+    /// Empty unless the statement was new and accepted. Then the entry also has its evidence.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
+    pub signers: BTreeSet<Signer>,
+    /// The time by which it was accepted, if the entry's time was in doubt.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub judged_ms: Option<WallMs>,
+}
+
+impl ChainLink {
+    /// Describes a statement that is not accepted yet.
+    pub fn new(number: u64, change: impl Into<LoggedName>) -> Self {
+        Self { number, change: change.into(), signers: BTreeSet::new(), judged_ms: None }
+    }
+
+    /// Lists the identity authorities among the signers.
+    pub fn authorities(&self) -> impl Iterator<Item = &AuthorityId> {
+        self.signers.iter().filter_map(|signer| match signer {
+            Signer::Authority(id) => Some(id),
+            Signer::Device | Signer::Code => None,
+        })
+    }
+}
+
+/// Who signed a statement of an account or a chat. It names no person.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Signer {
+    /// A device of the account, also a new one. Beside an authority, a revoked one does not count.
+    Device,
+    /// The account's recovery code.
+    Code,
+    Authority(AuthorityId),
+}
+
+impl fmt::Display for Signer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Device => f.write_str("a device"),
+            Self::Code => f.write_str("the recovery code"),
+            Self::Authority(id) => write!(f, "identity authority {id}"),
+        }
+    }
 }
 
 /// A statement of officers, and its effect. After a refusal, it has what was checked until then.

@@ -31,7 +31,8 @@ pub use entry::{
     KeyLine, KeyOutcome, Operator, OperatorMark, RESTORE_DRILL, SEARCH, UNLOGGED_SUFFIX,
 };
 pub use event::{
-    ChainLink, EntryKind, Event, InheritedFreeze, MoveBatch, OfficersStatement, Release, Subject,
+    ChainLink, EntryKind, Event, InheritedFreeze, MoveBatch, OfficersStatement, Release, Signer,
+    Subject,
 };
 pub use hex_bytes::HexBytes;
 pub use log::{

@@ -223,6 +223,7 @@ fn an_entry_has_only_the_fields_of_its_kind() {
         r#""kind":"store","version":1"#,
         r#""kind":"officer_proposal""#,
         r#""kind":"chat_statement","number":1,"change":"add""#,
+        r#""kind":"account_statement","number":0,"change":"revoke","signers":["code",{"authority":"id-ee"}]"#,
     ] {
         let kind = parse(valid).unwrap().kind();
         assert!(valid.starts_with(&format!(r#""kind":"{kind}""#)));

@@ -13,7 +13,8 @@ use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::bound::AtMost;
 use quorate_core::types::{
-    ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyEpoch, KeyId, PolicyId, WallMs,
+    AccountId, ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyEpoch, KeyId, PolicyId,
+    WallMs,
 };
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
@@ -205,6 +206,50 @@ impl Attestation {
     pub fn sign(mut self, deployment: &DeploymentId, log_key: &SigningKey) -> Self {
         self.signature = HexBytes(log_key.sign(&self.signed_bytes(deployment)));
         self
+    }
+
+    /// Checks the signature. `log_key` must come from the descriptor of `self.custodian`.
+    pub fn verify(
+        &self,
+        deployment: &DeploymentId,
+        log_key: &[u8; 32],
+    ) -> Result<(), StatementError> {
+        check_signature(log_key, &self.signed_bytes(deployment), &self.signature.0, &self.custodian)
+    }
+}
+
+/// A custodian's signed statement that it has erased a closed account.
+///
+/// It has destroyed its shares of each chat, at any home, that ended with that account or before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AccountAttestation {
+    #[schema(value_type = String)]
+    pub custodian: CustodianId,
+    #[schema(value_type = schema::Hex32)]
+    pub account: AccountId,
+    /// The time of its newest log entry, Unix milliseconds. The erasure was complete by then.
+    #[schema(value_type = u64)]
+    pub time_ms: WallMs,
+    /// Ed25519 by the custodian's log key.
+    #[schema(value_type = schema::HexSignature)]
+    pub signature: HexBytes<64>,
+}
+
+impl AccountAttestation {
+    fn signed_bytes(&self, deployment: &DeploymentId) -> Vec<u8> {
+        let Self { custodian, account, time_ms, signature: _ } = self;
+        signed(labels::SIGN_ACCOUNT_ERASURE, &(deployment, custodian, account, time_ms))
+    }
+
+    pub fn sign(
+        (deployment, custodian): (&DeploymentId, CustodianId),
+        account: AccountId,
+        time_ms: WallMs,
+        log_key: &SigningKey,
+    ) -> Self {
+        let unsigned = Self { custodian, account, time_ms, signature: HexBytes([0; 64]) };
+        Self { signature: HexBytes(log_key.sign(&unsigned.signed_bytes(deployment))), ..unsigned }
     }
 
     /// Checks the signature. `log_key` must come from the descriptor of `self.custodian`.

@@ -22,6 +22,7 @@ pub mod releases;
 pub mod request;
 pub mod reshare;
 pub mod signature;
+pub mod signers;
 pub mod statement;
 pub mod takeover;
 #[cfg(test)]

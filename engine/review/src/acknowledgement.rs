@@ -1,7 +1,7 @@
 //! Signs and verifies acknowledgements of findings.
 //!
 //! Anyone can repack a bundle, and one custodian can admit any key. An acknowledgement therefore
-//! counts only if more than half of the custodians have admitted the auditor who signed it.
+//! counts only if more than half of the custodians of one revision have admitted its signer.
 
 use crate::checks::log::LogView;
 use crate::finding::{Acknowledgement, Finding};
@@ -10,7 +10,7 @@ use quorate_authz::auditor::auditor_id;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{CustodianId, DeploymentId, PublicKey, WallMs};
 use quorate_log::publish::{Note, SignatureKind, VerifierKey, auditor_name};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Name of the file with the [`Acknowledgements`] of an audit.
 pub const ACKNOWLEDGEMENTS: &str = "acknowledgements.json";
@@ -76,9 +76,18 @@ pub fn admitted_auditor(
     logs: &BTreeMap<CustodianId, LogView>,
     parties: &[Party],
 ) -> Result<String, String> {
-    let (id, custodians) = (auditor_id(key), parties.iter().filter(|p| !p.home).count());
-    let is_party = |id: &CustodianId| parties.iter().any(|party| party.name == id.as_str());
-    let trusted = logs.iter().filter(|(id, log)| log.trusted && is_party(id)).map(|(_, log)| log);
+    let custodians = parties.iter().filter(|party| !party.home);
+    admitted_by(key, logs, &custodians.filter_map(|p| CustodianId::new(&p.name).ok()).collect())
+}
+
+/// Returns an auditor's name if more than half of the `members` admitted the key.
+pub(crate) fn admitted_by(
+    key: &PublicKey,
+    logs: &BTreeMap<CustodianId, LogView>,
+    members: &BTreeSet<CustodianId>,
+) -> Result<String, String> {
+    let (id, custodians) = (auditor_id(key), members.len());
+    let trusted = members.iter().filter_map(|id| logs.get(id)).filter(|log| log.trusted);
     let names: Vec<&String> = trusted.filter_map(|log| log.auditors.get(&id)).collect();
     let usual = names.iter().max_by_key(|name| names.iter().filter(|n| n == name).count());
     match usual.filter(|_| names.len() * 2 > custodians) {

@@ -1,6 +1,6 @@
 //! Runs all checks of an audit and collects their results.
 
-use crate::acknowledgement::{self, admitted_auditor};
+use crate::acknowledgement::{self, admitted_auditor, admitted_by};
 use crate::checklist::{Check, ChecklistItem, DESCRIPTOR_NEXT, Inconclusive, checklist};
 use crate::checks::charter::{CharterHistory, RevisionView, vouched};
 use crate::checks::documents::{self, ExecutedOrders, OrderView};
@@ -68,6 +68,8 @@ pub struct Audit {
     pub receipts: Option<u64>,
     /// Data disclosed under orders in the period, by category.
     pub disclosed: Option<BTreeMap<String, Volume>>,
+    /// Results of the period that withheld content, once for each order and home.
+    pub incomplete_results: Option<u64>,
     /// The sum over all homes. `None` if one of them is unknown.
     pub metadata: Option<Metadata>,
     /// Likewise: the takedowns that homes declare for the hours that begin in the period.
@@ -87,7 +89,7 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Whether everything was checked and nothing is wrong.
+    /// Whether every applicable check was made, and found at most notes.
     pub fn clean(&self) -> bool {
         self.inconclusive.is_empty() && self.more == 0 && !self.findings.iter().any(Finding::counts)
     }
@@ -201,6 +203,9 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
             parts.iter().filter(|p| request.period.has(p.made_ms)).flat_map(|p| &p.volumes);
         Volume::totals(volumes.map(|(category, volume)| (category.as_str(), *volume)))
     });
+    let incomplete = parts.iter().filter(|p| p.is_incomplete && request.period.has(p.made_ms));
+    let incomplete = BTreeSet::from_iter(incomplete.map(|p| (p.order, &p.home))).len() as u64;
+    let incomplete_results = disclosed.is_some().then_some(incomplete);
     let orders = documents::orders(files, all_orders, &executed, &mut notes);
     let answers = answers.filter(|_| !homes.policies.is_empty());
     let possession = answers.map(|answers| answers.view(&homes.policies, &serving));
@@ -231,7 +236,12 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     notes.inconclusive.sort();
     notes.inconclusive.dedup();
     let (more, mut findings) = (notes.found.more, notes.found.sorted());
-    let auditor = |key: &_| admitted_auditor(key, &all, &present);
+    let auditor = |key: &_| {
+        admitted_auditor(key, &all, &present).or_else(|why| {
+            let mut revisions = charter.0.iter().rev().filter(|revision| revision.is_confirmed);
+            revisions.find_map(|r| admitted_by(key, &all, &r.working()).ok()).ok_or(why)
+        })
+    };
     acknowledgement::attach(files, &about.deployment, auditor, &mut findings)?;
     let sum = |all: Vec<u64>| all.into_iter().fold(0, u64::saturating_add);
     let metadata = homes.each(&request.period, |home| home.metadata.as_ref());
@@ -250,6 +260,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
         logs: all,
         receipts: homes.each(&request.period, |home| home.receipts).map(sum),
         disclosed,
+        incomplete_results,
         metadata,
         takedowns: homes.each(&request.period, |home| home.takedowns).map(sum),
         homes: homes.all,
@@ -302,7 +313,12 @@ fn confirm_logs(
         notes.done(Check::Logs, format!("{} logs", read.len()));
         notes.done(Check::Cosignatures, request.trust.rule());
         notes.done(Check::Witnesses, "every custodian answered about every other one");
-        notes.done(Check::Entries, format!("{entries} entries"));
+        let unchecked = read.iter().map(|(_, log)| log.replay.unchecked);
+        let detail = match unchecked.map(|n| n.without_fields + n.without_vouchers).sum::<u64>() {
+            0 => format!("{entries} entries"),
+            n => format!("{entries} entries; changes of accounts or chats not fully checked: {n}"),
+        };
+        notes.done(Check::Entries, detail);
     }
     let logged = read.iter().filter(|(_, log)| log.current && log.view.read);
     let theirs = confirmed.values().flatten().copied().min();

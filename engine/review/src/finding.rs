@@ -127,6 +127,9 @@ codes! {
     /// A release went to an unknown or revoked device, or to a non-member.
     ReleaseToStranger: "release_to_stranger", Breach, Proven,
         "tell the members of the chat; have the custodian frozen until its officers explain the entry";
+    /// A custodian accepted a statement of an account, a chat or an authority against the rules.
+    StatementInvalid: "statement_invalid", Breach, Proven,
+        "the custodian runs modified software: have it frozen and inspected, and tell the account's owner or the chat's members";
     /// A release went to a device whose enrolment is in no other custodian's log.
     DeviceUnconfirmed: "device_unconfirmed", Warning, Attested,
         "ask the account's owner whether the device is theirs, and the custodian's officers for its signed enrolment; without one, the custodian signed the grant itself";
@@ -206,17 +209,20 @@ codes! {
     /// One failure domain satisfies the policy alone.
     OpensTogether: "opens_together", Breach, Attested,
         "raise the threshold or nest the group as one member; then move the keys to the new policy";
+    /// The same people are or were a quorum of officers at custodians that count separately.
+    SameOfficers: "same_officers", Breach, Proven,
+        "have each of these custodians appoint officers of its own, and check every order and move that the shared officers approved";
     /// A custodian shares the home's jurisdiction, owner or CA.
     NearHome: "near_home", Breach, Attested,
         "replace it: an authority that can compel the home can also compel this custodian";
-    /// Clusters share a jurisdiction, provider or network.
+    /// Clusters share a jurisdiction, provider or network, or too few officers to decide.
     SharedGround: "shared_ground", Note, Attested,
         "separate them where possible";
     /// A key's fault tolerance is below its policy's write margin.
     MarginLost: "margin_lost", Warning, Proven,
         "find out which custodian lacks its share and why; rewrite important data under a new key";
     KeyLost: "key_lost", Warning, Proven,
-        "check whether the home used these keys; if so, have the custodians search for the missing shares now";
+        "if officers shredded them, ask why, and tell the chats' members; otherwise check whether the home used these keys, and have the custodians search for the missing shares now";
     /// An admin key has fewer shares than its policy's write margin asks for.
     AdminKeyIncomplete: "admin_key_incomplete", Note, Proven,
         "if the home crashed or lost custodians at that time, wait until the key expires; otherwise ask why its shares are missing";
@@ -245,8 +251,10 @@ codes! {
     PrunedUnaudited: "pruned_unaudited", Breach, Proven,
         "the custodian runs modified software: have it inspected, and ask for the entries";
     /// The home declared a restore or a takeover, and custodians have logged it.
-    HomeRestored: "home_restored", Note, Attested,
-        "compare it with the restores that the home announced; ask its operator whether later takedowns were repeated";
+    ///
+    /// Logs do not show single messages, so they cannot show that none was lost.
+    HomeRestored: "home_restored", Warning, Attested,
+        "ask the home's operator which messages were lost, whether their users were told, and whether later takedowns were repeated";
     /// The home lost history that custodians had recorded, and declared no restore.
     HomeRolledBack: "home_rolled_back", Breach, Attested,
         "ask the home's operator which data it went back to, and why; deleted messages, removed members and revoked credentials of that time may be back";
@@ -256,6 +264,9 @@ codes! {
     /// A restore lost a disclosure of metadata.
     DisclosureLost: "disclosure_lost", Warning, Attested,
         "ask the home's operator to enter it again with `quorate home disclosure enter`, with exactly the same values";
+    /// A disclosure of metadata has a date far from the time when custodians recorded it.
+    DisclosureMisdated: "disclosure_misdated", Warning, Attested,
+        "ask the home's operator when it happened, and why it was not entered then; a report that was published for its date lacks it";
     RegisterWithdrawn: "register_withdrawn", Breach, Attested,
         "the home removed or changed a disclosure: ask its operator what was disclosed, and to whom";
     /// Only one custodian recorded an entry that the register lacks.
@@ -311,6 +322,7 @@ impl Code {
             self,
             Self::OneCustodian
                 | Self::OpensTogether
+                | Self::SameOfficers
                 | Self::NearHome
                 | Self::SharedGround
                 | Self::IdentityOther
@@ -355,7 +367,7 @@ pub struct Finding {
     pub code: Code,
     pub severity: Severity,
     pub claim: Claim,
-    /// The subject: a custodian, a home, `HOME or CUSTODIAN`, or a policy.
+    /// The subject: one or several custodians, a home, `HOME or CUSTODIAN`, or a policy.
     pub whom: String,
     /// The evidence, as indexes into that custodian's log.
     pub entries: Vec<u64>,

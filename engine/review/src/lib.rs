@@ -24,6 +24,7 @@ mod journal;
 mod lifecycle;
 mod replay;
 mod report;
+mod verdict;
 mod words;
 
 pub use acknowledgement::{ACKNOWLEDGEMENTS, Acknowledgements, admitted_auditor};
@@ -60,10 +61,14 @@ pub use journal::sentences::Narrator;
 pub use lifecycle::{FindingState, TrackedFinding, renew, select_open};
 pub use replay::Replay;
 pub use replay::alarms::{Alarm, AlarmKind, Alarms};
+pub use replay::chains::UncheckedStatements;
 pub use replay::changes::Change;
 pub use replay::orders::OrderProgress;
-pub use replay::tally::{ByReason, DAY_MS, NodeSoftware, Tally};
-pub use report::{Company, Decision, Figure, HomeReport, LogPosition, Report, Topic, report};
+pub use replay::tally::{AuthorityTally, ByReason, DAY_MS, NodeSoftware, Tally};
+pub use report::{
+    Company, Decision, Figure, HomeReport, LogPosition, OrderGroup, Report, Topic, report,
+};
+pub use verdict::Verdict;
 pub use words::{counted, one_line, short, span, time};
 
 #[cfg(test)]

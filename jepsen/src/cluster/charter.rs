@@ -70,7 +70,7 @@ impl Companies {
         let accept = ["accept", &revision.charter, "--hash", &revision.hash];
         let mut signatures = Vec::new();
         for officer in ["anna", "bo"].into_iter().filter(|_| company != self.home) {
-            let key = self.quorate.dir.join(format!("officers/{officer}.key"));
+            let key = self.quorate.dir.join(format!("officers/{company}/{officer}.key"));
             let signer = ["--key", text(&key)?, "--custodian", company];
             let signed = self.quorate.json(&[&["officer"][..], &accept, &signer].concat())?;
             signatures.push(signed["signature"].as_str().context("no signature")?.to_owned());

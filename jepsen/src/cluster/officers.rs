@@ -23,7 +23,7 @@ impl Quorate {
 
     pub fn approve_order(&self, custodian: &str, order: &str) -> anyhow::Result<()> {
         for name in ["anna", "bo"] {
-            let key = self.dir.join(format!("officers/{name}.key"));
+            let key = self.dir.join(format!("officers/{custodian}/{name}.key"));
             let signed = ["--key", text(&key)?, "--reason", "chaos", "--yes"];
             self.run(&[&["order", "approve", custodian, order][..], &signed].concat())?;
         }

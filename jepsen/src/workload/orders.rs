@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// Numbers of the messages in the order's dates.
 const NAMED: Range<i64> = 100..112;
-/// Messages per epoch. Only closed epochs are disclosed.
+/// Messages per epoch.
 const EPOCH: i64 = 4_096;
 const BATCH: i64 = 256;
 /// The exit code of `quorate` when too few custodians release.

@@ -22,11 +22,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::AuditorId;
+use quorate_core::types::{AccountId, AuditorId};
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, Tile, TileKind, WitnessRefusal};
 use quorate_protocol::api::audit::{
-    self, AUDIT_NOTE_BYTES_MAX, BundleFields, CharterProgress, GetCharter, GetNews,
-    SubmitRevocation, SubmittedOrders,
+    self, AUDIT_NOTE_BYTES_MAX, AccountErasure, BundleFields, CharterProgress, GetAccountErasure,
+    GetCharter, GetNews, SubmitRevocation, SubmittedOrders,
 };
 use quorate_protocol::api::registry::{AccountTip, SignedDescriptor, TrustedDescriptors};
 use quorate_protocol::api::{TrustNews, planes};
@@ -93,6 +93,8 @@ pub trait AuditApi: Send + Sync + 'static {
     fn orders(&self) -> AuditResult<SubmittedOrders>;
     /// Returns which charter is in effect.
     fn charter(&self) -> AuditResult<CharterProgress>;
+    /// Attests the erasure of a closed account, if it is complete.
+    fn account_erasure(&self, account: AccountId) -> AuditResult<AccountErasure>;
     /// Submits a revocation or veto that bypasses the home. Idempotent.
     fn revocation(&self, statement: Envelope) -> BoxFuture<'_, RegistryResult<AccountTip>>;
 }
@@ -279,6 +281,12 @@ impl Handle<SubmitRevocation> for Operations {
 impl Handle<GetCharter> for Operations {
     async fn handle(&self, (): (), _: GetCharter) -> HttpResult<CharterProgress> {
         Ok(self.0.charter()?)
+    }
+}
+
+impl Handle<GetAccountErasure> for Operations {
+    async fn handle(&self, (): (), get: GetAccountErasure) -> HttpResult<AccountErasure> {
+        Ok(self.0.account_erasure(get.account)?)
     }
 }
 

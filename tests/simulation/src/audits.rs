@@ -101,6 +101,9 @@ impl World {
                 }
                 Citation::Deletions(all) => all.iter().any(|id| what.contains(&id.to_string())),
                 Citation::Time(party, period) => is_about(party) && names_time_in(what, period),
+                Citation::Disclosure(home, ms) => {
+                    is_about(home) && what.contains(&quorate_review::time(*ms))
+                }
                 Citation::FirstPolicy(home) => {
                     let policy = self.model.charters.revisions[0].policy().policy.id();
                     is_about(home) && what.contains(&policy.to_string()[..16])
@@ -171,6 +174,9 @@ impl World {
         excuses.any(|(codes, citation)| self.cites(finding, codes, citation))
             || match finding.code.as_str() {
                 NO_RECEIPT => self.may_have_lost_receipt(finding) == Some(true),
+                "home_restored" => {
+                    self.model.homes.get(finding.whom.as_str()).is_some_and(|h| h.has_takeover)
+                }
                 "register_disputed" => self.disputes_lost_checkpoint(finding) == Some(true),
                 "destroyed_without_successor" => self.has_skipped_delivery(finding) == Some(true),
                 code @ "margin_lost" => {
@@ -358,9 +364,13 @@ impl World {
         }
         for (name, home) in &self.model.homes {
             let restores = &report["homes"][name]["register"]["restores"];
+            let warns = |f: &Finding| {
+                f.code == "home_restored" && f.whom == *name && f.severity == "warning"
+            };
             if home.restore_ms.is_some_and(is_due)
                 && home.rolled_back_ms.is_none()
-                && !has(restores, |restore| restore["backup_ms"].is_u64())
+                && !(has(restores, |restore| restore["backup_ms"].is_u64())
+                    && findings.iter().any(warns))
             {
                 omissions.push(format!("the audit does not list a restore of {name}"));
             }

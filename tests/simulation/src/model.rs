@@ -322,6 +322,8 @@ pub enum Citation {
     Deletions(Vec<quorate_core::types::StatementHash>),
     /// This party, and a time in this period.
     Time(&'static str, Range<u64>),
+    /// This home, and the date that it gave to a disclosure.
+    Disclosure(&'static str, u64),
     /// This home, and the policy that the replacement of a custodian has ended.
     FirstPolicy(&'static str),
     /// This custodian, and an earlier checkpoint of its log with one of these sizes.

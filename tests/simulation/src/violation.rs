@@ -24,7 +24,7 @@ pub enum Invariant {
     Moderation,
     /// All devices agree on inbox, drafts and contacts, and only a restore lowers a read mark.
     Sync,
-    /// Every share that leaves a custodian has an entry in its log.
+    /// Every share that leaves a custodian has an entry in its log, and entries name who signed.
     Logging,
     /// No entry of a log is lost or changed on its way into a bucket and back.
     Archive,

@@ -62,6 +62,16 @@ const MODERATION: Planted = failpoint(
     "home::check_takedown=return",
     "add-bot 1, block 1, ban 1, take-down 1, lift-restriction 1",
 );
+const DISCLOSURE: Planted = failpoint(
+    "disclosure",
+    "home::order_scope=return",
+    "send 1, wait 4, open-order 2, pass-weeks 1, execute-order 1",
+);
+const EVIDENCE: Planted = failpoint(
+    "evidence",
+    "audit::former_revisions=return",
+    "report 1, replace-custodian 1, wait 3, custodian-leaves 1",
+);
 const NO_CRASH: Planted = failpoint("no-crash", "home::before_write=panic", "send 1");
 const CHARTER: Planted = planted(
     "charter",
@@ -316,6 +326,22 @@ finds_planted_fault! {
     a_panic_is_found: NO_CRASH,
     #[ignore = "slow"]
     entries_that_are_dropped_before_their_upload_are_found: LOST_BUNDLE,
+}
+
+/// Too few random lives execute an order.
+#[test]
+#[ignore = "slow"]
+fn a_home_that_leaves_records_out_of_a_result_is_found() {
+    let ran = simulate("--replay steps", &plan(1, DISCLOSURE.steps), Some(DISCLOSURE.switch));
+    ran.assert_violates(DISCLOSURE.invariant);
+}
+
+/// Too few random lives have a report from before a custodian left.
+#[test]
+#[ignore = "slow"]
+fn a_verifier_that_forgets_former_revisions_is_found() {
+    let ran = simulate("--replay steps", &plan(1, EVIDENCE.steps), Some(EVIDENCE.switch));
+    ran.assert_violates(EVIDENCE.invariant);
 }
 
 /// In random lives, an audit finds this fault first. [`HONEST_AUDIT`] tests that.

@@ -375,26 +375,32 @@ impl World {
         };
         let has_officers = self.d.layout.custodians().any(|cluster| cluster.name == company);
         let signatures =
-            Vec::from_iter(self.officer_keys().iter().filter(|_| has_officers).map(sign));
+            Vec::from_iter(self.officer_keys(company).iter().filter(|_| has_officers).map(sign));
         args.extend(signatures.iter().map(String::as_str));
         let runs = !self.d.running_in(company).is_empty();
         args.extend((!runs).then_some("--no-push"));
         self.setup(company, &[&args[..], options].concat())
     }
 
-    fn officer_keys(&self) -> [String; 3] {
-        LOCAL_OFFICERS.map(|name| format!("{}/officers/{name}.key", self.dir().display()))
+    /// Returns the key file of a custodian's officer, who is one of [`LOCAL_OFFICERS`].
+    pub fn officer_key(&self, custodian: &str, name: &str) -> String {
+        format!("{}/officers/{custodian}/{name}.key", self.dir().display())
     }
 
-    /// Creates a custodian with one prepared node and the local officers, and returns its answer.
+    fn officer_keys(&self, custodian: &str) -> [String; 3] {
+        LOCAL_OFFICERS.map(|name| self.officer_key(custodian, name))
+    }
+
+    /// Creates a custodian with one prepared node and its own officers, and returns its answer.
     ///
     /// Once it has accepted a revision with that answer, call [`Self::start_joined`].
     pub fn join_custodian(&mut self, name: &str) -> PathBuf {
         let mut options = vec!["--keys=key-file".to_owned()];
-        for (officer, file) in LOCAL_OFFICERS.iter().zip(self.officer_keys()) {
-            let key: serde_json::Value =
-                serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
-            options.push(format!("--officer={officer}={}", key["public"].as_str().unwrap()));
+        std::fs::create_dir(self.dir().join("officers").join(name)).unwrap();
+        for (officer, file) in LOCAL_OFFICERS.iter().zip(self.officer_keys(name)) {
+            let init = ["--json", "officer", "init-key", "--no-passphrase", "--out", &file];
+            let public = json_text(&run("quorate", &init), "public");
+            options.push(format!("--officer={officer}={public}"));
         }
         let request = self.prepare_cluster(ClusterRole::Custodian, name);
         let invitation = json_text(&self.setup(HOME, &["invite"]), "invitation");

@@ -344,6 +344,8 @@ fn officer_commands(operator: &Operator, policy: &Policy, key: KeyRef) -> Vec<Ve
     let order = Statement::Order(Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: [key.chat].into(),

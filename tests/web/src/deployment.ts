@@ -176,7 +176,7 @@ export class Deployment {
     await setup(HOME, ...accept);
     for (const name of CUSTODIANS) {
       const sign = async (officer: string) => {
-        const own = [`--key=${this.dir}/officers/${officer}.key`, `--custodian=${name}`];
+        const own = [`--key=${this.dir}/officers/${name}/${officer}.key`, `--custodian=${name}`];
         const signed = await quorate(["--json", "officer", ...accept, ...own]);
         return `--signature=${JSON.parse(signed).signature}`;
       };

@@ -14,13 +14,14 @@ use quorate_authz::envelope::Envelope;
 use quorate_core::types::{AccountId, CustodianId, DeploymentId};
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::{CertSource, TrustStore, tls};
-use quorate_protocol::api::audit::SubmitRevocation;
+use quorate_protocol::api::audit::{GetAccountErasure, SubmitRevocation};
 use quorate_protocol::api::registry::{
     Account, AccountTip, AdvanceAccount, CreateAccount, GetAccount, PublishDescriptor,
     TrustedDescriptors,
 };
 use quorate_protocol::api::{Problem, StatementAck, StatementAcks};
 use quorate_protocol::code::StatementCode;
+use quorate_protocol::erasure::AccountAttestation;
 use quorate_protocol::operation::Operation;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,8 +33,8 @@ const ATTEMPTS_MAX: u32 = 12;
 /// A custodian that has just started may not have registered its authorities yet.
 const UNKNOWN_WAIT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Timeout for the custodians' answers to a revocation or veto.
-const RESTRICTION_WAIT: Duration = Duration::from_secs(10);
+/// Timeout for the custodians' answers to a revocation, a veto or a question about an erasure.
+const ANSWERS_WAIT: Duration = Duration::from_secs(10);
 /// Extra wait for the other custodians after the first has shown an account.
 const LATE_WAIT: Duration = Duration::from_secs(2);
 
@@ -80,7 +81,7 @@ impl RegistryClient {
         Ok(Self { deployment: trust.own().deployment, custodians, is_authority: true })
     }
 
-    /// Connects as a device to the audit planes in `addresses`, for [`Self::submit_restriction`].
+    /// Connects as a device to the audit planes in `addresses`, for the calls that need no certificate.
     pub fn of_device(trust: &TrustStore, addresses: &BTreeMap<String, Vec<String>>) -> Self {
         let options = ClientOptions { attempts_max: ATTEMPTS_MAX, ..ClientOptions::default() };
         let mut custodians = BTreeMap::new();
@@ -171,11 +172,36 @@ impl RegistryClient {
         enough: impl Fn(&StatementAcks) -> bool,
     ) -> StatementAcks {
         let (account, body) = (*account, statement.into());
-        let until = Some(Instant::now() + RESTRICTION_WAIT);
+        let until = Some(Instant::now() + ANSWERS_WAIT);
         match self.is_authority {
             true => self.submit_to_all(&AdvanceAccount { account, body }, until, enough).await,
             false => self.submit_to_all(&SubmitRevocation { body }, until, enough).await,
         }
+    }
+
+    /// Asks every custodian to attest the erasure of a closed account. Needs [`Self::of_device`].
+    ///
+    /// The result lacks the custodians that did not answer. No signature is verified here.
+    pub async fn ask_erasure(
+        &self,
+        account: AccountId,
+    ) -> BTreeMap<CustodianId, Option<AccountAttestation>> {
+        let (get, mut asked) = (&GetAccountErasure { account }, FuturesUnordered::new());
+        for (id, client) in &self.custodians {
+            asked.push(async move { (id, client.call(get).await) });
+        }
+        let (until, mut answers) = (Some(Instant::now() + ANSWERS_WAIT), BTreeMap::new());
+        while let Some((custodian, answer)) = next_before(until, &mut asked).await {
+            match answer {
+                Ok(answer) => {
+                    // One custodian must not spoil the attestation of another.
+                    let own = answer.attestation.filter(|a| a.custodian == *custodian);
+                    answers.insert(custodian.clone(), own);
+                }
+                Err(e) => tracing::info!(%custodian, "cannot ask about an erasure: {e}"),
+            }
+        }
+        answers
     }
 
     async fn submit_to_all<O: Operation<Reply = AccountTip>>(

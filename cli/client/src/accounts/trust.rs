@@ -18,12 +18,14 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, DeploymentId, WallMs};
 use quorate_deployment::config::{ClusterRole, Config};
 use quorate_deployment::layout::Layout;
-use quorate_deployment::pki::attest::{Attestation, attested_as_of};
+use quorate_deployment::pki::attest::{Attestation, attested_as_of, claimed_signer};
 use quorate_deployment::pki::charter::Charter;
+use quorate_deployment::pki::trust::revisions::{Revisions, Trusted, is_former_file};
 use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_deployment::trust_file::TrustFile;
 use quorate_protocol::api::{Deletion, DeletionProof, StatementAck, StatementAcks};
 use quorate_protocol::code::StatementCode;
+use quorate_protocol::erasure::AccountAttestation;
 use quorate_protocol::known_trust::KnownTrust;
 use quorate_protocol::peer::SignedTip;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +46,8 @@ pub struct TrustedCustodians {
     deployment: DeploymentId,
     /// By name.
     homes: BTreeMap<String, Arc<Descriptor>>,
+    /// The homes whose CA in `homes` is retired.
+    replaced_cas: BTreeSet<String>,
     keys: BTreeMap<CustodianId, CustodianKeys>,
     /// The periods in the descriptors. They tell a retired key's signature from a false one.
     described: Vec<KeyPeriod>,
@@ -78,7 +82,18 @@ pub struct Acceptance {
 /// The next step where descriptors are missing or wrong.
 pub const TRUST_NEXT: &str = "name a directory with deployment.charter and its members' descriptors, such as a copy of a company's trust/, as --trust DIR";
 
-fn unusable(what: impl std::fmt::Display) -> Failure {
+/// Makes the error for evidence whose signers the trust directory lacks. It accuses nobody.
+pub fn unknown_signer(why: impl std::fmt::Display) -> Failure {
+    let next = "get the newest copy of trust/ from a company that was a member at that time, with its files revision-N.former.json, and name it with --trust. If that does not help, do not rely on this evidence";
+    Failure::new(Exit::Usage, "trust", format!("could not tell: {why}"), next)
+}
+
+fn invalid_proof(why: impl std::fmt::Display) -> Failure {
+    let next = "check that the descriptors are this deployment's; if so, the proof was modified";
+    Failure::new(Exit::Failed, "proof_invalid", format!("the proof is invalid: {why}"), next)
+}
+
+pub(crate) fn unusable(what: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Usage, "trust", what.to_string(), TRUST_NEXT)
 }
 
@@ -106,7 +121,7 @@ pub fn trust_of_dir(dir: &Path) -> Result<Arc<TrustStore>, Failure> {
     let mut all = Vec::new();
     for entry in entries {
         let path = entry.map_err(|e| Failure::file("read", dir, &e))?.path();
-        if path.extension().is_some_and(|e| e == "json") {
+        if path.extension().is_some_and(|e| e == "json") && !is_former_file(&path) {
             all.push(Descriptor::load(&path).map_err(unusable)?);
         }
     }
@@ -115,6 +130,11 @@ pub fn trust_of_dir(dir: &Path) -> Result<Arc<TrustStore>, Failure> {
     let missing = || unusable(format!("{} has no descriptor of a home", dir.display()));
     let home = all.remove(home.ok_or_else(missing)?);
     TrustStore::of(home, all).inspect(|trust| trust.load_ends(dir)).map_err(unusable)
+}
+
+/// Reads the descriptors in a directory, and all its revisions of the charter.
+pub fn revisions_of_dir(dir: &Path) -> Result<Revisions, Failure> {
+    Revisions::load(dir, trust_of_dir(dir)?).map_err(unusable)
 }
 
 /// Makes the trust file of apps from a directory with descriptors (`*.json`) and the charter.
@@ -234,6 +254,20 @@ impl TrustedCustodians {
         self.update_until(&knows_all).await
     }
 
+    /// Like [`Self::updated`], for the attestations of an account's erasure.
+    pub async fn updated_for_erasure(&self, all: &[AccountAttestation]) -> Self {
+        let knows_all =
+            |now: &Self| all.iter().all(|a| now.verify_erasure(a) == Some(KeyStanding::Present));
+        self.update_until(&knows_all).await
+    }
+
+    /// Returns whether a present or a retired key signed an attestation, or `None` if neither did.
+    pub fn verify_erasure(&self, attestation: &AccountAttestation) -> Option<KeyStanding> {
+        let is_by = |period: &KeyPeriod| attestation.verify(&self.deployment, &period.log_key.0);
+        let signer = self.keys.get(&attestation.custodian)?.signer(|period| is_by(period).is_ok());
+        signer.map(|(_, standing)| standing)
+    }
+
     async fn update_until(&self, suffices: &(dyn Fn(&Self) -> bool + Sync)) -> Self {
         // Custodians see the user's address only if the homes do not help.
         for role in [ClusterRole::Home, ClusterRole::Custodian] {
@@ -313,25 +347,65 @@ impl TrustedCustodians {
         !signers.is_empty() && self.policies.first().is_some_and(is_enough)
     }
 
+    /// Returns the trust under which a saved proof shows most, and its former revision, if any.
+    ///
+    /// The device's statement dates the proof, so its other signers cannot choose an old revision.
+    pub fn for_saved_proof<'a>(
+        &self,
+        proof: &DeletionProof,
+        revisions: &'a Revisions,
+    ) -> (Self, Option<&'a Trusted>) {
+        let shown = |trust: &Self| {
+            let (proven, unproven) = (trust.verify_deletion(proof), trust.unproven_deletion(proof));
+            [proven.ok(), unproven].map(|deletion| deletion.map(|deletion| deletion.level))
+        };
+        let (mut best, mut most) = ((self.clone(), None), shown(self));
+        let Ok(statement) = Mandate::read(&Envelope::from(&proof.statement)) else { return best };
+        let followed = self.updater.as_ref().map(|updater| updater.known().charter.revision);
+        let is_outdated = followed > revisions.today().charter.as_ref().map(|c| c.revision);
+        for revision in revisions.since(statement.deletion().at_ms).skip(usize::from(!is_outdated))
+        {
+            let trust = self.under(revision, is_outdated);
+            let levels = shown(&trust);
+            if levels > most {
+                (best, most) = ((trust, Some(revision)), levels);
+            }
+        }
+        best
+    }
+
+    /// Returns the trust of a revision, with the news that this value has about its members.
+    ///
+    /// An outdated directory does not show when the other members left, or with which keys.
+    fn under(&self, revision: &Trusted, is_outdated: bool) -> Self {
+        let keys_of = |id: CustodianId| {
+            let kept = revision.keys_of(&id, self.now_ms);
+            let is_same = |known: &&CustodianKeys| {
+                known.all().any(|period| kept.all().any(|old| old.log_key == period.log_key))
+            };
+            let known = self.keys.get(&id).filter(is_same).cloned();
+            (id, known.unwrap_or_else(|| kept.retire_if(|_| is_outdated)))
+        };
+        let homes = revision.store.of_role(ClusterRole::Home).into_iter();
+        Self {
+            deployment: self.deployment,
+            homes: homes.map(|home| (home.id.clone(), home)).collect(),
+            replaced_cas: revision.retired.clone(),
+            keys: revision.store.custodians().into_keys().map(keys_of).collect(),
+            now_ms: self.now_ms,
+            policies: revision.policies(),
+            ..Self::default()
+        }
+    }
+
     /// Verifies a proof offline. Returns the deletion with the level that its attestations support.
     pub fn verify_deletion(&self, proof: &DeletionProof) -> Result<Deletion, Failure> {
-        let verified = proof.verify(&self.deployment, &self.keys, &self.policies);
-        let report = self.verify_report(proof);
-        if report == Ok(KeyStanding::Retired) {
+        if self.verify_report(proof)? == KeyStanding::Retired {
             let what = "could not tell: the home signed the proof with a key that is retired";
             let next = "check this machine's clock, and get a new proof: `quorate deletion show CHAT ID --proof FILE`";
             return Err(Failure::usage(what, next));
         }
-        report.and(verified.map_err(|e| e.to_string())).map_err(|why| {
-            let next =
-                "check that the descriptors are this deployment's; if so, the proof was modified";
-            Failure::new(
-                Exit::Failed,
-                "proof_invalid",
-                format!("the proof is invalid: {why}"),
-                next,
-            )
-        })
+        proof.verify(&self.deployment, &self.keys, &self.policies).map_err(invalid_proof)
     }
 
     /// Returns what a proof showed before its keys were retired. Their thief could have forged it.
@@ -349,26 +423,23 @@ impl TrustedCustodians {
     }
 
     /// Without the home's signature, anybody could attach real attestations to their own statement.
-    fn verify_report(&self, proof: &DeletionProof) -> Result<KeyStanding, String> {
+    fn verify_report(&self, proof: &DeletionProof) -> Result<KeyStanding, Failure> {
         // The statement names the only home that may present it. Its signature is checked later.
         let statement = Mandate::read(&Envelope::from(&proof.statement));
-        let statement = statement.map_err(|_| "its statement is not a deletion")?;
-        let name = &statement.deletion().home;
-        let missing = || format!("the descriptor of home {name} is missing");
-        let home = self.homes.get(name.as_str()).ok_or_else(missing)?;
+        let statement = statement.map_err(|_| invalid_proof("its statement is not a deletion"))?;
+        let name = statement.deletion().home.as_str();
         let (signed, bytes) = (&proof.home_signature, proof.report_bytes(&self.deployment));
         let [certificate, signature] = [&signed.certificate, &signed.signature]
             .map(|text| hex::decode(text).unwrap_or_default());
+        let by = Attestation { certificate, signature };
+        claimed_signer(name, &bytes, &by)
+            .map_err(|e| invalid_proof(format!("the home did not sign its report: {e}")))?;
+        let missing = || unknown_signer(format!("the descriptor of home {name} is missing"));
+        let home = self.homes.get(name).ok_or_else(missing)?;
         let now = UNIX_EPOCH + Duration::from_millis(self.now_ms);
-        let node = attested_as_of(
-            now,
-            home,
-            signed.at_ms,
-            &bytes,
-            &Attestation { certificate, signature },
-        );
-        node.map(|(_, standing)| standing)
-            .map_err(|e| format!("the home did not sign its report: {e}"))
+        let (_, standing) =
+            attested_as_of(now, home, signed.at_ms, &bytes, &by).map_err(unknown_signer)?;
+        Ok(if self.replaced_cas.contains(name) { KeyStanding::Retired } else { standing })
     }
 
     fn verify(&self, chain: ChainId, ack: &StatementAck) -> Option<CustodianId> {
@@ -503,6 +574,7 @@ mod tests {
         TrustedCustodians {
             deployment: DeploymentId([1; 16]),
             homes: BTreeMap::new(),
+            replaced_cas: BTreeSet::new(),
             keys: NAMES.iter().enumerate().map(keys).collect(),
             policies: vec![Policy::new(structure, identities.collect()).unwrap()],
             lost: BTreeSet::new(),

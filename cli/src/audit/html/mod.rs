@@ -30,7 +30,9 @@ const NONE: &str = "<p class=\"none\">The logs show none in this period.</p>\n";
 const COLUMNS_MAX: usize = 5;
 const UNKNOWN: &str = "not known";
 
-const TERMS: [(&str, &str); 9] = [
+const TERMS: [(&str, &str); 11] = [
+    ("Finding", "A broken rule, or an event that somebody has to explain."),
+    ("Acknowledged", "A named person has explained a finding. It stays in the report."),
     ("Proven", "Anyone can compute it again from the signed logs."),
     ("Attested", "A party signed it and is responsible for it. Nobody else can check it."),
     ("Declared", "A party reported it."),
@@ -122,6 +124,7 @@ fn figures(r: &Report, topic: Topic) -> String {
 fn authorities(r: &Report, out: &mut String) {
     out.push_str("<section>\n<h2>Demands of courts and authorities</h2>\n<p>Content can be disclosed only with keys, and a custodian releases its share only after its officers have approved the order. An order that went to several custodians counts once.</p>\n");
     out.push_str(&figures(r, Topic::Authorities));
+    orders(r, out);
     let content = r.disclosed.iter().flatten();
     let content =
         Vec::from_iter(content.map(|(kind, v)| format!("{} ({})", esc(kind), grouped(v.records))));
@@ -136,7 +139,36 @@ fn authorities(r: &Report, out: &mut String) {
             writeln!(out, "<p>Disclosures of metadata by category: {}.</p>", metadata.join(", "));
     }
     let _ = writeln!(out, "<p>{}</p>", esc(AUTHORSHIP));
-    out.push_str("<p>Metadata needs no keys. The operator records its disclosures in a register that the custodians witness, so it cannot remove an entry. Only the operator knows whether the register is complete.</p>\n</section>\n");
+    out.push_str("<p>Metadata needs no keys. The operator records its disclosures in a register that the custodians witness, so it cannot remove an entry. A disclosure counts in the period in which they recorded it. Only the operator knows whether the register is complete.</p>\n</section>\n");
+}
+
+fn orders(r: &Report, out: &mut String) {
+    if r.orders.is_empty() {
+        return;
+    }
+    let count = |n: Option<u64>| n.map_or(UNKNOWN.into(), grouped);
+    let rows = r.orders.iter().map(|group| {
+        let country = group.country.as_deref().map_or("country not stated", markup::country);
+        let kind = group.basis_kind.map_or("basis not stated".into(), |kind| kind.to_string());
+        vec![
+            format!("{}, {}", esc(country), kind.replace('-', " ")),
+            grouped(group.received),
+            count(group.accounts),
+            count(group.chats),
+            grouped(group.approved),
+            grouped(group.executed),
+        ]
+    });
+    let header = [
+        "issuing country, legal basis",
+        "received",
+        "accounts named",
+        "chats named",
+        "approved",
+        "carried out",
+    ];
+    out.push_str(&table("orders", &header, rows));
+    out.push_str("<p>Country and legal basis are as each order states them. An account that several orders name counts for each. An order that names a chat covers all its members.</p>\n");
 }
 
 fn access(r: &Report, out: &mut String) {
@@ -148,9 +180,12 @@ fn access(r: &Report, out: &mut String) {
 }
 
 fn protection(r: &Report, out: &mut String) {
-    out.push_str("<section>\n<h2>Deletions, freezes and recoveries</h2>\n");
+    out.push_str("<section>\n<h2>Deletions, losses, freezes and recoveries</h2>\n");
     out.push_str(&figures(r, Topic::Protection));
     freezes(r, out);
+    out.push_str("</section>\n");
+    out.push_str("<section>\n<h2>Accounts, devices and members</h2>\n<p>An identity authority is a company that confirms who owns an account. It can revoke a device without the owner, but cannot add one alone. Each number is the highest of any custodian.</p>\n");
+    out.push_str(&figures(r, Topic::Identity));
     out.push_str("</section>\n");
 }
 

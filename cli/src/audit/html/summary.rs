@@ -4,8 +4,8 @@ use super::markup::{country, date, esc, moment, table};
 use super::{SignedStatement, UNKNOWN, total};
 use quorate_authz::unlock::key_file_notice;
 use quorate_review::{
-    CheckState, Company, DAY_MS, Finding, HomeReport, Period, Report, Severity, Tenure,
-    TenureState, counted,
+    Company, DAY_MS, Finding, HomeReport, Period, Report, Severity, Tenure, TenureState, Verdict,
+    counted,
 };
 use std::fmt::Write as _;
 
@@ -62,13 +62,17 @@ pub(super) fn write(r: &Report, signed: Option<&SignedStatement>, out: &mut Stri
         r.date.claim
     );
     verdict(r, out);
-    highlights(r, out);
+    out.push_str("<p><b>The operator can read a chat while it is in use.</b> Its servers then have the key, for up to ten minutes at a time. They always see who writes to whom, and when. No audit shows what the operator does with that.</p>\n");
+    out.push_str("<h2>Disclosed or frozen</h2>\n");
+    highlights(r, &DEMANDS, out);
+    out.push_str("<h2>Lost, destroyed or withheld</h2>\n");
+    highlights(r, &LOSSES, out);
     out.push_str("<h2>Custodians</h2>\n<p>The operator stores all messages encrypted. Their keys are split among the companies below. To open a chat, several of them must release their share, and each records that in a signed log. This report is computed from those logs.</p>\n");
     let rows = r.custodians.iter().map(|(id, tenure)| {
         vec![esc(&tenure.entity), esc(country_of(tenure)), id.to_string(), role(tenure, r.period)]
     });
     out.push_str(&table("words", &["company", "country", "short name", "role"], rows));
-    out.push_str("<p class=\"none\">Each company signed its own name and country.");
+    out.push_str("<p class=\"none\">Each company signed its own name and country. The audit compares the keys of their officers, not the people.");
     out.extend(key_file_notice(&r.key_files).map(|text| format!(" <b>Note: {}.</b>", esc(&text))));
     out.push_str("</p>\n</header>\n");
 }
@@ -108,16 +112,9 @@ fn verdict(r: &Report, out: &mut String) {
     let is_breach = |f: &&Finding| f.severity == Severity::Breach;
     let breaches = || r.findings.iter().filter(is_breach);
     let acknowledged = r.findings.iter().filter(|f| f.acknowledged.is_some()).count();
-    let impossible = r.checklist.iter().filter(|c| c.state == CheckState::NotPossible).count();
+    let verdict = Verdict::new(&r.checklist, &r.findings, r.open_findings);
     let unknown = unknown_ends(r).count();
-    let checked = if unknown == 0 { "Everything was checked" } else { "All checks were made" };
-    let mut text = match impossible {
-        0 if r.open_findings == 0 && acknowledged == 0 => {
-            format!("{checked}, and nothing is wrong.")
-        }
-        0 => format!("{checked}."),
-        n => format!("{n} of {} checks could not be made.", r.checklist.len()),
-    };
+    let mut text = verdict.count();
     if r.open_findings > 0 || acknowledged > 0 {
         let broken = counted(breaches().count(), "broken rule");
         let _ = write!(text, " Findings: {} open, {acknowledged} acknowledged", r.open_findings);
@@ -134,26 +131,39 @@ fn verdict(r: &Report, out: &mut String) {
     if r.complete_ms < r.period.to_ms {
         let _ = write!(text, " Events after {} may be missing.", moment(r.complete_ms));
     }
-    let class = match (r.open_findings, impossible) {
+    let class = match (r.open_findings, verdict.not_possible.len()) {
         _ if breaches().any(Finding::is_open) => "bad",
         (0, 0) if breaches().next().is_none() && unknown == 0 => "good",
         _ => "open",
     };
-    let _ = writeln!(out, "<p class=\"verdict {class}\"><strong>{text}</strong></p>");
+    let rest = String::from_iter(verdict.exceptions().iter().map(|s| format!("<br>{}", esc(s))));
+    let _ = writeln!(out, "<p class=\"verdict {class}\"><strong>{text}</strong>{rest}</p>");
 }
 
-/// Lists the most requested figures.
-fn highlights(r: &Report, out: &mut String) {
-    let asked = [
-        ("orders_received", "order", "orders", "to disclose content received"),
-        ("orders_executed", "order", "orders", "carried out"),
-        ("chats_disclosed", "chat", "chats", "opened under orders"),
-        ("records_disclosed", "message or file", "messages and files", "handed over"),
-        ("metadata_disclosures", "disclosure", "disclosures", "of who wrote when"),
-        ("freeze_periods", "freeze", "freezes", "of access by custodians"),
-    ];
+/// A figure's name, its noun in the singular and the plural, and the rest of its label.
+type Highlight = (&'static str, &'static str, &'static str, &'static str);
+
+const DEMANDS: [Highlight; 6] = [
+    ("orders_received", "order", "orders", "to disclose content received"),
+    ("orders_executed", "order", "orders", "carried out"),
+    ("chats_disclosed", "chat", "chats", "opened under orders"),
+    ("records_disclosed", "record", "records", "handed over, counting titles and repetitions"),
+    ("metadata_disclosures", "disclosure", "disclosures", "of who wrote when"),
+    ("freeze_periods", "freeze", "freezes", "of access by custodians"),
+];
+
+const LOSSES: [Highlight; 6] = [
+    ("keys_lost", "key", "keys", "lost so far, leaving messages unreadable"),
+    ("keys_shredded", "key", "keys", "of which a custodian chose to destroy its share"),
+    ("restores", "restore", "restores", "of older data, losing newer messages"),
+    ("rollbacks", "finding", "findings", "of other data that servers lost"),
+    ("results_incomplete", "answer", "answers", "to orders with records withheld"),
+    ("fields_withheld", "finding", "findings", "of log details withheld or erased"),
+];
+
+fn highlights(r: &Report, asked: &[Highlight], out: &mut String) {
     out.push_str("<ul class=\"highlights\">\n");
-    for (name, one, many, what) in asked {
+    for &(name, one, many, what) in asked {
         let Some(figure) = r.figures.iter().find(|f| f.name == name) else { continue };
         let noun = if figure.all == Some(1) { one } else { many };
         let _ = writeln!(out, "<li><b>{}</b> {noun} {what}</li>", total(figure));

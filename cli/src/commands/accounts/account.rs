@@ -4,11 +4,12 @@ use super::announce::{self, CodeArgs};
 use super::blocks::{self, BlocksCommand};
 use super::online::logins::{self, LoginsCommand};
 use super::session::Session;
-use super::{estimate, export};
+use super::{erasure, estimate, export};
 use crate::commands::Context;
 use quorate_authz::identity::{AccountChange, INACTIVITY_MONTHS, IdentityRefusal, Intent};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::HomeLimits;
+use quorate_core::types::AccountId;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -59,6 +60,19 @@ pub enum AccountCommand {
         /// The export's directory
         dir: PathBuf,
     },
+    /// Ask the custodians whether they have erased a closed account; this needs no login
+    Erasure {
+        /// The id of the closed account
+        account: AccountId,
+        /// If they have, write the proof to this file, for `account verify-erasure`
+        #[arg(long, value_name = "FILE")]
+        proof: Option<PathBuf>,
+    },
+    /// Check the saved proof of an account's erasure, offline
+    VerifyErasure {
+        /// The file that `account erasure --proof` wrote
+        file: PathBuf,
+    },
 }
 
 pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
@@ -78,6 +92,10 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
         }
         AccountCommand::Export { .. } => return estimate::show(context).await,
         AccountCommand::VerifyExport { dir } => return export::verify(&dir, context),
+        AccountCommand::Erasure { account, proof } => {
+            return Box::pin(erasure::fetch(account, proof.as_deref(), context)).await;
+        }
+        AccountCommand::VerifyErasure { file } => return erasure::verify(&file, context),
         AccountCommand::Restrict { lift } => {
             let text = if lift { "Lifted the restriction" } else { "Restricted the account" };
             let change = AccountChange::SetRestricted { restricted: !lift };

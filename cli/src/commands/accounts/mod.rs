@@ -5,6 +5,7 @@ pub(crate) mod announce;
 pub(crate) mod blocks;
 mod changes;
 pub(crate) mod device;
+mod erasure;
 mod estimate;
 mod export;
 pub(crate) mod forks;

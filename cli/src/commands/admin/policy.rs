@@ -13,6 +13,7 @@ use quorate_core::policy::{
 use quorate_core::types::CustodianId;
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::charter::{Charter, facts};
+use quorate_deployment::pki::trust::revisions::is_former_file;
 use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_deployment::topology::Topology;
 use serde_json::json;
@@ -225,7 +226,7 @@ fn descriptor_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let paths = entries.flatten().take(DESCRIPTORS_MAX).map(|entry| entry.path());
     let paths = paths.flat_map(|path| [path.join("descriptor.json"), path]);
     let is_json = |path: &PathBuf| path.is_file() && path.extension().is_some_and(|e| e == "json");
-    let mut out: Vec<_> = paths.filter(is_json).collect();
+    let mut out: Vec<_> = paths.filter(is_json).filter(|path| !is_former_file(path)).collect();
     out.sort();
     Ok(out)
 }

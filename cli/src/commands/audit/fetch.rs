@@ -107,7 +107,7 @@ impl Sources {
                 |e: Failure| Failure { what: format!("{}: {}", path.display(), e.what), ..e };
             collector.add_journal(read_journal(path)?).map_err(in_file)?;
         }
-        if let Some(trust) = collector.deployment.trust(collector.trust)? {
+        if let Some(trust) = collector.deployment.revisions(collector.trust)? {
             results::add(&self.results, dir, &trust)?;
         }
         if let Some(documents) = &self.documents {

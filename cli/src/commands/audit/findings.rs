@@ -81,7 +81,7 @@ pub struct Acknowledge {
 
 fn listed(findings: &[Finding], inconclusive: &[Inconclusive]) -> String {
     match findings.is_empty() && inconclusive.is_empty() {
-        true => "\n  nothing is wrong".into(),
+        true => "\n  this check found no broken rule".into(),
         false => text::findings(findings) + &text::inconclusive(inconclusive),
     }
 }

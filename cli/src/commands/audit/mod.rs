@@ -22,7 +22,6 @@ use crate::audit::journal::Journal;
 use crate::audit::{AuditorKey, Case, Dir, Logs};
 use crate::commands::Context;
 use quorate_client::Client;
-use quorate_client::accounts::trust::trust_of_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::policy::Policy;
 use quorate_core::types::HomeId;
@@ -164,14 +163,9 @@ fn newest_logs(later: &[Descriptor], context: &Context) -> Result<Logs, Failure>
 
 /// Returns the logs without those of custodians that the local charter has removed or declared lost.
 fn present_logs(context: &Context) -> Result<Logs, Failure> {
-    let mut logs = logs(context)?;
     // Descriptors alone are enough to check a log.
-    if let Ok(Some(charter)) = context.deployment()?.charter(context.global.trust.as_deref()) {
-        logs.places.retain(|id, _| {
-            charter.members.contains_key(id.as_str()) && !charter.lost.contains(id)
-        });
-    }
-    Ok(logs)
+    let charter = context.deployment()?.charter(context.global.trust.as_deref()).ok().flatten();
+    Ok(logs(context)?.working_under(charter.as_ref()))
 }
 
 /// Returns the policies of the local charter, if there is one.
@@ -187,12 +181,7 @@ fn kept(path: &Path) -> Result<Dir, Failure> {
 
 /// Opens a bundle or audit directory, and compares its descriptors with locally trusted ones.
 fn case(path: &Path, context: &Context) -> Result<Case, Failure> {
-    let known = match (&context.global.trust, context.deployment()) {
-        (Some(dir), _) => Some(trust_of_dir(dir)?),
-        (None, Ok(deployment)) => deployment.trust(None)?,
-        (None, Err(_)) => None,
-    };
-    Case::open(path, known.as_ref())
+    Case::open(path, context.revisions()?)
 }
 
 fn examine(

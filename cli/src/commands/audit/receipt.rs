@@ -2,16 +2,17 @@
 
 use crate::audit::LogClient;
 use crate::audit::journal::Journal;
-use crate::audit::logs::{RENEWED_NEXT, clock, read_policy, undecided};
+use crate::audit::logs::{Logs, RENEWED_NEXT, clock, read_policy, undecided};
 use crate::commands::Context;
 use crate::output::{remark, time};
+use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_client::small_file::read_limited;
 use quorate_log::publish::{TlogProofError, TrustError};
 use quorate_protocol::api::journal::GetReceipt;
 use quorate_protocol::code::ErrorCode;
-use quorate_protocol::receipt_proof::{ReceiptProof, ReceiptProofError};
+use quorate_protocol::receipt_proof::{ProvenReceipt, ReceiptProof, ReceiptProofError};
 use quorate_review::{PROOF_MS_MAX, ReceiptLine};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -36,9 +37,9 @@ pub enum ReceiptCommand {
     Verify {
         /// The file
         file: PathBuf,
-        /// Log policy, as `quorate log policy` prints it
+        /// Log policy, as `quorate log policy` prints it [default: more than half of the other custodians of its time]
         #[arg(long, value_name = "FILE")]
-        policy: PathBuf,
+        policy: Option<PathBuf>,
     },
 }
 
@@ -54,7 +55,7 @@ pub async fn run(command: ReceiptCommand, context: &Context) -> CommandResult {
                 format!("Wrote {out}: entry {} of {}, {at}", receipt.entry, receipt.custodian)
             })
         }
-        ReceiptCommand::Verify { file, policy } => verify(&file, &policy, context),
+        ReceiptCommand::Verify { file, policy } => verify(&file, policy.as_deref(), context),
     }
 }
 
@@ -126,16 +127,55 @@ async fn prove(
     Ok(proof)
 }
 
-fn verify(file: &Path, policy: &Path, context: &Context) -> CommandResult {
-    let policy = read_policy(policy)?;
+/// Returns why a checkpoint is not trusted, if that is what is wrong with a proof.
+fn distrust(error: &ReceiptProofError) -> Option<&TrustError> {
+    match error {
+        ReceiptProofError::Proof(TlogProofError::Trust(why)) => Some(why),
+        _ => None,
+    }
+}
+
+fn lacks_signers(error: &ReceiptProofError) -> bool {
+    matches!(distrust(error), Some(TrustError::Log { .. } | TrustError::Quorum { .. }))
+}
+
+/// Verifies a proof under the newest revision since the receipt's time that has its signers.
+fn verify_by_revisions(proof: &ReceiptProof, context: &Context) -> Result<ProvenReceipt, Failure> {
+    let none = || Failure::usage("neither --policy nor descriptors are given", TRUST_NEXT);
+    let revisions = context.revisions()?.ok_or_else(none)?;
+    let mut failure = None;
+    for trusted in revisions.since(proof.receipt.time_ms) {
+        let custodians = trusted.store.custodians();
+        let keys = custodians.iter().map(|(id, d)| (&**d, trusted.keys_of(id, now_ms())));
+        let logs = Logs::described(trusted.store.own().deployment, keys);
+        let logs = logs.working_under(trusted.charter.as_ref());
+        match proof.verify(&logs.policy(None, logs.majority())?, clock()) {
+            Ok(proven) => {
+                trusted.caveat().into_iter().for_each(remark);
+                return Ok(proven);
+            }
+            Err(e) if failure.as_ref().is_none_or(lacks_signers) => failure = Some(e),
+            Err(_) => {}
+        }
+    }
+    Err(failure.map_or_else(none, |e| refusal(&e)))
+}
+
+fn refusal(error: &ReceiptProofError) -> Failure {
+    if lacks_signers(error) {
+        let failure = unknown_signer(error);
+        return Failure { next: format!("leave out --policy; {}", failure.next), ..failure };
+    }
+    distrust(error).and_then(undecided).unwrap_or_else(|| wrong(error))
+}
+
+fn verify(file: &Path, policy: Option<&Path>, context: &Context) -> CommandResult {
     let bytes = read_limited(file).map_err(|e| Failure::file("read", file, &e))?;
     let proof = ReceiptProof::parse(&bytes).map_err(wrong)?;
-    let proven = proof.verify(&policy, clock()).map_err(|e| match &e {
-        ReceiptProofError::Proof(TlogProofError::Trust(why)) => {
-            undecided(why).unwrap_or_else(|| wrong(&e))
-        }
-        _ => wrong(&e),
-    })?;
+    let proven = match policy {
+        Some(path) => proof.verify(&read_policy(path)?, clock()).map_err(|e| refusal(&e))?,
+        None => verify_by_revisions(&proof, context)?,
+    };
     let (entry, time_ms, trusted) = (proof.receipt.entry, proof.receipt.time_ms, &proven.trusted);
     let (custodian, size) = (&proven.custodian, trusted.checkpoint.size);
     let cosigned: Vec<&str> = trusted.cosigned.iter().map(|(k, _)| k.name().as_str()).collect();

@@ -2,7 +2,7 @@
 
 use super::statement::{self, StatementArgs};
 use super::{conclusion, examine};
-use crate::audit::case::{RETIRED, before_retirement};
+use crate::audit::case::with_doubts;
 use crate::audit::files::write_private;
 use crate::audit::html::{self, PageInputs, SignedStatement};
 use crate::audit::text;
@@ -10,7 +10,7 @@ use crate::commands::Context;
 use crate::output::{moment, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::PublicKey;
-use quorate_review::{Claim, Figure, Period, Report, counted, one_line, report, short};
+use quorate_review::{Claim, Figure, Period, Report, Verdict, counted, one_line, report, short};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -110,6 +110,17 @@ fn text(r: &Report, signed: Option<&SignedStatement>) -> String {
         out += &format!("\nEvents after {} may be missing.", time(r.complete_ms));
     }
     out.extend(r.figures.iter().map(|f| format!("\n{}", figure(f))));
+    for group in &r.orders {
+        let country = group.country.as_deref().map_or("country not stated".into(), one_line);
+        let kind = group.basis_kind.map_or("basis not stated".into(), |kind| kind.to_string());
+        let named = group.accounts.zip(group.chats).map_or("an unknown scope".into(), |(a, c)| {
+            format!("{} and {}", counted(a, "account"), counted(c, "whole chat"))
+        });
+        out += &format!(
+            "\norders from {country}, {kind}: {} received for {named}, {} approved, {} carried out",
+            group.received, group.approved, group.executed
+        );
+    }
     for (custodian, log) in &r.logs {
         for (node, runs) in &log.running {
             let (binary, config) = (short(&runs.binary), short(&runs.config));
@@ -122,7 +133,8 @@ fn text(r: &Report, signed: Option<&SignedStatement>) -> String {
     }
     out += &(text::findings(&r.findings) + &text::inconclusive(&r.inconclusive));
     let (open, gaps) = (counted(r.open_findings, "open finding"), r.inconclusive.len());
-    out + &format!("\n{open}, {}", counted(gaps, "inconclusive check"))
+    let verdict = Verdict::new(&r.checklist, &r.findings, r.open_findings);
+    out + &format!("\n{open}, {}. {verdict}", counted(gaps, "inconclusive check"))
 }
 
 fn differences(claimed: &Report, own: &Report) -> Vec<String> {
@@ -148,6 +160,7 @@ fn differences(claimed: &Report, own: &Report) -> Vec<String> {
         ("key files", claimed.key_files == own.key_files),
         ("policies", claimed.policies == own.policies),
         ("findings", claimed.findings == own.findings),
+        ("orders by country", claimed.orders == own.orders),
         ("disclosed records", claimed.disclosed == own.disclosed),
         ("metadata", claimed.metadata == own.metadata),
         ("freezes", claimed.unavailable == own.unavailable),
@@ -169,16 +182,18 @@ fn verify(
     context: &Context,
 ) -> CommandResult {
     let text = std::fs::read_to_string(path).map_err(|e| Failure::file("read", path, &e))?;
-    let mut retired = Vec::new();
+    let case = super::case(bundle, context)?;
+    let mut doubts = Vec::new();
     let mut as_reported = |period: Period| {
-        let (case, audit) = examine(bundle, policy, period, context)?;
-        retired.extend(audit.inconclusive.iter().filter(|gap| gap.what == RETIRED).cloned());
-        let audit = if text.contains(RETIRED) { audit } else { before_retirement(audit) };
-        Ok::<_, Failure>((case, audit))
+        let audit = case.examine_files(policy, period)?;
+        doubts = case.doubts(&audit);
+        let mut of_author = case.possible_doubts();
+        of_author.retain(|doubt| text.contains(&doubt.what));
+        Ok::<_, Failure>(with_doubts(audit, of_author))
     };
-    let (mut found, signed, case, audit) = match PageInputs::read(&text) {
+    let (mut found, signed, audit) = match PageInputs::read(&text) {
         Some(PageInputs { period, signed }) => {
-            let (case, audit) = as_reported(period)?;
+            let audit = as_reported(period)?;
             let signed = signed
                 .map(|s| statement::verify(s.note.as_bytes(), &s.key, &case, &audit))
                 .transpose()?;
@@ -187,7 +202,7 @@ fn verify(
                 case.id.as_deref(),
                 signed.clone(),
             );
-            (Vec::from_iter(html::difference(&text, &own)), signed, case, audit)
+            (Vec::from_iter(html::difference(&text, &own)), signed, audit)
         }
         None => {
             let claimed: Report = serde_json::from_str(&text).map_err(|e| {
@@ -197,8 +212,8 @@ fn verify(
                     "give the file that `audit report` wrote, not a copy that a browser saved",
                 )
             })?;
-            let (case, audit) = as_reported(claimed.period)?;
-            (differences(&claimed, &report(&audit, &case.parties, &case)), None, case, audit)
+            let audit = as_reported(claimed.period)?;
+            (differences(&claimed, &report(&audit, &case.parties, &case)), None, audit)
         }
     };
     if auditor.is_some_and(|key| signed.as_ref().is_none_or(|s| s.key != key)) {
@@ -217,16 +232,16 @@ fn verify(
     for (name, fingerprint) in &case.to_compare {
         state += &format!("\nCompare with its owner: {name} has the fingerprint {fingerprint}");
     }
-    state += &text::inconclusive(&retired);
+    state += &text::inconclusive(&doubts);
     let same = found.is_empty();
     context.show(
-        &json!({"same": same, "differences": found, "signed": signed, "to_compare": case.to_compare, "inconclusive": retired}),
+        &json!({"same": same, "differences": found, "signed": signed, "to_compare": case.to_compare, "inconclusive": doubts}),
         || match same {
             true => format!("The bundle gives the same report\n{by}\n{state}"),
             false => format!("The bundle gives another report:\n  {}", found.join("\n  ")),
         },
     )?;
-    Ok(match (same, retired.is_empty()) {
+    Ok(match (same, doubts.is_empty()) {
         (false, _) => Exit::Failed,
         (true, false) => Exit::Usage,
         (true, true) => Exit::Ok,

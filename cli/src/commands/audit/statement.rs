@@ -4,7 +4,6 @@
 //! it.
 
 use super::{conclusion, examine};
-use crate::audit::case::before_retirement;
 use crate::audit::files::write_private;
 use crate::audit::html::SignedStatement;
 use crate::audit::{AuditorKey, Case, LogClient};
@@ -57,15 +56,14 @@ fn wrong(e: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, ErrorCode::Result, what, next)
 }
 
-/// Builds the unsigned statement.
-fn statement(case: &Case, audit: &Audit) -> Result<Note, Failure> {
+/// Builds the unsigned statement, for an auditor who had `inconclusive` checks.
+fn statement(case: &Case, audit: &Audit, inconclusive: usize) -> Result<Note, Failure> {
     let id = case.id.as_ref().ok_or_else(|| {
         let what = "a directory can change, so nobody can sign for it";
         Failure::usage(what, "make a bundle with `quorate audit export`")
     })?;
     let findings = audit.findings.iter().filter(|f| f.counts()).count() as u64 + audit.more;
-    let (deployment, made, inconclusive) =
-        (audit.about.deployment, time(audit.date.ms), audit.inconclusive.len());
+    let (deployment, made) = (audit.about.deployment, time(audit.date.ms));
     let (claim, rule) = (audit.date.claim, &audit.rule);
     let acknowledged = audit.acknowledged();
     let text = format!(
@@ -78,7 +76,7 @@ fn statement(case: &Case, audit: &Audit) -> Result<Note, Failure> {
 pub(crate) async fn sign(args: &Sign, context: &Context) -> CommandResult {
     let auditor = AuditorKey::load(&args.key)?;
     let (case, audit) = examine(&args.bundle, args.policy.as_deref(), Period::ALL, context)?;
-    let mut note = statement(&case, &audit)?;
+    let mut note = statement(&case, &audit, audit.inconclusive.len())?;
     note.add(auditor.sign(&note, &auditor_name(&auditor.id()))).map_err(wrong)?;
     let text = note.to_string();
     write_private(&args.out, text.as_bytes())?;
@@ -155,7 +153,11 @@ pub(super) fn verify(
     if note.verify(&[key]).map_err(wrong)?.is_empty() {
         return Err(wrong("this auditor did not sign it"));
     }
-    let own = [statement(case, audit)?, statement(case, &before_retirement(audit.clone()))?];
+    // The auditor may have had other doubts than this verifier.
+    let doubts = case.possible_doubts();
+    let least = audit.inconclusive.iter().filter(|gap| !doubts.contains(gap)).count();
+    let own = (least..=least + doubts.len()).map(|count| statement(case, audit, count));
+    let own: Vec<_> = own.collect::<Result<_, _>>()?;
     match own.iter().any(|own| own.text() == note.text()) {
         true => Ok(SignedStatement {
             note: note.to_string(),
@@ -163,7 +165,7 @@ pub(super) fn verify(
             name: admitted_auditor(auditor, &audit.logs, &audit.about.present(&case.parties)).ok(),
         }),
         false => Err(Failure {
-            next: "use the bundle that the auditor signed, with the same --policy and the same descriptors".into(),
+            next: "use the bundle that the auditor signed, with the same --policy".into(),
             ..wrong("it is about another bundle, or has another cosignature rule or conclusion")
         }),
     }

@@ -10,7 +10,7 @@ use crate::commands::operator::{Outcome, exit_of, newest};
 use crate::output::{moment, time};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    DocumentHash, OfficerKey, Order, OrderScope, Statement, Subject, Verdict,
+    BasisKind, DocumentHash, OfficerKey, Order, OrderScope, Statement, Subject, Verdict,
 };
 use quorate_authz::orders::{OrderStatus, order_id};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -75,6 +75,12 @@ pub struct OrderArgs {
     /// The law and file number
     #[arg(long)]
     legal_basis: String,
+    /// The issuer's country, such as CH; transparency reports publish it
+    #[arg(long, value_name = "CODE")]
+    country: Option<String>,
+    /// Kind of legal basis, which transparency reports publish: criminal, civil, administrative, national-security, emergency or mutual-assistance
+    #[arg(long, value_name = "KIND")]
+    basis_kind: Option<BasisKind>,
     /// The document that was served; the order has its BLAKE3 hash
     #[arg(long, value_name = "FILE")]
     document: PathBuf,
@@ -87,7 +93,7 @@ pub struct OrderArgs {
     /// First date: 2026-11-21, 2026-11-21T02:15:00Z or Unix milliseconds
     #[arg(long, value_parser = moment)]
     from: u64,
-    /// End date, which is not included
+    /// End date, which is not included; it must not be in the future
     #[arg(long, value_parser = moment)]
     to: u64,
     /// Reason on one line, recorded in each custodian's log
@@ -153,6 +159,8 @@ async fn open(args: OrderArgs, context: &Context) -> CommandResult {
     let order = Order {
         issuer: args.issuer,
         legal_basis: args.legal_basis,
+        country: args.country.map(|code| code.to_ascii_uppercase()),
+        basis_kind: args.basis_kind,
         document_hash: document_hash(&args.document)?,
         scope: OrderScope {
             chats: args.chats.into_iter().collect(),
@@ -293,12 +301,7 @@ fn chat_scope(chat: &ChatScope) -> String {
             continue;
         }
         let (from, to) = (time(e.from_ms), time(e.to_ms));
-        let open = if e.closed {
-            ""
-        } else {
-            ", still being written: released after the next epoch began"
-        };
-        out += &format!("\n    epoch {} from {from} to {to}{open}", e.epoch);
+        out += &format!("\n    epoch {} from {from} to {to}", e.epoch);
     }
     if chat.more || chat.epochs.len() > EPOCHS_SHOWN_MAX {
         out += "\n    and more";

@@ -7,34 +7,35 @@
 use super::objects::{self, ObjectCounts, ObjectFile, Source};
 use super::parts::{PARTS_MAX, StagingDir, altered, read_parts};
 use super::statements::{deployment_id, load, wrong};
-use crate::audit::logs::keys_today;
 use crate::audit::results::home_of;
 use crate::audit::text::AUTHORSHIP;
 use crate::commands::Context;
 use crate::key_file;
-use crate::output::time;
+use crate::output::{remark, time};
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
+use quorate_authz::orders::ORDER_LIFE_MS_MAX;
 use quorate_authz::periods::KeyStanding;
-use quorate_client::accounts::trust::{TRUST_NEXT, trust_of_dir};
+use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic};
 use quorate_core::types::{ChatId, CustodianId, HomeId, OrderId, WallMs};
-use quorate_deployment::pki::TrustStore;
 use quorate_deployment::pki::charter::Charter;
 use quorate_deployment::pki::files::encrypted::Protection;
+use quorate_deployment::pki::trust::revisions::{Revisions, Trusted};
 use quorate_protocol::api::disclosure::objects::{DisclosedObject, ObjectsManifest};
 use quorate_protocol::api::disclosure::{
     DisclosePart, Disclosed, ExecuteOrder, Manifest, Withheld, WithheldEpoch,
     open_result as decrypt, read_listing, read_order,
 };
+use quorate_protocol::code::ErrorCode;
 use quorate_protocol::order_chats::{Custodians, Duties, OrderRef, SealedChats};
 use quorate_review::{counted, names};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// The order's file in a result's directory.
@@ -106,6 +107,7 @@ struct ResultCounts {
     parts: usize,
     records: usize,
     withheld: usize,
+    is_incomplete: bool,
     objects: ObjectCounts,
 }
 
@@ -124,16 +126,23 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
     staging.publish(&args.out)?;
     let ResultCounts { parts, records, objects: ObjectCounts { objects, bytes, .. }, .. } = kept;
     let withheld = kept.withheld + kept.objects.withheld;
+    let is_complete = !kept.is_incomplete && kept.objects.withheld == 0;
     let value = serde_json::json!({
         "order": id, "home": home, "other_homes": others, "dir": args.out, "parts": parts, "records": records, "withheld": withheld,
-        "objects": objects, "object_bytes": bytes,
+        "objects": objects, "object_bytes": bytes, "complete": is_complete,
     });
-    context.done(&value, || {
+    context.show(&value, || {
         let mut text = format!(
-            "Executed order {id} at home {home}: {records} records in {parts} parts and {objects} files ({:.1} MB), encrypted for the recipient, in {out}\n  \
-             {withheld} records and files of its dates were withheld; the manifests say why",
+            "Executed order {id} at home {home}: {records} records in {parts} parts and {objects} files ({:.1} MB), encrypted for the recipient, in {out}",
             bytes as f64 / 1e6
         );
+        if withheld > 0 {
+            text += &format!(
+                "\nINCOMPLETE: {withheld} records and files of its dates were withheld; the manifests say why"
+            );
+        } else if !is_complete {
+            text += "\nINCOMPLETE: a pending deletion hides content; the manifests say until when";
+        }
         if !others.is_empty() {
             text += &format!(
                 "\n  this covers only the chats of {home}; `order open-result` tells the recipient whether {} must execute the order, too",
@@ -141,7 +150,8 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
             );
         }
         text
-    })
+    })?;
+    Ok(if is_complete { Exit::Ok } else { Exit::Partial })
 }
 
 async fn fetch(
@@ -176,6 +186,7 @@ async fn fetch(
             }
             kept.records += manifest.records.len();
             kept.withheld += manifest.withheld.iter().map(|w| w.records).sum::<usize>();
+            kept.is_incomplete |= manifest.is_incomplete();
             from = manifest.next;
         }
     }
@@ -199,6 +210,8 @@ struct Coverage {
     complete: bool,
     /// The chats that each home has yet to deliver.
     missing: BTreeMap<HomeId, BTreeSet<ChatId>>,
+    /// The chats of which a home has withheld content.
+    withheld: BTreeSet<ChatId>,
     /// The chats that the order names, and that no home has according to the custodians.
     unknown_chats: BTreeSet<ChatId>,
     authorship: &'static str,
@@ -212,6 +225,12 @@ struct DecryptedResult<'a> {
     objects: &'a [ObjectFile],
     manifests: &'a [Manifest],
     object_manifests: &'a [ObjectsManifest],
+}
+
+/// Returns the time before which no custodian accepted the order. No signer of a result chose it.
+fn earliest_ms(order: &Order) -> WallMs {
+    let by_dates = order.scope.to_ms.saturating_sub(STATEMENT_AHEAD_MS_MAX);
+    by_dates.max(order.expires_ms.saturating_sub(ORDER_LIFE_MS_MAX))
 }
 
 /// The verified results of some homes.
@@ -233,11 +252,23 @@ impl<'a> Results<'a> {
         &mut self,
         dir: &'a Path,
         order: (&OrderId, &Order),
-        trust: &TrustStore,
+        trust: &Revisions,
         key: &RecipientKey,
     ) -> Result<(), Failure> {
-        let (id, home) =
-            home_of(dir, trust).map_err(|e| Failure { next: e.next, ..altered(e.what) })?;
+        let (id, home, trusted) = home_of(dir, trust, earliest_ms(order.1)).map_err(|e| {
+            if e.code == ErrorCode::from("trust") {
+                e
+            } else {
+                Failure { next: e.next, ..altered(e.what) }
+            }
+        })?;
+        trusted.caveat().into_iter().for_each(remark);
+        // A home alone vouches for the records, and nobody reports the theft of a former home's keys.
+        let today = trust.today().charter.as_ref();
+        let has_left = today.is_some_and(|charter| !charter.members.contains_key(id.as_str()));
+        if has_left || trusted.retired.contains(id.as_str()) {
+            self.retired.insert(id.to_string());
+        }
         if self.fingerprints.insert(id.clone(), home.fingerprint()).is_some() {
             let what = format!("two of the results are from home {id}");
             return Err(Failure::usage(what, "name only the newest result of each home"));
@@ -259,34 +290,39 @@ impl<'a> Results<'a> {
         Ok(())
     }
 
-    /// Compares the custodians' lists. Uses retired keys only if the present ones are too few.
+    /// Compares the custodians' lists. Uses retired keys only if no revision has enough others.
     fn duties(
         &mut self,
         of: OrderRef<'_>,
-        (charter, trust): (&Charter, &TrustStore),
+        revisions: &[&Trusted],
         key: &RecipientKey,
-    ) -> Result<Duties, String> {
-        let policies = [charter.policy()].into_iter().chain(charter.former());
-        let policies = Vec::from_iter(policies.map(|p| p.policy.clone()));
-        let (mut present, mut retired) = (BTreeMap::new(), BTreeMap::new());
-        for (id, d) in trust.custodians() {
-            let lists = Vec::from_iter(self.lists.iter().filter(|list| list.custodian == id));
-            let keys = keys_today(&d, Some(trust));
-            match keys.signer(|period| lists.iter().any(|list| list.is_by(of, &period.log_key.0))) {
-                Some((period, KeyStanding::Present)) => _ = present.insert(id, period.log_key.0),
-                Some((period, _)) => _ = retired.insert(id, period.log_key.0),
-                None => {}
+    ) -> Result<Duties, Failure> {
+        let mut why = String::new();
+        let with = |takes_retired| revisions.iter().map(move |trusted| (takes_retired, trusted));
+        for (takes_retired, trusted) in with(false).chain(with(true)) {
+            let (mut log_keys, mut retired) = (BTreeMap::new(), Vec::new());
+            for id in trusted.store.custodians().into_keys() {
+                let lists = Vec::from_iter(self.lists.iter().filter(|list| list.custodian == id));
+                let keys = trusted.keys_of(&id, quorate_client::now_ms());
+                let signer = keys.signer(|p| lists.iter().any(|list| list.is_by(of, &p.log_key.0)));
+                let Some((period, standing)) = signer else { continue };
+                if standing == KeyStanding::Present || takes_retired {
+                    retired.extend((standing == KeyStanding::Retired).then(|| id.to_string()));
+                    log_keys.insert(id, period.log_key.0);
+                }
+            }
+            let custodians = Custodians { log_keys: &log_keys, policies: &trusted.policies() };
+            match Duties::of_lists(of, &self.lists, custodians, key) {
+                Ok(duties) => {
+                    trusted.caveat().into_iter().for_each(remark);
+                    self.retired.extend(retired);
+                    return Ok(duties);
+                }
+                Err(e) => why = e,
             }
         }
-        let with = |log_keys: &BTreeMap<CustodianId, [u8; 32]>| {
-            Duties::of_lists(of, &self.lists, Custodians { log_keys, policies: &policies }, key)
-        };
-        if let Ok(duties) = with(&present) {
-            return Ok(duties);
-        }
-        self.retired.extend(retired.keys().map(ToString::to_string));
-        retired.append(&mut present);
-        with(&retired)
+        // The home has signed these lists, so nobody has changed them since.
+        Err(unknown_signer(format!("by the keys that are known here, {why}")))
     }
 
     /// Refuses content that a home gives for a chat that is not its own.
@@ -301,6 +337,12 @@ impl<'a> Results<'a> {
             ))),
             None => Ok(()),
         }
+    }
+
+    fn incomplete_chats(&self) -> BTreeSet<ChatId> {
+        let records = self.manifests.iter().filter(|m| m.is_incomplete()).map(|m| m.chat);
+        let files = self.object_manifests.iter().filter(|m| m.is_incomplete()).map(|m| m.chat);
+        records.chain(files).collect()
     }
 
     /// Says what the homes did not give out, and why.
@@ -326,18 +368,14 @@ impl<'a> Results<'a> {
 }
 
 /// Reads the charter and the descriptors. A recipient needs no deployment directory for that.
-fn trusted(context: &Context) -> Result<(Charter, Arc<TrustStore>), Failure> {
+fn trusted(context: &Context) -> Result<(Charter, Revisions), Failure> {
     let none = || {
         Failure::usage("a result is verified against the charter, which is not here", TRUST_NEXT)
     };
-    let (charter, trust) = match &context.global.trust {
-        Some(dir) => (Charter::in_dir(dir).map_err(wrong)?, trust_of_dir(dir)?),
-        None => {
-            let deployment = context.deployment().map_err(|_| none())?;
-            deployment.charter(None)?.zip(deployment.trust(None)?).ok_or_else(none)?
-        }
-    };
-    trust.all().iter().try_for_each(|known| charter.check_agrees_with(known)).map_err(wrong)?;
+    let trust = context.revisions()?.ok_or_else(none)?;
+    let charter = trust.today().charter.clone().ok_or_else(none)?;
+    let all = trust.today().store.all();
+    all.iter().try_for_each(|known| charter.check_agrees_with(known)).map_err(wrong)?;
     Ok((charter, trust))
 }
 
@@ -359,17 +397,12 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
     }
     let mut results = Results::default();
     args.dirs.iter().try_for_each(|dir| results.add(dir, (&id, &order), &trust, &key))?;
-    let duties = results.duties((&deployment, &id), (&charter, &*trust), &key).map_err(|why| {
-        let failure = altered(why);
-        let next = format!(
-            "if a custodian has renewed its keys, get its newest descriptor; otherwise: {}",
-            failure.next
-        );
-        Failure { next, ..failure }
-    })?;
+    let revisions = Vec::from_iter(trust.since(earliest_ms(&order)));
+    let duties = results.duties((&deployment, &id), &revisions, &key)?;
     results.check_homes(&duties)?;
 
     let missing = duties.missing(&results.delivered);
+    let withheld = results.incomplete_chats();
     let known = duties.due.values().flatten().copied().collect();
     let coverage = Coverage {
         order: id,
@@ -377,8 +410,9 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
         homes: results.fingerprints.clone(),
         custodians: duties.custodians,
         retired: results.retired.clone(),
-        complete: missing.is_empty() && results.retired.is_empty(),
+        complete: missing.is_empty() && withheld.is_empty() && results.retired.is_empty(),
         missing,
+        withheld,
         unknown_chats: &order.scope.chats - &known,
         authorship: AUTHORSHIP,
     };
@@ -439,13 +473,17 @@ impl Coverage {
                 "\n  next: ask its operator to run `quorate order execute --home {home}`, and open all results together"
             );
         }
+        if !self.withheld.is_empty() {
+            let chats = counted(self.withheld.len(), "chat");
+            text += &format!("\nINCOMPLETE: content of {chats} is withheld, for the reasons above");
+        }
         for name in &self.retired {
             text += &format!(
                 "\nUNPROVEN: {name} signed with a key that is retired, so its thief could have forged this result\n  next: if you did not verify the result when you got it, have the order executed again"
             );
         }
         if self.complete {
-            text += "\ncomplete: each home has answered for all its chats";
+            text += "\ncomplete: each home has answered for all its chats, and reports nothing as withheld\n  Messages that their authors have deleted or hidden are not included, even under a legal hold.";
         }
         text
     }
@@ -455,12 +493,12 @@ fn withheld((chat, made_ms): (&ChatId, WallMs), epochs: &[WithheldEpoch], what: 
     let at = time(made_ms);
     let one = |w: &WithheldEpoch| {
         let why = match w.why {
-            Withheld::StillWritten => {
-                "still being written; released once the chat's next epoch is stored"
-            }
             Withheld::Destroyed => "too many custodians destroyed their share",
+            Withheld::EditedLater => {
+                "edited after the order's dates; an order with a later end gets the present version"
+            }
             Withheld::OutsideThere => {
-                "the custodians' records place it outside the order's dates or accounts, or the epoch has not ended"
+                "the custodians' records place it outside the order's dates or accounts"
             }
         };
         format!("\n  chat {chat}, epoch {}: {} {what} withheld at {at}: {why}", w.epoch, w.records)

@@ -37,12 +37,14 @@ pub(crate) fn read_key(path: &Path) -> Result<SigningKey, Failure> {
     })
 }
 
-/// Reads the keys of a local deployment's officers.
+/// Reads the keys of a custodian's officers in a local deployment.
 pub fn local_keyring(deployment: &Deployment, custodian: &str) -> Result<Keyring, Failure> {
-    let dir = deployment.dir.join(LOCAL_OFFICERS_DIR);
+    let custodian = custodian_id(custodian)?;
+    let dir = deployment.dir.join(LOCAL_OFFICERS_DIR).join(custodian.as_str());
     if !dir.is_dir() {
-        let what =
-            "this needs officers' keys, which only a local deployment keeps in its directory";
+        let what = format!(
+            "this needs the keys of the officers of {custodian}, which only a local deployment keeps in its directory"
+        );
         return Err(Failure::usage(
             what,
             "name your key with --key; for a drill, use --leave-frozen",
@@ -51,7 +53,7 @@ pub fn local_keyring(deployment: &Deployment, custodian: &str) -> Result<Keyring
     let key = |name: &str| Ok((name.to_owned(), read_key(&dir.join(format!("{name}.key")))?));
     Ok(Keyring {
         deployment: deployment.file.deployment.parse().map_err(wrong)?,
-        custodian: custodian_id(custodian)?,
+        custodian,
         keys: LOCAL_OFFICERS.into_iter().map(key).collect::<Result<_, Failure>>()?,
     })
 }

@@ -100,6 +100,9 @@ pub(crate) fn order(order: &Order) -> String {
     let mut out = format!(
         "Disclosure order\n  issuer: {issuer}\n  legal basis: {legal_basis}\n  document: BLAKE3 {document_hash}\n  reason: {reason}\n  records from {from} to {to}"
     );
+    let country = order.country.as_deref().unwrap_or("not stated");
+    let kind = order.basis_kind.map_or("not stated".into(), |kind| kind.to_string());
+    out += &format!("\n  published in reports: country {country}, kind of legal basis {kind}");
     for chat in &order.scope.chats {
         out += &format!("\n  chat {chat}: messages of all members");
     }

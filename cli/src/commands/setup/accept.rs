@@ -14,12 +14,14 @@ use crate::output::{remark, time};
 use crate::prompt::{Required, confirm, parsed};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{DocumentHash, OFFICERS_MIN, OfficerKey};
+use quorate_client::accounts::trust::revisions_of_dir;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_core::types::CustodianId;
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::charter::{Charter, CharterError, OfficerSignature};
 use quorate_deployment::pki::files::{self, Access};
+use quorate_deployment::pki::trust::revisions::Trusted;
 use quorate_deployment::pki::{Descriptor, Entity};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -135,7 +137,10 @@ pub(super) async fn show(file: Option<&Path>, context: &Context) -> CommandResul
     let checked_for = company.as_ref().map(|company| &company.own.id);
     let note = match checked_for {
         Some(name) => format!("\nChecked: it has the true keys of {name}."),
-        None if file.is_none() => String::new(),
+        None if file.is_none() => {
+            let revisions = revisions_of_dir(&directory(context)?.join("trust"))?;
+            revisions.since(0).filter_map(Trusted::caveat).map(|line| format!("\n{line}")).collect()
+        }
         None => "\nWarning: your company's keys were not checked. To read out the hash for a company, name its directory with --deployment DIR.".into(),
     };
     let known = company.as_ref().and_then(|company| company.accepted.charter.as_ref());

@@ -1,6 +1,6 @@
 //! Identity authorities and the rotation of their signing keys.
 
-use crate::envelope::{Envelope, EnvelopeError};
+use crate::envelope::{Envelope, EnvelopeError, VerifiedSigners};
 use quorate_core::crypto::labels::SIGN_AUTHORITY;
 use quorate_core::refusal::require;
 use quorate_core::types::{AuthorityId, DeploymentId, PublicKey, WallMs};
@@ -103,8 +103,16 @@ impl AuthorityRecord {
         envelope: &Envelope,
         deployment: &DeploymentId,
     ) -> Result<Self, AuthorityRefusal> {
+        self.rotate_by(envelope, envelope.signers(SIGN_AUTHORITY, deployment))
+    }
+
+    pub(crate) fn rotate_by(
+        &self,
+        envelope: &Envelope,
+        signers: VerifiedSigners,
+    ) -> Result<Self, AuthorityRefusal> {
         let s: AuthorityKeys = envelope.read("statement of an authority's keys")?;
-        let signers = envelope.signers(SIGN_AUTHORITY, deployment)?;
+        let signers = signers?;
         require(s.authority == self.id, AuthorityRefusal::Other(s.authority))?;
         require(signers.contains(&self.identity_key.0), AuthorityRefusal::NotByIdentityKey)?;
         let newest = self.keys.last().map_or(0, |k| k.version);

@@ -40,7 +40,7 @@ pub use statement::{
 };
 
 use super::chain::{BadDate, SequenceError, Source, check_date};
-use super::envelope::{Envelope, EnvelopeError};
+use super::envelope::{Envelope, EnvelopeError, VerifiedSigners};
 use admission::Submission;
 use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::policy::Policy;
@@ -244,10 +244,18 @@ pub fn genesis(
     envelope: &Envelope,
     ctx: &IdentityContext<'_>,
 ) -> Result<(AccountId, AccountHistory), IdentityRefusal> {
+    genesis_by(envelope, envelope.signers(SIGN_ACCOUNT, ctx.deployment), ctx)
+}
+
+pub(crate) fn genesis_by(
+    envelope: &Envelope,
+    signers: VerifiedSigners,
+    ctx: &IdentityContext<'_>,
+) -> Result<(AccountId, AccountHistory), IdentityRefusal> {
     let AccountPayload::Genesis(g) = read_unpadded(envelope)? else {
         return Err(IdentityRefusal::Expected("the genesis of an account"));
     };
-    let signers = envelope.signers(SIGN_ACCOUNT, ctx.deployment)?;
+    let signers = signers?;
     require(g.deployment == *ctx.deployment, IdentityRefusal::Deployment(g.deployment))?;
     check_date(g.created_ms, 0, ctx.now_ms, ctx.source, false)?;
     check_authorities(&g.authorities, ctx)?;
@@ -269,9 +277,18 @@ pub fn advance(
     envelope: &Envelope,
     ctx: &IdentityContext<'_>,
 ) -> Result<AccountHistory, IdentityRefusal> {
+    advance_by(history, envelope, envelope.signers(SIGN_ACCOUNT, ctx.deployment), ctx)
+}
+
+pub(crate) fn advance_by(
+    history: &AccountHistory,
+    envelope: &Envelope,
+    signers: VerifiedSigners,
+    ctx: &IdentityContext<'_>,
+) -> Result<AccountHistory, IdentityRefusal> {
     let hash = StatementHash(envelope.hash());
     let signers_for = |account: AccountId| -> Result<Signers, IdentityRefusal> {
-        let signers = envelope.signers(SIGN_ACCOUNT, ctx.deployment)?;
+        let signers = signers?;
         require(account == history.account, IdentityRefusal::OtherAccount(account))?;
         // This comes first, because every other answer describes the account. Custodians know it.
         let is_known = ctx.source != Source::Client || has_known_signer(history, &signers, ctx);

@@ -44,7 +44,7 @@ use self::MembershipRefusal as Refusal;
 use super::chain::{
     BadDate, STATEMENT_AGE_MS_MAX, SequenceError, Source, Tip, check_date, check_position,
 };
-use super::envelope::{Envelope, EnvelopeError};
+use super::envelope::{Envelope, EnvelopeError, VerifiedSigners};
 use super::identity::{ANNOUNCEMENT_WAIT_MS, device_id};
 use super::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
@@ -389,7 +389,16 @@ pub fn advance(
     envelope: &Envelope,
     ctx: &MembershipContext<'_>,
 ) -> MembershipDecision {
-    into_decision(check_statement(chat, envelope, ctx))
+    advance_by(chat, envelope, envelope.signers(SIGN_MEMBERSHIP, ctx.deployment), ctx)
+}
+
+pub(crate) fn advance_by(
+    chat: &ChatSummary,
+    envelope: &Envelope,
+    signers: VerifiedSigners,
+    ctx: &MembershipContext<'_>,
+) -> MembershipDecision {
+    into_decision(check_statement(chat, envelope, signers, ctx))
 }
 
 /// Checks that `device` is a live device of `account` and signed the statement.
@@ -449,12 +458,13 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
 fn check_statement(
     chat: &ChatSummary,
     envelope: &Envelope,
+    signers: VerifiedSigners,
     ctx: &MembershipContext<'_>,
 ) -> Checked<MembershipDelta> {
     let ChatPayload::Statement(s) = envelope.read("chat statement")? else {
         return Err(Refusal::Expected("a later statement of a chat").into());
     };
-    let signers = envelope.signers(SIGN_MEMBERSHIP, ctx.deployment)?;
+    let signers = signers?;
     require(s.chat == chat.chat, Refusal::OtherChat(s.chat))?;
     let hash = StatementHash(envelope.hash());
     let position =
@@ -727,7 +737,7 @@ impl ChatStep<'_> {
     }
 
     fn add(&mut self, account: AccountId, member: Member) -> Checked {
-        // Audits tell a bot from a reader by the name of the change.
+        // The log tells a bot from a reader by the name of the change.
         let adds_bot = matches!(self.statement.change, ChatChange::AddBot { .. });
         require(member.is_bot() == adds_bot, Refusal::Expected("a first epoch below 2147483648"))?;
         let chat = &mut self.delta.summary;

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 pub const MEMBERS_MAX: u32 = 1 << 20;
 /// Maximum number of accounts in one [`ChatChange::AddMany`].
 pub const ADD_MANY_MAX: usize = 128;
-/// A removal needs under half of this. A longer payload is padded.
-const FREE_PAYLOAD_BYTES_MAX: usize = 1024;
+/// A removal or demotion needs at most 489 bytes. A longer payload is padded.
+const FREE_PAYLOAD_BYTES_MAX: usize = 512;
 
 /// Derives a chat's id from its genesis statement.
 pub fn chat_id(envelope: &Envelope) -> ChatId {
@@ -69,6 +69,24 @@ impl ChatStatement {
         let is_padded =
             envelope.payload.len() > FREE_PAYLOAD_BYTES_MAX || envelope.signatures.len() > 1;
         !self.change.restricts() || promotes || is_padded
+    }
+}
+
+impl ChatPayload {
+    /// Returns the signer's account and device, and the other accounts that the log names.
+    pub fn parties(&self) -> (AccountId, DeviceId, Vec<AccountId>) {
+        match self {
+            Self::Genesis(g) => (g.creator, g.device, Vec::from_iter(g.kind.partner())),
+            Self::Statement(s) => {
+                let others = match &s.change {
+                    ChatChange::AddMany { accounts, .. } => {
+                        accounts.iter().copied().take(ADD_MANY_MAX).collect()
+                    }
+                    other => Vec::from_iter(other.subject()),
+                };
+                (s.account, s.device, others)
+            }
+        }
     }
 }
 

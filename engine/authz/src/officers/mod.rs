@@ -29,7 +29,7 @@ pub use charter::{
 };
 pub use floor::{Dependence, FLOOR_MAX, Floor, FloorRefusal};
 pub use keyring::Keyring;
-pub use order::{COOL_OFF_MS_MIN, Order, OrderScope};
+pub use order::{BasisKind, COOL_OFF_MS_MIN, Order, OrderScope};
 pub use permission::{REPLACE_WITNESSES_MS, is_permission, revokes};
 pub use proposal::{
     Decision, HOLD_MS, KEPT_STATEMENTS_MAX, MOVE_MS, NODE_APPROVAL_MS, PROPOSALS_OPEN_MAX,

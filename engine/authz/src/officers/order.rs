@@ -1,7 +1,8 @@
 //! The text of a disclosure order, as an officer signs it.
 
 use super::{DocumentHash, OfficerKey};
-use quorate_core::types::{AccountId, ChatId, WallMs};
+use crate::chain::STATEMENT_AHEAD_MS_MAX;
+use quorate_core::types::{AccountId, ChatId, KeyTerms, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -16,6 +17,10 @@ pub struct Order {
     pub issuer: String,
     /// The law and the case number.
     pub legal_basis: String,
+    /// The issuer's country, as two capital letters (ISO 3166). Reports publish it.
+    pub country: Option<String>,
+    /// Reports publish this instead of `legal_basis`, whose text can identify a case.
+    pub basis_kind: Option<BasisKind>,
     /// BLAKE3 of the document that was served.
     pub document_hash: DocumentHash,
     pub scope: OrderScope,
@@ -25,6 +30,33 @@ pub struct Order {
     pub expires_ms: WallMs,
     /// The key that results are sealed to, in hex.
     pub recipient: String,
+}
+
+/// The kind of an order's legal basis.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::Display,
+    strum::EnumString,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum BasisKind {
+    Criminal,
+    Civil,
+    Administrative,
+    NationalSecurity,
+    /// A danger to life.
+    Emergency,
+    /// Legal assistance for another country.
+    MutualAssistance,
 }
 
 /// What an order covers.
@@ -40,4 +72,21 @@ pub struct OrderScope {
     pub from_ms: WallMs,
     /// Exclusive.
     pub to_ms: WallMs,
+}
+
+impl OrderScope {
+    /// Whether the dates are over at `now_ms`, allowing for a clock that is ahead.
+    ///
+    /// Custodians accept no other order, so that none can follow a chat into the future.
+    pub fn has_ended(&self, now_ms: WallMs) -> bool {
+        self.to_ms <= now_ms.saturating_add(STATEMENT_AHEAD_MS_MAX)
+    }
+
+    /// Whether a key's own date shows that its epoch began after the dates.
+    ///
+    /// The times of stores do not always show that: a home can store junk under the numbers of
+    /// future epochs, and one that was rolled back uses numbers again.
+    pub fn ends_before(&self, terms: &KeyTerms) -> bool {
+        terms.is_ahead_of(self.to_ms)
+    }
 }

@@ -100,6 +100,10 @@ pub fn submit(envelope: &Envelope, at: &Context<'_>) -> Result<OrderState, Offic
     }
     check(&order)?;
     within_life(order.expires_ms, ORDER_LIFE_MS_MAX, at)?;
+    if !order.scope.has_ended(at.now_ms) {
+        let why = "ends in the future, and an order covers only the past; choose an earlier end, or submit it later";
+        return Err(OfficerRefusal::Order { what: "scope", why: why.into() });
+    }
     Ok(OrderState {
         envelope: envelope.clone(),
         submitter: signed.id(),
@@ -120,6 +124,10 @@ fn check(order: &Order) -> Result<(), OfficerRefusal> {
         if !line(text, TEXT_BYTES_MAX) {
             return bad(what, "must be 1 to 1024 printable bytes");
         }
+    }
+    let is_code = |text: &String| text.len() == 2 && text.bytes().all(|b| b.is_ascii_uppercase());
+    if !order.country.as_ref().is_none_or(is_code) {
+        return bad("country", "must be two capital letters, such as CH");
     }
     let scope = &order.scope;
     if scope.chats.is_empty() && scope.accounts.is_empty() {
@@ -251,9 +259,6 @@ pub struct ScopedEpoch {
     pub from_ms: WallMs,
     /// The assumed end: when its successor was stored, at most seven days later.
     pub to_ms: WallMs,
-    /// Whether its successor is stored. An open epoch is not released, because its key would also
-    /// decrypt future messages.
-    pub closed: bool,
 }
 
 /// Returns `epoch` with its period, if that overlaps the dates of `scope`.
@@ -267,10 +272,12 @@ pub fn in_scope(
     scope: &OrderScope,
 ) -> Option<ScopedEpoch> {
     let number = match epoch.epoch {
-        // The profile has no date, and its key opens no message.
+        // The profile has no date, and its key opens no message. Each edit is soon followed by a
+        // new key, so a much later key belongs to a later edit.
         KeyEpoch::Content(PROFILE_EPOCH) => {
             let (key, from_ms, to_ms) = (epoch.key, scope.from_ms, scope.to_ms);
-            return Some(ScopedEpoch { epoch: PROFILE_EPOCH, key, from_ms, to_ms, closed: true });
+            let is_in_time = key.made_ms() < to_ms.saturating_add(EPOCH_RUN_MS_MAX);
+            return is_in_time.then_some(ScopedEpoch { epoch: PROFILE_EPOCH, key, from_ms, to_ms });
         }
         KeyEpoch::Content(number) => number,
         // Admin keys open only deleted texts, which no order covers.
@@ -284,13 +291,7 @@ pub fn in_scope(
         Some(next) => (at, next.max(at + 1).min(longest)),
     };
     let overlaps = from_ms < scope.to_ms && to_ms > scope.from_ms;
-    overlaps.then_some(ScopedEpoch {
-        epoch: number,
-        key: epoch.key,
-        from_ms,
-        to_ms,
-        closed: next_ms.is_some(),
-    })
+    overlaps.then_some(ScopedEpoch { epoch: number, key: epoch.key, from_ms, to_ms })
 }
 
 #[cfg(test)]

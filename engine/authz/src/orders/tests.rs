@@ -13,12 +13,14 @@ fn order() -> Order {
     Order {
         issuer: "Tribunal de première instance".into(),
         legal_basis: "CPP 269, file 4711".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([5; 32]),
         scope: OrderScope {
             chats: BTreeSet::from([ChatId([1; 32])]),
             accounts: BTreeSet::new(),
-            from_ms: T0,
-            to_ms: T0 + DAY,
+            from_ms: T0 - DAY,
+            to_ms: T0,
         },
         reason: "kidnapping".into(),
         submitted_by: OfficerKey(key(9).public()),
@@ -112,7 +114,7 @@ fn an_edited_order_is_another_order() {
     let r = roster(3, 2);
     let s = open();
     let approval = says(&s, 1, Verdict::Approve);
-    let wider = Order { scope: OrderScope { to_ms: T0 + 9 * DAY, ..order().scope }, ..order() };
+    let wider = Order { scope: OrderScope { from_ms: T0 - 9 * DAY, ..order().scope }, ..order() };
     let other = submit(&signed(&wider, 9), &at(T0)).unwrap();
     assert_ne!(other.id(), s.id());
     let refused = other.decide(&r, &approval, &at(T0));
@@ -142,12 +144,16 @@ fn an_approval_taken_back_stops_even_an_executed_order() {
 #[test]
 fn malformed_orders_are_refused() {
     type Bend = fn(&mut Order);
-    let bends: [(&str, Bend); 8] = [
+    let bends: [(&str, Bend); 12] = [
         ("issuer", |o| o.issuer.clear()),
         ("legal basis", |o| o.legal_basis = "x\ny".into()),
+        ("country", |o| o.country = Some("ch".into())),
+        ("country", |o| o.country = Some("ANNA".into())),
         ("reason", |o| o.reason = "x".repeat(1025)),
         ("scope", |o| o.scope.chats.clear()),
         ("scope", |o| o.scope.to_ms = o.scope.from_ms),
+        ("scope", |o| o.scope.to_ms = T0 + crate::chain::STATEMENT_AHEAD_MS_MAX + 1),
+        ("scope", |o| o.scope.to_ms = u64::MAX),
         ("scope", |o| {
             o.scope.chats = (0..65).map(|n| ChatId([n; 32])).collect();
         }),
@@ -174,7 +180,7 @@ fn malformed_orders_are_refused() {
 }
 
 /// Returns the epochs that a date range covers, given when each was stored.
-fn hits(times: &[u64], from_ms: u64, to_ms: u64) -> Vec<(u8, bool)> {
+fn hits(times: &[u64], from_ms: u64, to_ms: u64) -> Vec<u8> {
     let scope = OrderScope { chats: BTreeSet::new(), accounts: BTreeSet::new(), from_ms, to_ms };
     let one = |(n, at): (usize, &u64)| {
         let epoch = StoredEpoch {
@@ -185,36 +191,47 @@ fn hits(times: &[u64], from_ms: u64, to_ms: u64) -> Vec<(u8, bool)> {
         in_scope(&epoch, times.get(n + 1).copied(), &scope)
     };
     let found = times.iter().enumerate().filter_map(one);
-    found.map(|e| (e.key.0[0], e.closed)).collect()
+    found.map(|e| e.key.0[0]).collect()
 }
 
 #[test]
 fn an_epoch_runs_to_the_next_store_and_seven_days_at_most() {
     let t = [100, 200, 300];
-    assert_eq!(hits(&t, 0, 100), []);
-    assert_eq!(hits(&t, 0, 101), [(0, true)]);
-    assert_eq!(hits(&t, 199, 200), [(0, true)]);
-    assert_eq!(hits(&t, 200, 201), [(1, true)]);
-    assert_eq!(hits(&t, 150, 301), [(0, true), (1, true), (2, false)]);
+    assert_eq!(hits(&t, 0, 100), [0u8; 0]);
+    assert_eq!(hits(&t, 0, 101), [0]);
+    assert_eq!(hits(&t, 199, 200), [0]);
+    assert_eq!(hits(&t, 200, 201), [1]);
+    assert_eq!(hits(&t, 150, 301), [0, 1, 2]);
     let end = 300 + EPOCH_RUN_MS_MAX;
-    assert_eq!(hits(&t, end - 1, u64::MAX), [(2, false)]);
-    assert_eq!(hits(&t, end, u64::MAX), []);
+    assert_eq!(hits(&t, end - 1, u64::MAX), [2]);
+    assert_eq!(hits(&t, end, u64::MAX), [0u8; 0]);
     // A successor stored a month later does not extend the previous epoch.
     let far = [0, 4 * EPOCH_RUN_MS_MAX];
-    assert_eq!(hits(&far, 2 * EPOCH_RUN_MS_MAX, 3 * EPOCH_RUN_MS_MAX), []);
+    assert_eq!(hits(&far, 2 * EPOCH_RUN_MS_MAX, 3 * EPOCH_RUN_MS_MAX), [0u8; 0]);
     // Of two epochs stored at the same time, the first has zero duration.
-    assert_eq!(hits(&[100, 100, 200], 150, 160), [(1, true)]);
-    assert_eq!(hits(&[100, 100, 200], 100, 101), [(0, true), (1, true)]);
+    assert_eq!(hits(&[100, 100, 200], 150, 160), [1]);
+    assert_eq!(hits(&[100, 100, 200], 100, 101), [0, 1]);
 }
 
 #[test]
 fn a_share_that_came_late_ran_before_its_successor() {
     let week = EPOCH_RUN_MS_MAX;
     let t = [3 * week, 2 * week];
-    assert_eq!(hits(&t, 0, week), []);
-    assert_eq!(hits(&t, week, week + 1), [(0, true)]);
-    assert_eq!(hits(&t, 2 * week, 2 * week + 1), [(1, false)]);
-    assert_eq!(hits(&t, 3 * week, 4 * week), []);
+    assert_eq!(hits(&t, 0, week), [0u8; 0]);
+    assert_eq!(hits(&t, week, week + 1), [0]);
+    assert_eq!(hits(&t, 2 * week, 2 * week + 1), [1]);
+    assert_eq!(hits(&t, 3 * week, 4 * week), [0u8; 0]);
+}
+
+#[test]
+fn a_key_of_the_profile_is_covered_unless_it_was_made_long_after_the_dates() {
+    let is_covered = |made_ms: u64| {
+        let key = KeyId((u128::from(made_ms) << 80).to_be_bytes());
+        let epoch = StoredEpoch { epoch: KeyEpoch::Content(PROFILE_EPOCH), stored_ms: 0, key };
+        in_scope(&epoch, None, &order().scope).is_some()
+    };
+    let end = T0 + EPOCH_RUN_MS_MAX;
+    assert_eq!([0, end - 1, end].map(is_covered), [true, true, false]);
 }
 
 proptest::proptest! {
@@ -232,7 +249,6 @@ proptest::proptest! {
             .filter(|n| (from..from + len).any(|m| runs(*n, m)))
             .map(|n| n as u8)
             .collect();
-        let found: Vec<u8> = hits(&times, from, from + len).iter().map(|(n, _)| *n).collect();
-        proptest::prop_assert_eq!(found, naive);
+        proptest::prop_assert_eq!(hits(&times, from, from + len), naive);
     }
 }

@@ -103,6 +103,8 @@ labels! {
     SIGN_CANCELLATION = "quorate/cancellation/1";
     /// A custodian's attestation that it destroyed a share.
     SIGN_ERASURE = "quorate/erasure/1";
+    /// A custodian's attestation that it destroyed its shares of a closed account's chats.
+    SIGN_ACCOUNT_ERASURE = "quorate/account-erasure/1";
     /// A home's confirmation that it carried out a deletion.
     SIGN_DELETION_REPORT = "quorate/deletion-report/1";
     /// A proposal that a custodian's officers decide on, and their approvals.
@@ -273,7 +275,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "de19cf51f211a4d206ce8b5c553541bc7373c2c5a1eb551bf44563e9f43779a6",
+            "8d57a279e810884bc749bc9272e965c8ee85ecfb5d69a1aa699a6bd0d8482cca",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

@@ -37,6 +37,10 @@ impl Run<'_> {
             return Err(Denial::Order(format!("the order is {} here", status.name())));
         }
         let order = state.order().map_err(|e| KvError(e.to_string()))?;
+        // The time may have been set back since.
+        if !order.scope.has_ended(state.submitted_ms) {
+            return Err(Denial::Order("its dates had not ended when it was submitted".into()));
+        }
         Ok(ValidOrder { id, state, order })
     }
 }
@@ -54,11 +58,11 @@ impl Permission for ValidOrder {
         if covered { Ok(()) } else { Err(Denial::Key(Refusal::NotAuthorised)) }
     }
 
-    /// Allows an epoch that has ended and overlaps the order's dates.
+    /// Allows the keys of an epoch that overlaps the order's dates.
     fn charge(&mut self, kv: &dyn KvRead, id: KeyId, row: &ShareRow) -> Result<(), Denial> {
         let scoped =
             view::scoped_epoch(kv, (&row.home, &row.chat), (row.epoch, id), &self.order.scope)?;
-        let covered = scoped.is_some_and(|e| e.closed);
+        let covered = scoped.is_some() && !self.order.scope.ends_before(&row.terms);
         if covered { Ok(()) } else { Err(Denial::Key(Refusal::NotAuthorised)) }
     }
 

@@ -372,6 +372,7 @@ impl<'a> Run<'a> {
             Command::Move(c) => self.move_shares(draft, c),
             Command::InheritFreeze(c) => self.inherit_freeze(draft, c),
             Command::Erase(c) => self.erase(draft, c),
+            Command::EraseByTimer(c) => self.erase_by_timer(draft, c),
             Command::ExpireShares(c) => self.expire(draft, *c),
             Command::Freeze(c) => self.freeze(draft, c),
             Command::EraseFields(c) => self.erase_fields(draft, c),

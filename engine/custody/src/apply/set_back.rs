@@ -9,6 +9,7 @@ use crate::command::Cosigned;
 use crate::command::reply::Effect;
 use crate::leader::time::OFF_MS_MAX;
 use crate::state::erasure::pending_deletions::PERIOD_KEPT_MS;
+use crate::state::erasure::timers::ERASURE_TIMER_MS;
 use crate::state::log::waiting::{waiting, witnesses};
 use crate::state::retention::TimeIndex;
 use crate::state::rows::{PendingRow, SetBackRow, TombstoneCause};
@@ -95,7 +96,13 @@ fn dated_tables(to_ms: WallMs) -> BTreeMap<u8, Cap> {
         rows(tables::PENDING_PERIOD, move |row| cap(&mut row.since_ms)),
         index(tables::PENDING_PERIOD_AGE, to_ms + PERIOD_KEPT_MS),
         rows(tables::ACCEPTED_ERASURE, move |row| cap_both([&mut row.since_ms, &mut row.asked_ms])),
-        rows(tables::ORDER, move |row| row.approvals.values_mut().for_each(cap)),
+        rows(tables::ERASURE_TIMER, move |row| {
+            cap(&mut row.started_ms);
+            end(&mut row.due_ms, ERASURE_TIMER_MS)
+        }),
+        rows(tables::ORDER, move |row| {
+            row.approvals.values_mut().chain([&mut row.submitted_ms]).for_each(cap)
+        }),
         rows(tables::WAITING, move |row| cap(&mut row.time_ms)),
         // Budgets
         rows(tables::BUDGET, move |row| cap(&mut row.time_ms)),

@@ -4,6 +4,7 @@ use super::{Draft, Run};
 use crate::command::reply::Effect;
 use crate::command::{Rewrap, StoreItem, StoreShares};
 use crate::state::erasure::remaining::precedes_erasure;
+use crate::state::erasure::timers::has_erasure_begun;
 use crate::state::moves::homes_that_left;
 use crate::state::rows::{ShareRow, VersionState};
 use crate::state::{epochs, tables, view};
@@ -125,8 +126,10 @@ impl Run<'_> {
         if item.expires_ms.is_some_and(|at| at <= draft.time_ms()) {
             return Ok(StoreOutcome::Tombstoned);
         }
-        // An attestation has listed the keys that remain of this epoch.
-        if precedes_erasure(self.kv, (&c.home, &item.chat, item.epoch), &item.key_id)? {
+        // An attestation has listed the keys that remain of this epoch, or of this chat.
+        if precedes_erasure(self.kv, (&c.home, &item.chat, item.epoch), &item.key_id)?
+            || has_erasure_begun(self.kv, &item.chat)?
+        {
             return Ok(StoreOutcome::Tombstoned);
         }
         if self.series.policies.get(&item.policy) != Some(&c.home) {

@@ -191,6 +191,7 @@ pub enum Command {
     ///
     /// The leader checks that a quorum of peers holds both.
     ReplaceTip(Box<[Chained; 2]>),
+    EraseByTimer(EraseByTimer),
 }
 
 /// Logs deletion statements, and keeps them for a home's restore.
@@ -214,6 +215,14 @@ pub struct CloseAccount {
     pub account: AccountId,
     /// The custodians that found it due. The leader checks that they are enough.
     pub agreed: BTreeSet<CustodianId>,
+}
+
+/// Continues the erasure of an ended chat or a closed account, if its timer is due.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EraseByTimer {
+    pub id: ChainId,
+    /// Whether as many custodians as for a closing see that the chat has ended. The leader asks.
+    pub is_agreed: bool,
 }
 
 /// The next signed statement of an account chain or chat chain.
@@ -397,7 +406,7 @@ impl Command {
                 count("entries", c.entries.len())
             }
             Command::RotateAuthority(e) => enveloped(e),
-            Command::Takeover(_) => Ok(()),
+            Command::Takeover(_) | Command::EraseByTimer(_) => Ok(()),
             Command::AccountStatement(_) | Command::ChatStatement(_) | Command::ReplaceTip(_) => {
                 self.statements().iter().try_for_each(|c| {
                     fewer("custodians", c.senders.len(), CUSTODIANS_MAX)?;

@@ -418,6 +418,17 @@ pub(crate) type HomeChat<'a> = (&'a HomeId, &'a ChatId);
 /// A place in the index: chat, home, epoch and key.
 pub type EpochKey = (ChatId, HomeId, KeyEpoch, KeyId);
 
+/// The timer of a chat that has ended, or of a closed account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ErasureTimer {
+    pub started_ms: WallMs,
+    pub due_ms: WallMs,
+    /// For a chat: the last key that has no share here any more.
+    pub last_key: Option<EpochKey>,
+    /// For an account: the first of its chats that may still have a timer.
+    pub next_chat: Option<ChatId>,
+}
+
 /// A legal hold.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HoldRow {

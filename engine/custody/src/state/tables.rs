@@ -11,12 +11,12 @@ use super::retention::{
 };
 use super::rows::{
     AcceptedErasure, AccountRow, ArchiveRow, AuditedRow, Cancellation, CharterRow, ChatRow,
-    ClosingKey, CosignedRow, CustodiansRow, EpochKey, Exemptions, ForkRow, FormerRoles, FreezeKind,
-    FreezeReport, FreezeRow, HoldRow, HomeRow, KeptDeletion, KeptDeletionKey, KeyPeriodRow,
-    LastRelease, LinkRow, LossDeclaration, LossReport, LostRow, MandateRow, MembershipPeriod,
-    MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow, PrunedRow, RequestKey,
-    RequestRow, SetBackRow, ShareRow, StorageRow, SweepRow, Tombstone, UnloggedRow, VersionRow,
-    WaitingRow, Withdrawals, WitnessedRow,
+    ClosingKey, CosignedRow, CustodiansRow, EpochKey, ErasureTimer, Exemptions, ForkRow,
+    FormerRoles, FreezeKind, FreezeReport, FreezeRow, HoldRow, HomeRow, KeptDeletion,
+    KeptDeletionKey, KeyPeriodRow, LastRelease, LinkRow, LossDeclaration, LossReport, LostRow,
+    MandateRow, MembershipPeriod, MoveApproval, PendingPeriod, PendingRow, PeriodKey, PolicyRow,
+    PrunedRow, RequestKey, RequestRow, SetBackRow, ShareRow, StorageRow, SweepRow, Tombstone,
+    UnloggedRow, VersionRow, WaitingRow, Withdrawals, WitnessedRow,
 };
 use crate::command::Move;
 use quorate_authz::auditor::Auditor;
@@ -222,6 +222,10 @@ quorate_core::tables! {
     pub(crate) ERASED_EPOCH: Table<(ChatId, EpochNo, HomeId), WallMs> =
         Table::new(0xc8, "erased-epoch"),
         { about: About::Chat, kept: for_ever("an older key of the epoch must never arrive") };
+    /// The ended chats and closed accounts that this custodian has yet to erase.
+    pub(crate) ERASURE_TIMER: Table<ChainId, ErasureTimer> =
+        Table::new(0x9c, "erasure-timer").up_to(4 << 10),
+        { about: About::Account, kept: until("all its shares are destroyed") };
     /// Legal holds.
     pub(crate) HOLD: Table<ChatId, HoldRow> = Table::new(0x61, "legal-hold"),
         { about: About::Chat, kept: a_year_by::<ChatId, _, _>() };

@@ -435,7 +435,7 @@ fn epochs_in_scope(
             more = true;
             break;
         }
-        if matches!(share(kv, &stored.key)?, Held::Share(_)) {
+        if matches!(share(kv, &stored.key)?, Held::Share(row) if !scope.ends_before(&row.terms)) {
             let own = found.partition_point(|e| e.epoch < stored.epoch);
             let next = found.partition_point(|e| e.epoch <= stored.epoch);
             let stored_ms = first_ms(own).unwrap_or(stored.stored_ms);

@@ -6,6 +6,7 @@ use quorate_authz::budget::{
 };
 use quorate_authz::chain::{ChainId, Source};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::evidence::ProvenStatement;
 use quorate_authz::identity::*;
 use quorate_authz::membership::{
     ChatChange, ChatGenesis, ChatKind, ChatPayload, ChatStatement, Invite, chat_id,
@@ -14,7 +15,7 @@ use quorate_authz::officers::ChatBranch;
 use quorate_authz::standing::{DeviceStanding, MemberStanding, Role};
 use quorate_core::crypto::labels::{SIGN_ACCOUNT, SIGN_AUTHORITY, SIGN_MEMBERSHIP};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_log::{ChainLink, DisclosedKind, Event};
+use quorate_log::{ChainLink, DisclosedKind, Event, Signer};
 
 const DAY: u64 = 24 * HOUR;
 /// The key of every account's recovery code.
@@ -191,6 +192,15 @@ impl World {
     }
 }
 
+/// The entry of a new statement that only a device signed.
+pub(super) fn by_device(number: u64, change: &str) -> ChainLink {
+    ChainLink { signers: [Signer::Device].into(), ..ChainLink::new(number, change) }
+}
+
+fn by_authority(name: &str) -> Signer {
+    Signer::Authority(AuthorityId::new(name).unwrap())
+}
+
 fn refused(effect: &Effect, code: &str) -> bool {
     matches!(effect, Effect::Refused { reason, .. } if reason.starts_with(code))
 }
@@ -207,7 +217,7 @@ fn statements_become_rows_and_entries_that_name_nobody() {
     assert_eq!(w.b.effect(of_chat(add.clone(), Source::Client)), taken);
     let entry = w.b.last_entry();
     assert!(entry.is_done());
-    assert_eq!(entry.event, Event::ChatStatement(ChainLink { number: 1, change: "add".into() }));
+    assert_eq!(entry.event, Event::ChatStatement(by_device(1, "add")));
     assert_eq!((entry.accounts.len(), entry.devices.len(), entry.chats.len()), (2, 1, 1));
     let json = quorate_log::entry_bytes(&w.b.kv, entry.index).unwrap().unwrap();
     let json = String::from_utf8(json).unwrap();
@@ -242,6 +252,58 @@ fn statements_become_rows_and_entries_that_name_nobody() {
     let remove = w.next(chat, ChatChange::Remove { account: w.accounts[1] });
     w.b.effect(of_chat(remove, Source::Client));
     assert_eq!(w.stands(chat), MemberStanding::NotMember);
+}
+
+#[test]
+fn an_entry_says_who_signed_a_new_statement_and_proves_it_without_a_signature() {
+    let (bank, post) = (by_authority("bank"), by_authority("post"));
+    let begin = AccountChange::RecoverBegin { public: public(3), providers: [].into() };
+    let w = World::new();
+    for (statement, expected) in [
+        (w.revocation(1, 102), vec![post.clone()]),
+        (w.revocation(1, 1), vec![Signer::Device]),
+        (w.addition(3), vec![Signer::Device, bank.clone()]),
+        // The new key is no device of the account yet.
+        (w.account_next(begin, &[3, 100, 102]), vec![bank.clone(), post]),
+        (founded(4), vec![Signer::Device, Signer::Code, bank]),
+    ] {
+        let mut w = World::new();
+        let mut submit = |statement: &Envelope| {
+            w.b.effect(of_account(statement.clone(), Source::Client));
+            let entry = w.b.last_entry();
+            let Event::AccountStatement(link) = entry.event else { panic!("{entry:?}") };
+            let fields = quorate_log::disclosed_fields(&w.b.kv, entry.index).unwrap();
+            let field = fields.into_iter().find(|field| field.kind == DisclosedKind::Evidence);
+            assert_eq!(field.as_ref().map(|f| f.commitment()), entry.evidence.map(|c| c.0));
+            (Vec::from_iter(link.signers), field.map(|field| field.text))
+        };
+        let mut forged = statement.clone();
+        forged.signatures[0].signature = "00".repeat(64);
+        assert_eq!(submit(&forged), (vec![], None));
+        let (signers, text) = submit(&statement);
+        assert_eq!(signers, expected);
+        assert_eq!(submit(&statement), (vec![], None));
+
+        let text = text.unwrap();
+        let read = |label| ProvenStatement::read(&text, label, &DEPLOYMENT);
+        let proven = read(SIGN_ACCOUNT).unwrap();
+        assert_eq!(proven.envelope().payload, statement.payload);
+        assert_eq!(proven.signers(), statement.claimed_signers());
+        assert!(proven.envelope().signers(SIGN_ACCOUNT, &DEPLOYMENT).is_err());
+        assert!(read(SIGN_MEMBERSHIP).is_none());
+    }
+}
+
+#[test]
+fn a_revoked_key_does_not_make_an_authoritys_revocation_the_owners() {
+    let mut w = World::new();
+    w.b.effect(of_account(w.addition(3), Source::Client));
+    w.b.effect(of_account(w.revocation(3, 1), Source::Client));
+    let mut revocation = w.revocation(1, 102);
+    revocation.add(SIGN_ACCOUNT, &DEPLOYMENT, &signer(3));
+    w.b.effect(of_account(revocation, Source::Client));
+    let link = ChainLink { signers: [by_authority("post")].into(), ..ChainLink::new(0, "revoke") };
+    assert_eq!(w.b.last_entry().event, Event::AccountStatement(link));
 }
 
 #[test]
@@ -433,10 +495,15 @@ fn authorities_are_registered_once_and_never_share_a_key() {
     assert!(refused(w.b.effect(rotate(140, 100))), "by its statement key");
     assert!(refused(w.b.effect(rotate(102, 101))), "to another's key");
     assert_eq!(w.b.effect(rotate(140, 101)), Effect::Done);
+    let Event::RotateAuthority { signed: Some(text), .. } = w.b.last_entry().event else {
+        panic!("the entry lacks the statement")
+    };
+    let proven = ProvenStatement::read(&text, SIGN_AUTHORITY, &DEPLOYMENT).unwrap();
+    assert_eq!(proven.apply_to_authority(&bank).unwrap().keys, [keys(140).key]);
     assert_eq!(w.b.effect(rotate(140, 101)), Effect::Unchanged);
     assert_eq!(
         w.b.last_entry().event,
-        Event::RotateAuthority { identity_authority: bank.id.clone() }
+        Event::RotateAuthority { identity_authority: bank.id.clone(), signed: None }
     );
     let known = authorities(&w.b.kv).unwrap();
     assert!(known[&bank.id].signs_with(&public(140).0, T0));
@@ -768,7 +835,10 @@ fn a_closing_that_a_recovery_overrides_is_not_logged_as_a_closing() {
             w.b.effect(of_account(w.account_next(recovery, &[3, 100, CODE, 78]), Source::Client));
         }
         assert_eq!(w.b.effect(of_account(withheld, Source::Vouched)).into_acceptance(), Ok(true));
-        let link = ChainLink { number: 1, change: change.into() };
+        // The recovery has revoked the device, and replaced the code.
+        let owner = [Signer::Device, Signer::Code].into_iter().filter(|_| !is_recovered);
+        let signers = owner.chain([by_authority("bank")]).collect();
+        let link = ChainLink { signers, ..ChainLink::new(1, change) };
         assert_eq!(w.b.last_entry().event, Event::AccountStatement(link));
         assert_eq!(is_due_to_close(&w.b.kv, &w.accounts[0], T0).unwrap(), !is_recovered);
     }

@@ -27,6 +27,8 @@ fn signed_statement(scope: OrderScope) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope,
         reason: "served".into(),
@@ -115,10 +117,12 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
     let gone = w.next(shared, ChatChange::Remove { account: his });
     w.b.effect(of_chat(gone, Source::Client));
     let b = &mut w.b;
-    let keys = [1, 2].map(|k| stored(b, shared, k));
+    let first = stored(b, shared, 1);
     let other = stored(b, chat(9), 9);
     stored(b, chat(9), 10);
     let (from, to) = (T0 + DAY, T0 + 4 * DAY);
+    b.clock = to;
+    let keys = [first, stored(b, shared, 2)];
 
     // No chat is in scope before the account joined or after it left.
     for (from, to) in [(T0, T0 + DAY), (T0 + 2 * DAY + 1, T0 + 9 * DAY)] {
@@ -132,7 +136,7 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
     };
     let shown = order_scope(&b.kv, &id, &order).unwrap();
     let shown: Vec<_> = shown.iter().map(|c| (c.chat, c.named, c.epochs.len())).collect();
-    assert_eq!(shown, [(shared, false, 2)], "all that would open is shown");
+    assert_eq!(shown, [(shared, false, 1)], "all that would open is shown");
     let answer = order_accounts(&b.kv, &id, COOL_OFF_MS_MIN, b.clock).unwrap();
     let answer = answer.unwrap();
     let part_of = |home| answer.part_of(&quorate_core::types::HomeId::new(home).unwrap());
@@ -141,9 +145,9 @@ fn an_account_leads_to_its_chats_of_the_dates_and_to_no_other() {
     let early = order_accounts(&b.kv, &id, COOL_OFF_MS_MIN, b.clock - 1).unwrap();
     assert_eq!(early, None, "not before shares go out");
     let asked = vec![keys[0], keys[1], other];
-    let closed = b.effect(order_release(1, id, asked));
+    let answers = b.effect(order_release(1, id, asked));
     let no = Err(Refusal::NotAuthorised);
-    assert_eq!(results(&closed), [Ok(1), no, no]);
+    assert_eq!(results(&answers), [Ok(1), no, no]);
 
     // A chat that the account joins later is out of scope: no officer reviewed it.
     let both = super::order(&w.b.kv, &id).unwrap().unwrap();
@@ -184,6 +188,7 @@ fn accounts_of_too_many_chats_are_refused_and_named() {
                 .unwrap();
         }
     };
+    w.b.clock += 3 * DAY;
     join(&mut w, 0..ORDER_CHATS_MAX, T0);
     let most = signed_statement(scope(&[who], T0, T0 + 2));
     assert!(matches!(w.b.effect(submit_signed(most.clone())), Effect::Decided { .. }));

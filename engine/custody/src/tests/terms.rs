@@ -55,15 +55,16 @@ fn a_share_keeps_its_first_terms_and_waits_while_it_is_over_a_day_ahead() {
 }
 
 #[test]
-fn an_order_ignores_terms_and_covers_the_profile_which_closes_no_epoch() {
+fn an_order_ignores_early_dates_and_covers_the_profile_which_ends_no_epoch() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![dated(1, PROFILE_EPOCH, None)]));
     b.clock += RECENT_MS;
     b.effect(store(1, vec![dated(2, 0, Some(0)), dated(3, 1, Some(0))]));
     let (from_ms, to_ms) = (b.clock, b.clock + 1);
     let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms, to_ms };
-    for (epoch, k, is_closed) in [(PROFILE_EPOCH, 1, true), (0, 2, true), (1, 3, false)] {
+    let week_later_ms = from_ms + quorate_authz::orders::EPOCH_RUN_MS_MAX;
+    for (epoch, k, end_ms) in [(PROFILE_EPOCH, 1, to_ms), (0, 2, to_ms), (1, 3, week_later_ms)] {
         let scoped = scoped_epoch(&b.kv, (&home("ae"), &chat(1)), (Content(epoch), key(k)), &scope);
-        assert_eq!(scoped.unwrap().map(|e| e.closed), Some(is_closed), "{epoch}");
+        assert_eq!(scoped.unwrap().map(|e| e.to_ms), Some(end_ms), "{epoch}");
     }
 }

@@ -200,7 +200,7 @@ fn one_peer_supplies_a_revocation_and_a_vouched_statement_of_an_account_at_any_a
     let both = [vouched(chain, &addition, &["is"], false), revocation.into()];
     assert_eq!(show(&mut w, chain, &[&both]), 2);
     let entry = w.b.last_entry();
-    let link = ChainLink { number: 0, change: "revoke".into() };
+    let link = super::chains::by_device(0, "revoke");
     assert_eq!(entry.event, Event::AccountStatement(link));
     assert_eq!(entry.devices.len(), 2, "the added device is revoked, too");
 }
@@ -238,7 +238,10 @@ fn a_tip_is_replaced_only_if_a_quorum_holds_a_valid_successor_of_its_rival() {
         let logged = [(1, "replace_tip"), (1, "set_public"), (2, "set_public")];
         for (index, (number, change)) in (first..).zip(logged) {
             let json = quorate_log::entry_bytes(&w.b.kv, index).unwrap().unwrap();
-            let link = ChainLink { number, change: change.into() };
+            let link = match change {
+                "replace_tip" => ChainLink::new(number, change),
+                _ => super::chains::by_device(number, change),
+            };
             assert_eq!(Entry::from_json(&json).unwrap().event, Event::ChatStatement(link));
         }
     }

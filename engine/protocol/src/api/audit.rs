@@ -4,7 +4,9 @@ pub use quorate_log::publish::{BundleFields, EntryFields};
 
 use super::registry::{AccountTip, Statement};
 use super::{TrustNews, TrustQuery};
+use crate::erasure::AccountAttestation;
 use quorate_authz::envelope::Envelope;
+use quorate_core::types::AccountId;
 use quorate_log::publish::CHECKPOINT_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +55,23 @@ operation! {
     tag: "accounts",
     body: Statement,
     reply: 200 AccountTip, "The tip, signed by the custodian",
+}
+
+/// A custodian's answer about the erasure of an account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct AccountErasure {
+    /// Absent until the erasure is complete, and also for an account that is open or unknown.
+    pub attestation: Option<AccountAttestation>,
+}
+
+operation! {
+    /// Get the custodian's attestation that it has erased a closed account.
+    GetAccountErasure "account_erasure" GET "/erasures/{account}" {
+        /// Account id, 64 hex characters
+        account: AccountId,
+    }
+    tag: "accounts",
+    reply: 200 AccountErasure, "The attestation, if the erasure is complete",
 }
 
 /// How far a custodian's node has come with the charter.

@@ -156,6 +156,13 @@ pub struct Manifest {
     pub records: Vec<Listed>,
 }
 
+impl Manifest {
+    /// Whether the home has records of the chat that the order may cover, and does not deliver them.
+    pub fn is_incomplete(&self) -> bool {
+        !self.withheld.is_empty() || self.pending_until_ms.is_some()
+    }
+}
+
 /// A key epoch that was opened.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -181,12 +188,12 @@ pub struct WithheldEpoch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Withheld {
-    /// The epoch is still open. It can be released once the next epoch is stored.
-    StillWritten,
     /// Too many custodians have destroyed their shares.
     Destroyed,
-    /// Too many custodians consider it outside the order's dates or accounts, or still open.
+    /// Too many custodians consider it outside the order's dates or accounts.
     OutsideThere,
+    /// The records were sent within the order's dates, and edited after them.
+    EditedLater,
 }
 
 /// One record of a part.

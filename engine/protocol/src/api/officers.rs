@@ -195,8 +195,6 @@ pub struct EpochView {
     pub key: String,
     pub from_ms: u64,
     pub to_ms: u64,
-    /// Whether the epoch has ended. Open epochs are not released.
-    pub closed: bool,
 }
 
 /// Any statement that officers signed.

@@ -84,6 +84,6 @@ planes! {
     }
     /// Adds the operations of the audit plane, whose handlers are in `node/http`.
     audit_operations {
-        audit::GetCharter, audit::GetNews, audit::SubmitRevocation,
+        audit::GetCharter, audit::GetNews, audit::SubmitRevocation, audit::GetAccountErasure,
     }
 }

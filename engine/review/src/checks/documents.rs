@@ -6,7 +6,7 @@ use crate::finding::{Code, Notes};
 use crate::input::{Files, PoliciesByHome, ResultPart, read_json};
 use crate::replay::ReplayedLogs;
 use crate::words::counted;
-use quorate_authz::officers::{DocumentHash, Order};
+use quorate_authz::officers::{BasisKind, DocumentHash, Order};
 use quorate_core::types::{CustodianId, HomeId, KeyId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +29,8 @@ pub struct OrderView {
     pub order: OrderId,
     pub issuer: String,
     pub legal_basis: String,
+    pub country: Option<String>,
+    pub basis_kind: Option<BasisKind>,
     pub from_ms: WallMs,
     /// Exclusive.
     pub to_ms: WallMs,
@@ -161,6 +163,8 @@ pub(crate) fn orders(
             order: id,
             issuer: order.issuer,
             legal_basis: order.legal_basis,
+            country: order.country,
+            basis_kind: order.basis_kind,
             from_ms: order.scope.from_ms,
             to_ms: order.scope.to_ms,
             chats: order.scope.chats.len() as u64,

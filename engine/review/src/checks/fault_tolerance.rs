@@ -30,8 +30,10 @@ struct Holders {
     /// One bit for each log, in order.
     by: u64,
     first_ms: WallMs,
-    /// At least one custodian has destroyed its share.
+    /// At least one custodian has destroyed its share because the key is no longer needed.
     destroyed: bool,
+    /// The officers of at least one have destroyed theirs, although the home may use the key.
+    shredded: bool,
     /// At least one log calls it a content key, so no custodian can pass it off as an admin key.
     opens_content: bool,
 }
@@ -63,11 +65,12 @@ pub(crate) fn count(
     for (n, (custodian, (log, _))) in logs.iter().enumerate() {
         for (key, share) in log.shares_of(home) {
             let held = keys.entry(*key).or_default();
-            held.destroyed |= share.destroyed.is_some();
+            held.destroyed |= share.destroyed.is_some() && !share.is_shredded;
+            held.shredded |= share.is_shredded;
             held.opens_content |= share.epoch.purpose() == KeyPurpose::Content;
             let outdated =
                 moves::retired(logs, home, key).is_some_and(|(at, _)| share.generations.1 < at);
-            if !outdated && !lacks(custodian, key) {
+            if !outdated && !share.is_shredded && !lacks(custodian, key) {
                 held.by |= 1u64.checked_shl(n as u32).unwrap_or(0);
             }
             let first = held.first_ms;
@@ -78,7 +81,7 @@ pub(crate) fn count(
     let delivered_ms = made_ms.saturating_sub(DELIVERY_MS_MAX);
     let mut sets: BTreeMap<(u64, bool), Vec<KeyId>> = BTreeMap::new();
     for (key, held) in &keys {
-        if !held.destroyed && held.first_ms < delivered_ms {
+        if !held.destroyed && (held.shredded || held.first_ms < delivered_ms) {
             sets.entry((held.by, held.opens_content)).or_default().push(*key);
         }
     }
@@ -92,7 +95,11 @@ pub(crate) fn count(
         };
         let by = if holders.is_empty() { "nobody".into() } else { names(&holders) + " only" };
         let kind = if opens_content { "keys" } else { "admin keys" };
-        let whose = format!("{count} {kind} (home {home}, first: {first}) are held by {by}");
+        let mut whose = format!("{count} {kind} (home {home}, first: {first}) are held by {by}");
+        let shredded = all.iter().filter(|key| keys[*key].shredded).count();
+        if shredded > 0 {
+            whose += &format!(" (officers shredded shares of {shredded})");
+        }
         let required = u64::from(best.write_margin);
         if !opens_content && margin < Some(required) {
             found.add_about(Code::AdminKeyIncomplete, &best.name(), (&holders, &all), whose);

@@ -7,7 +7,7 @@ use super::charter::CharterHistory;
 use super::drills::{self, DRILL, DrillReport, DrillView};
 use super::register::{self, HomeView, Metadata, Register};
 use super::restores::Losses;
-use super::{PROOF_MS_MAX, placement, receipts};
+use super::{PROOF_MS_MAX, officers, placement, receipts};
 use crate::checklist::{Check, DESCRIPTOR_NEXT, Inconclusive};
 use crate::finding::{Code, Findings, Notes};
 use crate::input::{
@@ -140,7 +140,7 @@ impl Homes {
 
     /// Checks the charter's policy against all homes, and any other one against those that use it.
     pub(crate) fn check_placement(&self, evidence: Evidence<'_>, notes: &mut Notes) {
-        let Evidence { request, about, charter, .. } = evidence;
+        let Evidence { request, about, charter, logs, .. } = evidence;
         let audit_of = |party: &Party| self.all.iter().find(|(id, _)| id.as_str() == party.name);
         let mut parties = request.parties.to_vec();
         parties.retain(|party| audit_of(party).is_none_or(|(_, home)| home.until_ms.is_none()));
@@ -157,8 +157,12 @@ impl Homes {
                 .retain(|p| is_chartered || audit_of(p).is_none_or(|(id, _)| users.contains(id)));
             placement::judge(&known, &concerned, &blocs, &mut notes.found);
         }
+        let used = self.present().flat_map(|(_, own)| own).filter(|known| known.in_use);
+        let policies = Vec::from_iter(charter.policies().chain(used.map(|known| &known.policy)));
+        officers::check(&policies, logs, &mut notes.found);
         notes.inconclusive.extend(placement::undeclared_placement(&about.present(&parties)));
-        notes.done(Check::Placement, "as their descriptors and the charter state it");
+        let detail = "as their descriptors and the charter state it, and by their officers' keys";
+        notes.done(Check::Placement, detail);
     }
 
     /// Compares each home's journal with the logs.
@@ -301,7 +305,8 @@ fn check_journal(
         let judged_ms = one.until_ms.map_or(now_ms, |ms| ms.min(now_ms));
         register.check_witnessed(logs, judged_ms, &mut notes.found);
         one.register = Some(register.view(logs, losses.report(&mut notes.found)));
-        one.metadata = Some(register.metadata(&request.period));
+        register.check_dates(logs, &mut notes.found);
+        one.metadata = Some(register.metadata(&request.period, logs, now_ms));
         let (entries, disclosures) = (register.entries.len(), register.disclosures().count());
         let detail = format!("{entries} entries, {disclosures} of them disclosures");
         notes.done_at(Check::Register, home, &detail);

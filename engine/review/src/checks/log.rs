@@ -130,7 +130,7 @@ pub(crate) fn read(
         shares: replay.shares.values().filter(|s| s.destroyed.is_none()).count() as u64,
         tally: std::mem::take(&mut replay.tally),
         retention,
-        officers: std::mem::take(&mut replay.governance.names.officers),
+        officers: replay.governance.names.officers.clone(),
         auditors: std::mem::take(&mut replay.governance.names.auditors),
     };
     Some(LogRead { view, replay, keys, note, checkpoint, intact, current })

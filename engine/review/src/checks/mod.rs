@@ -8,6 +8,7 @@ pub(crate) mod freezes;
 pub(crate) mod governance;
 pub(crate) mod homes;
 pub(crate) mod log;
+pub(crate) mod officers;
 pub(crate) mod placement;
 pub(crate) mod possession;
 pub(crate) mod programs;

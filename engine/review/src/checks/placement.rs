@@ -66,7 +66,7 @@ fn shared_keys(parties: &[Party]) -> Groups {
 }
 
 /// Counts the branches of the root that contain one of `members`.
-fn branches(policy: &Policy, members: &BTreeSet<CustodianId>) -> usize {
+pub(super) fn branches(policy: &Policy, members: &BTreeSet<CustodianId>) -> usize {
     match policy.structure() {
         Structure::Leaf(_) => 1,
         Structure::Gate { children, .. } => {

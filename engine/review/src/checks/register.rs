@@ -17,8 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Custodians must have recorded an entry within this time.
 const WITNESSED_MS_MAX: u64 = DAY_MS;
+/// A disclosure's own date may be this far from the time when custodians recorded it.
+const ENTERED_MS_MAX: u64 = 30 * DAY_MS;
 
-/// Totals of the metadata disclosures that the home declared in the period.
+/// Totals of the home's metadata disclosures that custodians recorded in the period.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Metadata {
@@ -77,7 +79,10 @@ pub struct HomeChange {
 #[serde(deny_unknown_fields)]
 pub struct Restore {
     pub takeover: u64,
+    /// By the home's clock.
     pub time_ms: WallMs,
+    /// When custodians logged it. This decides the period of a report.
+    pub logged_ms: WallMs,
     /// `None` if a cluster took over with the data that it had.
     pub backup_ms: Option<WallMs>,
     /// The releases in the lost time for which the audit has no receipt.
@@ -89,6 +94,14 @@ pub(crate) struct Register<'a> {
     pub(crate) home: &'a HomeId,
     pub(crate) entries: &'a [RegisterEntry],
     hashes: Vec<StatementHash>,
+}
+
+/// Returns when a second custodian had logged something, given the time of each one.
+///
+/// One custodian can therefore neither advance nor delay it, if two others have logged it.
+pub(super) fn confirmed_ms(mut times: Vec<WallMs>) -> Option<WallMs> {
+    times.sort_unstable();
+    times.get(1).copied()
 }
 
 impl Metadata {
@@ -129,9 +142,66 @@ impl<'a> Register<'a> {
         contained.map(|record| record.number).max().unwrap_or(0)
     }
 
-    pub(crate) fn metadata(&self, period: &Period) -> Metadata {
+    /// Lists the disclosures, each with the time from which two custodians have had its hash.
+    ///
+    /// One that is entered again after a restore keeps its first time.
+    fn recorded_disclosures(
+        &self,
+        logs: &ReplayedLogs<'_>,
+    ) -> Vec<(&RegisterEntry, &DisclosedMetadata, Option<WallMs>)> {
+        let began_ms = |log: &Replay| log.dated(log.from).1;
+        // For each hash and log: when the log began, and when it first had the hash.
+        let mut times = BTreeMap::<_, Vec<(WallMs, WallMs)>>::new();
+        for (log, _) in logs.values() {
+            let mut seen = BTreeSet::new();
+            for record in self.records(log) {
+                if let Some(hash) = record.disclosure.filter(|hash| seen.insert(*hash)) {
+                    times.entry(hash).or_default().push((began_ms(log), record.time_ms));
+                }
+            }
+        }
+        let recorded = |disclosed: &DisclosedMetadata| {
+            let all = times.get(&register_hash(disclosed).0)?;
+            let first_ms = all.iter().map(|(_, ms)| *ms).min()?;
+            // A custodian that joins later gets all old disclosures at once.
+            let older = logs.values().filter(|(log, _)| began_ms(log) <= first_ms).count();
+            if older < 2 && logs.len() > older {
+                return Some(first_ms);
+            }
+            confirmed_ms(all.iter().filter(|(ms, _)| *ms <= first_ms).map(|(_, ms)| *ms).collect())
+        };
+        self.disclosures().map(|(entry, d)| (entry, d, recorded(d))).collect()
+    }
+
+    /// Finds the disclosures whose date the custodians' logs do not support.
+    pub(crate) fn check_dates(&self, logs: &ReplayedLogs<'_>, found: &mut Findings) {
+        for (_, disclosed, recorded_ms) in self.recorded_disclosures(logs) {
+            if let Some(ms) = recorded_ms.filter(|ms| ms.abs_diff(disclosed.at_ms) > ENTERED_MS_MAX)
+            {
+                let (stated, recorded) = (time(disclosed.at_ms), time(ms));
+                let what = format!(
+                    "it dated a disclosure of metadata {stated}, but custodians recorded it on {recorded}; reports count it there"
+                );
+                let hash = register_hash(disclosed);
+                found.add_about(Code::DisclosureMisdated, self.home.as_str(), hash, what);
+            }
+        }
+    }
+
+    /// Counts the disclosures by the custodians' time, because the home chooses its own dates.
+    ///
+    /// Until two logs have one, its entry's time counts. After a day, that is a finding.
+    pub(crate) fn metadata(
+        &self,
+        period: &Period,
+        logs: &ReplayedLogs<'_>,
+        now_ms: WallMs,
+    ) -> Metadata {
         let mut out = Metadata::default();
-        for (_, disclosed) in self.disclosures().filter(|(_, d)| period.has(d.at_ms)) {
+        for (entry, disclosed, recorded_ms) in self.recorded_disclosures(logs) {
+            if !period.has(recorded_ms.unwrap_or(entry.time_ms.min(now_ms))) {
+                continue;
+            }
             out.disclosures += 1;
             out.accounts = out.accounts.saturating_add(disclosed.accounts);
             out.records = out.records.saturating_add(disclosed.records);

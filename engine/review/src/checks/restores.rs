@@ -5,7 +5,7 @@
 //! other time show a rollback. That takes two custodians, because one can invent a record or its time.
 
 use super::PROOF_MS_MAX;
-use super::register::{Register, Restore};
+use super::register::{Register, Restore, confirmed_ms};
 use crate::finding::{Code, Findings, disputants, names};
 use crate::replay::deletions::OVERDUE_MS;
 use crate::replay::{RegisterRecord, Replay, ReplayedLogs, tally::DAY_MS};
@@ -95,8 +95,15 @@ impl Losses {
                 let earlier = records.partition_point(|lost| lost.record.entry < end);
                 excuse(register, entry, (log, *span), &mut records[..earlier]);
             }
-            let restore =
-                Restore { takeover: number, time_ms: entry.time_ms, backup_ms, receipts_lost: 0 };
+            let times = ends.iter().filter_map(|(id, end)| Some(logs.get(id)?.0.dated(*end).1));
+            let logged_ms = confirmed_ms(times.clone().collect()).or(times.min());
+            let restore = Restore {
+                takeover: number,
+                time_ms: entry.time_ms,
+                logged_ms: logged_ms.unwrap_or(entry.time_ms),
+                backup_ms,
+                receipts_lost: 0,
+            };
             out.all.push(Loss {
                 cause: Cause::Declared(restore),
                 spans,
@@ -202,7 +209,7 @@ impl Losses {
                     let (at, number) = (time(restore.time_ms), restore.takeover);
                     let what = match restore.backup_ms.map(time) {
                         Some(backup) => format!(
-                            "it was restored on {at} from the backup of {backup}, and lost what came between; {effects}"
+                            "it was restored on {at} from the backup of {backup}, and lost all messages and changes in between; {effects}"
                         ),
                         None => format!(
                             "a cluster took over on {at}, without what other clusters of the home did before; {effects}"

@@ -87,6 +87,8 @@ pub struct ResultPart {
     pub home: HomeId,
     pub order: OrderId,
     pub made_ms: WallMs,
+    /// Whether the home says that it withholds content.
+    pub is_incomplete: bool,
     /// By record category.
     pub volumes: BTreeMap<String, Volume>,
     /// The keys that were opened for it.

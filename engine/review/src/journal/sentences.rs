@@ -8,8 +8,8 @@ use crate::words::{counted, one_line, short};
 use quorate_authz::officers::{Action, OfficerKey, Statement};
 use quorate_core::types::DeploymentId;
 use quorate_log::{
-    DisclosedField, Entry, EntryKind, Event, Hash, KeyOutcome, LoggedName, OfficersStatement,
-    Subject,
+    ChainLink, DisclosedField, Entry, EntryKind, Event, Hash, KeyOutcome, LoggedName,
+    OfficersStatement, Signer, Subject,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -97,6 +97,11 @@ impl Narrator {
             },
             Event::Abandon {} => format!("{shares}, which the home never used"),
             Event::Expire {} => format!("{shares} at their expiry"),
+            Event::Erase { cause: LoggedName::AccountsClosed, .. } => {
+                let asked = entry.home.as_ref().map(|home| format!("as home {home} asked"));
+                let why = asked.unwrap_or_else(|| "by its own timer".into());
+                format!("{shares}, whose members have all left or closed their accounts, {why}")
+            }
             Event::Erase { cause, .. } if entry.accounts.is_empty() => {
                 format!("{shares} for home {home} (\"{cause}\")")
             }
@@ -172,14 +177,18 @@ impl Narrator {
             }
             Event::RegisterHome {} => format!("{operator} added home {home}"),
             Event::RegisterCustodians {} => format!("{operator} added custodians"),
-            Event::RotateAuthority { identity_authority } => {
+            Event::RotateAuthority { identity_authority, .. } => {
                 format!("accepted a new key of identity authority {identity_authority}")
             }
             Event::ChatStatement(link) if link.change == LoggedName::ReplaceTip => {
                 format!("discarded statement {} of {chats} for that of its peers", link.number)
             }
             Event::AccountStatement(link) | Event::ChatStatement(link) => {
-                format!("{account} {}", self.statement(entry, &link.change, fields, &chats))
+                let what = self.signed_statement(entry, link, fields, (&account, &chats));
+                match entry.is_done() && link.signers.is_empty() {
+                    true => format!("repeated, without effect: {what}"),
+                    false => what,
+                }
             }
             Event::OfficerBootstrap(logged)
             | Event::OfficerRecovery(logged)
@@ -206,6 +215,24 @@ impl Narrator {
                     if disclosure.is_some() { "a disclosure of metadata" } else { "a checkpoint" };
                 format!("home {home} registered {what} as entry {number} of its register")
             }
+        }
+    }
+
+    fn signed_statement(
+        &self,
+        entry: &Entry,
+        link: &ChainLink,
+        fields: &DisclosedFields,
+        (account, chat): (&str, &str),
+    ) -> String {
+        let by = if link.signers.is_empty() { "somebody".into() } else { list(&link.signers) };
+        if link.change == LoggedName::Revoke && !link.signers.contains(&Signer::Device) {
+            return format!("{by} revoked {} of {account}", self.named("device", fields.device(0)));
+        }
+        let what = self.statement(entry, &link.change, fields, chat);
+        match link.signers.iter().all(|signer| *signer == Signer::Device) {
+            true => format!("{account} {what}"),
+            false => format!("{account} {what} (signed by {by})"),
         }
     }
 

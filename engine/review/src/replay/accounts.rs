@@ -1,289 +1,139 @@
-//! Rebuilds devices and chat memberships from the statements in one log.
+//! The accounts of one log, and which of their devices may get shares.
 //!
-//! The log contains every statement that a custodian bases its decisions on. A release to a device
-//! or member that the log does not know means that the custodian runs modified software.
+//! The rules need all statements of an account. Once one of them is unreadable, only what the
+//! entries say about its devices is left.
 
 use super::disclosed_fields::DisclosedFields;
-use quorate_authz::identity::{INACTIVITY_MONTHS, absence_ms};
-use quorate_core::types::{AccountId, ChatId, DeviceId, WallMs};
-use quorate_log::{ChainLink, Entry, EntryKind, LoggedName, OfficersStatement};
+use super::tally::DAY_MS;
+use quorate_authz::identity::{AccountHistory, INACTIVITY_MONTHS, absence_ms};
+use quorate_core::types::{AccountId, DeviceId, StatementHash, WallMs};
+use quorate_log::{ChainLink, Entry, LoggedName};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
-    /// The account statements seen so far. Repeated statements are logged but have no effect.
-    accounts: BTreeSet<(AccountId, u64, LoggedName, Option<DeviceId>)>,
-    /// The last statement number of each chat.
-    chats: BTreeMap<ChatId, u64>,
-    /// The state before each chat's newest statement, which a custodian can still replace.
-    before_tip: BTreeMap<ChatId, BeforeTip>,
-    /// `false` means revoked.
-    devices: BTreeMap<(AccountId, DeviceId), bool>,
-    /// The devices that only the closing of their account has revoked.
-    ended_by_closing: BTreeSet<(AccountId, DeviceId)>,
-    members: BTreeSet<(ChatId, AccountId)>,
-    /// Members that left or were removed. A settlement can discard that statement.
-    former: BTreeSet<(ChatId, AccountId)>,
-    /// Accounts that left by themselves, and were not removed since.
-    left: BTreeSet<(ChatId, AccountId)>,
-    /// Accounts that were added as bots, and whether they still are. They are not in `members`.
-    bots: BTreeMap<(ChatId, AccountId), bool>,
-    /// Chats that have allowed subscribers, and whether they still do.
-    subscribers: BTreeMap<ChatId, bool>,
-    /// Chats of which officers chose a branch, so that numbers can repeat.
-    settled: BTreeSet<ChatId>,
-    activity: BTreeMap<AccountId, Activity>,
-    closed: BTreeSet<AccountId>,
-    /// Some statements are unreadable, so the absence of a device or member proves nothing.
-    gaps: bool,
-    /// The log was pruned, so a chain may start at any number.
-    late: bool,
+    /// The accounts of which the log has every statement.
+    histories: BTreeMap<AccountId, AccountHistory>,
+    /// All accounts that entries name.
+    listed: BTreeMap<AccountId, ListedAccount>,
+    /// Some entries are unreadable, so an account without a history may exist.
+    is_partial: bool,
 }
 
-/// The values that statement `number` of a chat can have changed.
-#[derive(Debug)]
-struct BeforeTip {
-    number: u64,
-    /// Each account that it names: whether it was a member, had left, and was a bot.
-    accounts: Vec<(AccountId, [bool; 3])>,
-    allowed_subscribers: bool,
-}
-
-/// What allows an account to be closed.
+/// What entries say about an account.
 #[derive(Debug, Default)]
-struct Activity {
+struct ListedAccount {
+    /// `false` means revoked.
+    devices: BTreeMap<DeviceId, bool>,
+    /// When its newest numbered statement arrived.
     seen_ms: WallMs,
-    /// The log does not say which period the owner chose.
-    chose_period: bool,
-    signed_closing: bool,
+    has_signed_closing: bool,
+    /// Whether no recovery with the code has followed its owner's closing.
+    is_closing: bool,
+    is_closed: bool,
 }
 
-/// Advances a chain if `number` is its next statement, and returns whether it did.
-fn advance<K: Ord>(chains: &mut BTreeMap<K, u64>, chain: K, number: u64, late: bool) -> bool {
-    let next = match chains.get(&chain) {
-        None => number == 0 || late,
-        Some(last) => last.checked_add(1) == Some(number),
-    };
-    if next {
-        chains.insert(chain, number);
-    }
-    next
+fn enrols(change: &LoggedName) -> bool {
+    use LoggedName::{AddDevice, Genesis, RecoverFinish, RecoverWithCode, Renew};
+    matches!(change, Genesis | AddDevice | Renew | RecoverFinish | RecoverWithCode)
 }
 
 impl Accounts {
+    pub(super) fn history(&self, account: &AccountId) -> Option<&AccountHistory> {
+        self.histories.get(account)
+    }
+
+    pub(super) fn is_partial(&self) -> bool {
+        self.is_partial
+    }
+
+    /// Whether the log may lack statements of this account.
+    pub(super) fn is_unknown(&self, account: &AccountId) -> bool {
+        self.is_partial && !self.histories.contains_key(account)
+    }
+
+    pub(super) fn store(&mut self, history: AccountHistory) {
+        self.histories.insert(history.account, history);
+    }
+
+    /// Drops the history that an unreadable entry has changed, or all if it names no account.
+    pub(super) fn forget(&mut self, account: Option<AccountId>) {
+        self.is_partial = true;
+        match account {
+            Some(account) => _ = self.histories.remove(&account),
+            None => {
+                self.histories.clear();
+                // The entry may have been any account's closing.
+                self.listed.values_mut().for_each(|of| of.seen_ms = 0);
+            }
+        }
+    }
+
     pub(super) fn cap_dates(&mut self, max_ms: WallMs) {
-        self.activity.values_mut().for_each(|of| of.seen_ms = of.seen_ms.min(max_ms));
-    }
-
-    pub(super) fn mark_pruned(&mut self) {
-        self.gaps = true;
-        self.late = true;
-    }
-
-    /// Applies an accepted statement, and returns whether it was new.
-    pub(super) fn statement(
-        &mut self,
-        entry: &Entry,
-        link: &ChainLink,
-        fields: &DisclosedFields,
-    ) -> bool {
-        let (number, change) = (link.number, &link.change);
-        match entry.kind() {
-            EntryKind::AccountStatement => self.account(entry.time_ms, number, change, fields),
-            _ => self.chat(number, change, fields),
+        self.listed.values_mut().for_each(|of| of.seen_ms = of.seen_ms.min(max_ms));
+        for history in self.histories.values_mut() {
+            if let Some(capped) = history.capped_at(max_ms) {
+                *history = capped;
+            }
         }
     }
 
-    fn account(
-        &mut self,
-        at_ms: WallMs,
-        number: u64,
-        change: &LoggedName,
-        fields: &DisclosedFields,
-    ) -> bool {
-        let Some(account) = fields.account(0) else {
-            self.gaps = true;
-            return false;
+    pub(super) fn settle(&mut self, account: &AccountId, discard: &BTreeSet<StatementHash>) {
+        if let Some(settled) = self.history(account).and_then(|known| known.settle(discard).ok()) {
+            self.store(settled);
+        }
+    }
+
+    /// Returns `false` if the log proves that an entry repeats nothing that is in effect.
+    pub(super) fn may_repeat(&self, link: &ChainLink, fields: &DisclosedFields) -> bool {
+        let Some(account) = fields.account(0) else { return true };
+        let Some(history) = self.history(&account) else { return self.is_partial };
+        let has_device = |device: DeviceId| match &link.change {
+            LoggedName::Revoke => history.revoked.contains_key(&device),
+            change => !enrols(change) || history.ever_had(&device),
         };
-        // After a fork, numbers repeat or skip, and a statement of any branch can count.
-        let is_new = self.accounts.insert((account, number, change.clone(), fields.device(0)));
-        if is_new && !matches!(change, LoggedName::Revoke | LoggedName::Veto) {
-            let activity = self.activity.entry(account).or_default();
-            activity.seen_ms = at_ms;
-            activity.chose_period |= *change == LoggedName::SetInactivity;
-            activity.signed_closing |= *change == LoggedName::Close;
+        let has_number = link.number <= history.tip.number
+            || history.fork.iter().any(|forked| forked.number == link.number);
+        has_number && fields.device(0).is_none_or(has_device)
+    }
+
+    /// Records what the entry of a valid, repeated or unreadable statement says.
+    pub(super) fn note(&mut self, entry: &Entry, link: &ChainLink, fields: &DisclosedFields) {
+        let Some(account) = fields.account(0) else { return };
+        let (listed, change) = (self.listed.entry(account).or_default(), &link.change);
+        if entry.evidence.is_some() && !matches!(change, LoggedName::Revoke | LoggedName::Veto) {
+            listed.seen_ms = entry.time_ms;
+            listed.has_signed_closing |= *change == LoggedName::Close;
+            listed.is_closing |= *change == LoggedName::Close;
+            listed.is_closing &= *change != LoggedName::RecoverWithCode;
         }
-        let all = (account, DeviceId([0; 32]))..=(account, DeviceId([0xff; 32]));
-        if is_new && *change == LoggedName::RecoverWithCode {
-            // It overrides a closing on another branch, unless that is final.
-            for device in Vec::from_iter(self.ended_by_closing.range(all).copied()) {
-                self.ended_by_closing.remove(&device);
-                self.devices.insert(device, true);
-            }
-        } else if is_new && *change == LoggedName::Close {
-            for (device, live) in self.devices.range_mut(all) {
-                self.ended_by_closing.extend(std::mem::take(live).then_some(*device));
-            }
+        if let Some(device) = fields.device(0).filter(|_| enrols(change)) {
+            listed.devices.entry(device).or_insert(true);
         }
-        let live = match change {
-            LoggedName::Genesis
-            | LoggedName::AddDevice
-            | LoggedName::Renew
-            | LoggedName::RecoverFinish
-            | LoggedName::RecoverWithCode => true,
-            LoggedName::Revoke => false,
-            _ => return is_new,
-        };
-        match fields.device(0) {
-            None => self.gaps = true,
-            Some(device) if live => _ = self.devices.entry((account, device)).or_insert(true),
-            Some(device) => {
-                self.devices.insert((account, device), false);
-                self.ended_by_closing.remove(&(account, device));
-            }
+        if enrols(change) || *change == LoggedName::Revoke {
+            // After its own device, an entry names the others that the statement revokes.
+            let revoked = usize::from(enrols(change))..fields.device_count();
+            listed.devices.extend(revoked.filter_map(|n| Some((fields.device(n)?, false))));
         }
-        // After its own device, a statement names the others that it revokes.
-        for revoked in (1..fields.device_count()).filter_map(|n| fields.device(n)) {
-            self.devices.insert((account, revoked), false);
-        }
-        is_new
     }
 
     /// Closes an account. Returns `false` if the log proves that it was not due.
-    pub(super) fn close(&mut self, entry: &Entry, fields: &DisclosedFields) -> bool {
-        let Some(account) = fields.account(0) else {
-            self.gaps = true;
-            return true;
+    pub(super) fn close(&mut self, account: AccountId, now_ms: WallMs) -> bool {
+        let listed = self.listed.entry(account).or_default();
+        let is_due = match self.histories.remove(&account) {
+            Some(history) => {
+                // After a set-back of its time, a custodian also caps the dates of the next moments.
+                let is_due = history.closes_ms() <= now_ms.saturating_add(DAY_MS);
+                self.histories.insert(account, history.closed_at(now_ms));
+                is_due
+            }
+            None => {
+                let is_absent =
+                    now_ms.saturating_sub(listed.seen_ms) >= absence_ms(INACTIVITY_MONTHS[0]);
+                self.is_partial && (listed.has_signed_closing || is_absent)
+            }
         };
-        let is_due = self.activity.get(&account).map_or(self.gaps, |activity| {
-            let [shortest, _, default] = INACTIVITY_MONTHS;
-            let months = if activity.chose_period || self.gaps { shortest } else { default };
-            activity.signed_closing
-                || entry.time_ms.saturating_sub(activity.seen_ms) >= absence_ms(months)
-        });
-        !self.closed.insert(account) || is_due
-    }
-
-    /// Returns `false` if the log proves that a member of the chat has an open account.
-    ///
-    /// The log does not say which statements a settlement discarded, so it proves no membership then.
-    pub(super) fn is_orphaned(&self, chat: &ChatId) -> bool {
-        self.gaps
-            || self.settled.contains(chat)
-            || self.members_of(*chat).all(|account| self.closed.contains(account))
-    }
-
-    fn members_of(&self, chat: ChatId) -> impl Iterator<Item = &AccountId> {
-        let all = (chat, AccountId([0; 32]))..=(chat, AccountId([0xff; 32]));
-        self.members.range(all).map(|(_, account)| account)
-    }
-
-    /// Applies a decision of the officers. Settling a chat can undo removals.
-    pub(super) fn settle(&mut self, statement: &OfficersStatement, fields: &DisclosedFields) {
-        if statement.change == Some(LoggedName::SettleChat) {
-            let chat = fields.chat(0);
-            self.gaps |= chat.is_none();
-            self.settled.extend(chat);
-            if let Some(chat) = &chat {
-                self.before_tip.remove(chat);
-            }
-            self.members.extend(self.former.iter().filter(|(of, _)| Some(*of) == chat));
-            // The statement that made the chat private may be among the discarded ones.
-            if let Some(allows) = chat.and_then(|chat| self.subscribers.get_mut(&chat)) {
-                *allows = true;
-            }
-        }
-    }
-
-    /// Undoes statement `number` of a chat, if it is the newest.
-    fn discard_tip(&mut self, chat: ChatId, number: u64) {
-        let before = self.before_tip.remove(&chat).filter(|b| b.number == number && number > 0);
-        let Some(before) = before else { return };
-        self.chats.insert(chat, number - 1);
-        self.subscribers.entry(chat).and_modify(|allows| *allows = before.allowed_subscribers);
-        for (who, [was_member, had_left, was_bot]) in before.accounts {
-            for (set, was_in) in [(&mut self.members, was_member), (&mut self.left, had_left)] {
-                set.remove(&(chat, who));
-                set.extend(was_in.then_some((chat, who)));
-            }
-            self.bots.entry((chat, who)).and_modify(|is_bot| *is_bot = was_bot);
-        }
-    }
-
-    fn chat(&mut self, number: u64, change: &LoggedName, fields: &DisclosedFields) -> bool {
-        let Some(chat) = fields.chat(0) else {
-            self.gaps = true;
-            return false;
-        };
-        if *change == LoggedName::ReplaceTip {
-            self.discard_tip(chat, number);
-            return false;
-        }
-        let gives_access = matches!(
-            change,
-            LoggedName::Add
-                | LoggedName::AddMany
-                | LoggedName::AddBot
-                | LoggedName::Join
-                | LoggedName::AllowSubscribers
-        );
-        let may_replace = self.settled.contains(&chat) && gives_access;
-        if !advance(&mut self.chats, chat, number, self.late) && !may_replace {
-            return false;
-        }
-        let accounts = Vec::from_iter(fields.accounts().flatten().map(|who| {
-            let is_member = self.members.contains(&(chat, who));
-            (who, [is_member, self.has_left(&chat, &who), self.is_bot(&chat, &who)])
-        }));
-        let allowed_subscribers = self.subscribers.get(&chat) == Some(&true);
-        self.before_tip.insert(chat, BeforeTip { number, accounts, allowed_subscribers });
-        if *change == LoggedName::Genesis {
-            // A dialogue begins with two members.
-            self.members.extend(fields.account(1).map(|partner| (chat, partner)));
-            self.gaps |= fields.is_incomplete();
-        }
-        if *change == LoggedName::AddBot {
-            self.bots.extend(fields.account(1).map(|bot| ((chat, bot), true)));
-            self.gaps |= fields.is_incomplete();
-        }
-        let (who, comes) = match change {
-            LoggedName::Genesis | LoggedName::Join => (fields.account(0), true),
-            LoggedName::Leave => (fields.account(0), false),
-            LoggedName::Add => (fields.account(1), true),
-            LoggedName::Remove => (fields.account(1), false),
-            LoggedName::AddMany => {
-                for who in fields.accounts().skip(1).flatten() {
-                    // It skips the accounts that are in the chat, so a bot stays a bot.
-                    if !self.is_bot(&chat, &who) {
-                        self.members.insert((chat, who));
-                    }
-                }
-                self.gaps |= fields.is_incomplete();
-                return true;
-            }
-            LoggedName::AllowSubscribers => {
-                self.subscribers.insert(chat, true);
-                return true;
-            }
-            // It must change the visibility, and a chat with subscribers is public.
-            LoggedName::SetPublic => {
-                self.subscribers.entry(chat).and_modify(|allows| *allows = false);
-                return true;
-            }
-            _ => return true,
-        };
-        match (who, comes) {
-            (None, _) => self.gaps = true,
-            (Some(who), true) => drop(self.members.insert((chat, who))),
-            (Some(who), false) => {
-                self.bots.entry((chat, who)).and_modify(|is_bot| *is_bot = false);
-                let member = self.members.take(&(chat, who));
-                self.former.extend(member);
-                self.left.remove(&(chat, who));
-                self.left.extend(member.filter(|_| *change == LoggedName::Leave));
-            }
-        }
-        true
+        std::mem::replace(&mut listed.is_closed, true) || is_due
     }
 
     /// Returns the reason if the log proves that a device may not act for an account.
@@ -297,51 +147,35 @@ impl Accounts {
         is_complete: bool,
         is_mandate: bool,
     ) -> Option<&'static str> {
-        match self.devices.get(&(*account, *device)) {
-            _ if is_mandate && self.ended_by_closing.contains(&(*account, *device)) => None,
-            _ if !is_mandate && self.closed.contains(account) => Some("a closed account"),
-            Some(true) => None,
-            Some(false) => Some("a revoked device"),
-            None if !is_complete => None,
-            None => Some("a device that was never enrolled"),
+        let (history, listed) = (self.history(account), self.listed.get(account));
+        let (is_closed, is_revoked) = match history {
+            Some(history) => (
+                history.closed_ms.is_some(),
+                history.revoked.get(device).is_some_and(|revoked| !revoked.by_closing),
+            ),
+            None => listed.map_or((false, false), |listed| {
+                (listed.is_closing || listed.is_closed, listed.devices.get(device) == Some(&false))
+            }),
+        };
+        if is_closed && !is_mandate {
+            Some("a closed account")
+        } else if is_revoked {
+            Some("a revoked device")
+        } else if (is_complete || history.is_some()) && !self.knows(account, device) {
+            Some("a device that was never enrolled")
+        } else {
+            None
         }
     }
 
     pub(super) fn knows(&self, account: &AccountId, device: &DeviceId) -> bool {
-        self.devices.contains_key(&(*account, *device))
+        match self.history(account) {
+            Some(history) => history.ever_had(device),
+            None => self.listed.get(account).is_some_and(|of| of.devices.contains_key(device)),
+        }
     }
 
     pub(super) fn has_devices(&self, account: &AccountId) -> bool {
-        let all = (*account, DeviceId([0; 32]))..=(*account, DeviceId([0xff; 32]));
-        self.devices.range(all).next().is_some()
-    }
-
-    /// Whether a device may have had the right to sign a deletion. The log lacks that one's date.
-    pub(super) fn could_sign(&self, account: &AccountId, device: &DeviceId, chat: &ChatId) -> bool {
-        let member = !self.is_non_member(chat, account)
-            || self.former.contains(&(*chat, *account))
-            || self.bots.contains_key(&(*chat, *account));
-        member && (self.gaps || self.devices.contains_key(&(*account, *device)))
-    }
-
-    /// Whether the log proves that an account is a bot of a chat.
-    fn is_bot(&self, chat: &ChatId, account: &AccountId) -> bool {
-        self.bots.get(&(*chat, *account)) == Some(&true) && !self.settled.contains(chat)
-    }
-
-    /// Whether an account may read a chat under a grant, without being a member.
-    pub(super) fn may_subscribe(&self, chat: &ChatId, account: &AccountId) -> bool {
-        self.subscribers.get(chat) == Some(&true)
-            && !self.is_bot(chat, account)
-            && self.members_of(*chat).next().is_some()
-    }
-
-    pub(super) fn has_left(&self, chat: &ChatId, account: &AccountId) -> bool {
-        self.left.contains(&(*chat, *account))
-    }
-
-    /// Whether the log proves that an account is not a member of a chat.
-    pub(super) fn is_non_member(&self, chat: &ChatId, account: &AccountId) -> bool {
-        !self.gaps && !self.members.contains(&(*chat, *account))
+        self.listed.get(account).is_some_and(|of| !of.devices.is_empty())
     }
 }

@@ -30,7 +30,7 @@ impl Replay {
         let signer = fields.account(0).zip(fields.device(0)).zip(fields.chat(0));
         let has_cause = match (cause, signer) {
             (LoggedName::AccountsClosed, _) => {
-                fields.chat(0).is_none_or(|chat| self.accounts.is_orphaned(&chat))
+                fields.chat(0).is_none_or(|chat| self.chats.may_be_orphaned(&chat))
             }
             _ if entry.event.authority().is_none()
                 || entry.accounts.is_empty()
@@ -39,7 +39,10 @@ impl Replay {
                 false
             }
             (_, Some(((account, device), chat))) => {
-                self.accounts.could_sign(&account, &device, &chat)
+                // Which rights it had at the statement's date is not checked.
+                self.chats.may_have_joined(&chat, &account)
+                    && (self.accounts.is_unknown(&account)
+                        || self.accounts.knows(&account, &device))
             }
             // The fields have been erased.
             (_, None) => true,

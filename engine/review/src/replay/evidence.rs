@@ -1,7 +1,7 @@
 //! Runs a custodian's own checks on the grants and deletion statements in its log.
 //!
-//! The first entry that uses a statement has its evidence. Later ones name it by its hash. The log
-//! does not say which role a member has, or how much history it may read, so these are not checked.
+//! The first entry that uses a statement has its evidence. Later ones name it by its hash. A member's
+//! role, and how much history it may read, are not checked.
 
 use super::Replay;
 use super::disclosed_fields::DisclosedFields;
@@ -20,7 +20,7 @@ use quorate_protocol::erasure::DELETION_EVIDENCE_MS;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The member with the most rights, for the facts that the log does not have.
+/// The member with the most rights, for the facts that are not checked.
 const ANY_MEMBER: MemberStanding =
     MemberStanding::Member { role: Role::Creator, from_epoch: 0, since_ms: 0 };
 

@@ -3,6 +3,7 @@
 //! The officers are a [`Roster`], as at a custodian. A permission that waits for cosignatures
 //! changes nothing until an entry says that it took effect.
 
+use super::chains::Approved;
 use super::changes::{
     BUDGET_RAISED, BUDGET_WITHDRAWN, CHAT_ERASURES_CANCELLED, CHAT_SETTLED, Change, EXPORT_ALLOWED,
     FORK_SETTLED, HOLD_BEGUN, HOLD_ENDED, Names, appointed, decode_policy,
@@ -93,6 +94,9 @@ pub(crate) struct Governance {
     pub(super) pruned: bool,
     /// The officers, if the log shows their valid appointment.
     pub(super) roster: Option<Roster>,
+    /// The officers and the quorum of every roster so far.
+    pub(crate) rosters: BTreeSet<(BTreeSet<OfficerId>, usize)>,
+    pub(super) approved: Approved,
     waiting: BTreeMap<Hash, Waiting>,
     proposals: BTreeMap<Hash, LoggedProposal>,
 }
@@ -255,8 +259,13 @@ impl Governance {
             }
             (None, true) => return require(self.pruned, "there were no officers to replace"),
         };
-        self.roster = Some(next.map_err(|e| format!("the appointment is not valid: {e}"))?);
+        self.set_roster(next.map_err(|e| format!("the appointment is not valid: {e}"))?);
         Ok(())
+    }
+
+    fn set_roster(&mut self, roster: Roster) {
+        self.rosters.insert((roster.officers().keys().copied().collect(), roster.quorum()));
+        self.roster = Some(roster);
     }
 
     /// Returns the name of the proposal that an entry is about, and its action if that is readable.
@@ -501,7 +510,7 @@ impl Governance {
         let next = self.roster.as_ref().map(|roster| roster.after(&action)).transpose();
         self.apply(action, change);
         if let Some(roster) = next.map_err(|e| e.to_string())?.flatten() {
-            self.roster = Some(roster);
+            self.set_roster(roster);
         }
         Ok(())
     }
@@ -542,6 +551,9 @@ impl Governance {
             Action::EndorseOfficers { appointment } => {
                 self.endorsed.insert(appointment.hash(), change.clone());
             }
+            Action::ApproveAuthority { record } => self.approved.add_authority(record),
+            Action::ApproveHome { home, entity, .. } => self.approved.set_home(home, Some(entity)),
+            Action::WithdrawHome { home } => self.approved.set_home(home, None),
             Action::RemoveOfficer { .. }
             | Action::SetQuorum { .. }
             | Action::RaiseFloor { .. }
@@ -565,9 +577,6 @@ impl Governance {
             | Action::DismissAuditor { .. }
             | Action::ApproveNode { .. }
             | Action::ApproveSlot { .. }
-            | Action::ApproveHome { .. }
-            | Action::WithdrawHome { .. }
-            | Action::ApproveAuthority { .. }
             | Action::WithdrawAuthority { .. } => {}
         }
     }

@@ -103,6 +103,9 @@ impl OrderState {
         if signed.is_some_and(|order| now_ms >= order.expires_ms) {
             return Some("it had expired".into());
         }
+        if signed.is_some_and(|order| !order.scope.has_ended(self.fate.received_ms)) {
+            return Some("its dates had not ended when it was submitted".into());
+        }
         let submitter = signed.map(|order| order.submitted_by.id()).or(self.submitter);
         let status = match roster.zip(submitter) {
             Some((roster, submitter)) => self.as_stored(submitter).status(roster, 0, now_ms),
@@ -163,7 +166,7 @@ pub(super) struct StoredKey {
 pub(super) enum DateMatch {
     /// In scope. With `beyond`, the epoch also covers time outside the order.
     Overlaps { beyond: bool },
-    /// Out of scope, or still open for writing.
+    /// Out of scope.
     Outside,
 }
 
@@ -183,7 +186,7 @@ pub(super) fn dates(stored: &[StoredKey], key: &KeyId, scope: &OrderScope) -> Da
     };
     let scoped = epoch.content().and_then(|number| {
         let own = StoredEpoch { epoch, stored_ms: first_store_ms(number)?, key };
-        in_scope(&own, number.checked_add(1).and_then(first_store_ms), scope).filter(|e| e.closed)
+        in_scope(&own, number.checked_add(1).and_then(first_store_ms), scope)
     });
     scoped.map_or(DateMatch::Outside, |e| DateMatch::Overlaps {
         beyond: e.from_ms < scope.from_ms || e.to_ms > scope.to_ms,
@@ -193,6 +196,35 @@ pub(super) fn dates(stored: &[StoredKey], key: &KeyId, scope: &OrderScope) -> Da
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_authz::officers::testkit as kit;
+
+    #[test]
+    fn an_order_whose_dates_had_not_ended_is_never_in_force() {
+        let end_ms = 1_000;
+        let mut order = Order {
+            issuer: "a court".into(),
+            legal_basis: "file 1".into(),
+            country: None,
+            basis_kind: None,
+            document_hash: quorate_authz::officers::DocumentHash([1; 32]),
+            scope: OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: end_ms },
+            reason: "served".into(),
+            submitted_by: quorate_authz::officers::OfficerKey(kit::key(3).public()),
+            expires_ms: WallMs::MAX,
+            recipient: String::new(),
+        };
+        let state = OrderState {
+            submitter: None,
+            chats: None,
+            approvals: [1, 2].map(|n| (kit::id(n), end_ms)).into(),
+            rejections: BTreeMap::new(),
+            fate: OrderProgress { received_ms: end_ms, ..OrderProgress::default() },
+        };
+        let now_ms = end_ms + 2 * COOL_OFF_MS_MIN;
+        assert_eq!(state.refusal(Some(&order), None, now_ms), None);
+        order.scope.to_ms += COOL_OFF_MS_MIN;
+        assert!(state.refusal(Some(&order), None, now_ms).unwrap().contains("had not ended"));
+    }
 
     #[test]
     fn only_a_key_of_the_same_home_ends_an_epoch() {
@@ -206,12 +238,13 @@ mod tests {
         let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: 9 };
         let with_next = |home| dates(&[stored(1, 0), stored(2, home)], &KeyId([1; 16]), &scope);
         assert_eq!(with_next(0), DateMatch::Overlaps { beyond: false });
-        assert_eq!(with_next(1), DateMatch::Outside);
+        assert_eq!(with_next(1), DateMatch::Overlaps { beyond: true });
 
-        // An order of any dates covers the profile's key, which ends no epoch.
-        let profile = StoredKey { epoch: KeyEpoch::Content(PROFILE_EPOCH), ..stored(99, 0) };
-        let of = |n| dates(&[stored(1, 0), profile], &KeyId([n; 16]), &scope);
-        assert_eq!(of(1), DateMatch::Outside);
-        assert_ne!(of(99), DateMatch::Outside);
+        // An order covers the profile's key unless that is much later. It ends no epoch.
+        let profile = |n| StoredKey { epoch: KeyEpoch::Content(PROFILE_EPOCH), ..stored(n, 0) };
+        let of = |n| dates(&[stored(1, 0), profile(0), profile(99)], &KeyId([n; 16]), &scope);
+        assert_eq!(of(1), DateMatch::Overlaps { beyond: true });
+        assert_ne!(of(0), DateMatch::Outside);
+        assert_eq!(of(99), DateMatch::Outside);
     }
 }

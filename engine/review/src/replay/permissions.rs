@@ -30,7 +30,7 @@ impl Replay {
     /// Applies a decision to freezes, holds, erasures and accounts, at the time of `entry`.
     pub(super) fn take_effect(&mut self, entry: &Entry, fields: &DisclosedFields) {
         let Some(statement) = entry.event.officers() else { return };
-        self.accounts.settle(statement, fields);
+        self.settle(entry, statement, fields);
         let hold_end_ms = entry.time_ms.saturating_add(HOLD_MS);
         match (&statement.change, fields.chat(0)) {
             (Some(LoggedName::Hold), chat) => {

@@ -1,15 +1,19 @@
 //! Statistics of one log over a period.
 
 use super::alarms::Alarms;
+use super::chains::UncheckedStatements;
 use super::orders::OrderProgress;
 use crate::input::Period;
-use quorate_core::types::{NodeId, OrderId, WallMs};
-use quorate_log::{Entry, Event, HexBytes, KeyOutcome, LoggedName};
+use quorate_core::types::{AuthorityId, KeyId, NodeId, OrderId, WallMs};
+use quorate_log::{ChainLink, Entry, Event, HexBytes, KeyOutcome, LoggedName, Signer};
+use quorate_protocol::limits::APPROVED_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 const REASONS: [&str; 6] = ["read", "write", "search", "deletion", "order", "drill"];
+/// Limit for the authorities of one period, so that invented names cannot flood a report.
+const AUTHORITIES_MAX: usize = 4 * APPROVED_MAX;
 
 /// Counts by the reason of a request.
 pub type ByReason = BTreeMap<String, u64>;
@@ -25,6 +29,37 @@ pub struct NodeSoftware {
     pub config: HexBytes<32>,
     pub since_ms: WallMs,
     pub entry: u64,
+}
+
+/// The statements of accounts that one identity authority signed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AuthorityTally {
+    /// Includes the kinds below.
+    pub signed: u64,
+    pub accounts: u64,
+    /// Devices added to an existing account, also by a recovery.
+    pub devices: u64,
+    /// Recoveries begun, or made with the code.
+    pub recoveries: u64,
+    pub revocations: u64,
+    /// The revocations that no device of the account signed.
+    pub revocations_alone: u64,
+}
+
+impl AuthorityTally {
+    fn count(&mut self, ChainLink { change, signers, .. }: &ChainLink) {
+        use LoggedName::{
+            AddDevice, Genesis, RecoverBegin, RecoverFinish, RecoverWithCode, Revoke,
+        };
+        self.signed += 1;
+        self.accounts += u64::from(*change == Genesis);
+        self.devices += u64::from(matches!(change, AddDevice | RecoverFinish | RecoverWithCode));
+        self.recoveries += u64::from(matches!(change, RecoverBegin | RecoverWithCode));
+        self.revocations += u64::from(*change == Revoke);
+        self.revocations_alone +=
+            u64::from(*change == Revoke && !signers.contains(&Signer::Device));
+    }
 }
 
 /// One custodian's statistics. `refused`, `stored` and `destroyed` count shares.
@@ -49,6 +84,9 @@ pub struct Tally {
     /// The same, from any period.
     #[serde(skip)]
     pub(super) deletions_seen: BTreeSet<HexBytes<32>>,
+    /// The keys whose shares the officers destroyed in the period.
+    #[serde(skip)]
+    pub(crate) shredded: BTreeSet<KeyId>,
     /// Legal holds decided or renewed.
     pub holds: u64,
     pub freezes: u64,
@@ -59,6 +97,8 @@ pub struct Tally {
     pub recovered: u64,
     /// Accounts recovered at once, with their recovery code.
     pub recovered_with_code: u64,
+    pub authorities: BTreeMap<AuthorityId, AuthorityTally>,
+    pub unchecked: UncheckedStatements,
     /// Shares released under orders for epochs that extend beyond the order's dates.
     pub order_keys_beyond: u64,
     /// All orders, including those outside the period.
@@ -83,8 +123,17 @@ impl Tally {
         }
         let first = self.entries.map_or(entry.index, |(first, _)| first);
         self.entries = Some((first, entry.index));
+        if let Event::AccountStatement(link) = &entry.event
+            && entry.is_done()
+            && !link.signers.is_empty()
+        {
+            self.statement(link);
+        }
         let release = entry.event.release().is_some();
         for line in &entry.keys {
+            if line.outcome == KeyOutcome::Destroyed && entry.event.officers().is_some() {
+                self.shredded.insert(line.key);
+            }
             match line.outcome {
                 KeyOutcome::Released => self.release(entry),
                 KeyOutcome::Stored | KeyOutcome::Received => self.stored += 1,
@@ -118,11 +167,13 @@ impl Tally {
     }
 
     /// Counts a statement about an account that took effect.
-    pub(super) fn statement(&mut self, period: &Period, time_ms: WallMs, change: &LoggedName) {
-        if !period.has(time_ms) {
-            return;
+    fn statement(&mut self, link: &ChainLink) {
+        for id in link.authorities() {
+            if self.authorities.len() < AUTHORITIES_MAX || self.authorities.contains_key(id) {
+                self.authorities.entry(id.clone()).or_default().count(link);
+            }
         }
-        match change {
+        match link.change {
             LoggedName::RecoverBegin => self.recoveries += 1,
             LoggedName::RecoverFinish => self.recovered += 1,
             LoggedName::RecoverWithCode => self.recovered_with_code += 1,

@@ -1,10 +1,15 @@
 //! The report's figures, in words that need no knowledge of Quorate.
 
 use super::openings::Openings;
+use crate::checklist::{Check, CheckState};
 use crate::checks::register::Metadata;
 use crate::examine::Audit;
 use crate::finding::Claim::{self, Attested, Declared, Proven};
-use crate::replay::{orders::OrderProgress, tally::Tally};
+use crate::finding::Code;
+use crate::replay::{
+    orders::OrderProgress,
+    tally::{AuthorityTally, Tally},
+};
 use quorate_core::types::{CustodianId, OrderId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +22,10 @@ pub enum Topic {
     Authorities,
     /// Why chats were opened.
     Access,
-    /// Deletions, freezes and recoveries.
+    /// Deletions, losses, freezes and recoveries.
     Protection,
+    /// Statements of accounts and chats, and the identity authorities that signed them.
+    Identity,
     /// The audit's own tests.
     Tests,
     /// The audit's result, which does not depend on the period.
@@ -122,6 +129,8 @@ impl Figures<'_> {
         self.orders("orders_refused", "… rejected by at least one officer", |o| o.refused_ms);
         self.orders("orders_withdrawn", "… withdrawn", |o| o.withdrawn_ms);
         self.orders("orders_executed", "… carried out", |o| o.executed_ms);
+        let what = "results of orders that withheld content";
+        self.given("results_incomplete", what, Attested, audit.incomplete_results);
         let chats = openings.ordered.len() as u64;
         self.logged("chats_disclosed", "chats opened under orders", Proven, chats);
         let volumes = audit.disclosed.as_ref().map(|all| all.values());
@@ -189,6 +198,56 @@ impl Figures<'_> {
         self.most("recovered_with_code", with_code, Proven, |t| t.recovered_with_code);
     }
 
+    fn losses(&mut self) {
+        self.topic = Topic::Protection;
+        let audit = self.audit;
+        let keys: BTreeSet<_> = audit.logs.values().flat_map(|l| &l.tally.shredded).collect();
+        let what = "keys of which officers destroyed (shredded) a share";
+        let each = self.each(&|t| t.shredded.len() as u64);
+        self.by_log(("keys_shredded", what, Attested), each, keys.len() as u64);
+        let mut done = audit.checklist.iter().filter(|item| item.state == CheckState::Done);
+        let is_counted = done.any(|item| item.check == Check::FaultTolerance);
+        let lost = audit.margins.iter().filter(|m| m.margin.is_none()).map(|m| m.keys).sum();
+        let what = "keys that have too few shares to be opened, at the time of the audit";
+        self.given("keys_lost", what, Attested, is_counted.then_some(lost));
+        let mut restores = Some(0).filter(|_| !audit.homes.is_empty());
+        for home in audit.homes.values().filter(|home| home.overlaps(&audit.period)) {
+            let own = home.register.as_ref().map(|view| {
+                view.restores.iter().filter(|r| audit.period.has(r.logged_ms)).count() as u64
+            });
+            restores = restores.zip(own).map(|(sum, own)| sum + own);
+        }
+        let what = "restores and takeovers at the operator, which lose the newest messages";
+        self.given("restores", what, Attested, restores);
+    }
+
+    fn identity(&mut self) {
+        self.topic = Topic::Identity;
+        let what = "changes of accounts and chats not fully checked, because records have expired or are missing";
+        self.most("statements_without_fields", what, Attested, |t| t.unchecked.without_fields);
+        let what = "changes of accounts and chats that are valid only if other custodians confirmed them, which was not checked";
+        self.most("statements_without_vouchers", what, Attested, |t| t.unchecked.without_vouchers);
+        let logs = self.audit.logs.values().filter(|log| log.read);
+        for id in BTreeSet::from_iter(logs.flat_map(|log| log.tally.authorities.keys())) {
+            let all = format!("changes of accounts that identity authority {id} signed");
+            type Count = fn(&AuthorityTally) -> u64;
+            let rows: [(&str, &str, Count); 6] = [
+                ("signed", &all, |a| a.signed),
+                ("accounts", "… new accounts", |a| a.accounts),
+                ("devices", "… devices added to an account", |a| a.devices),
+                ("recoveries", "… recoveries of lost accounts", |a| a.recoveries),
+                ("revocations", "… revocations of devices", |a| a.revocations),
+                ("revocations_alone", "… revocations without a device of the account", |a| {
+                    a.revocations_alone
+                }),
+            ];
+            for (name, what, of) in rows {
+                let name = format!("authority_{name}/{id}");
+                self.most(&name, what, Attested, |t| t.authorities.get(id).map_or(0, of));
+            }
+        }
+    }
+
     fn audit(&mut self, openings: &Openings) {
         self.topic = Topic::Tests;
         let audit = self.audit;
@@ -198,6 +257,21 @@ impl Figures<'_> {
         let findings = audit.findings.iter().filter(|f| f.counts()).count() as u64 + audit.more;
         self.given("findings", "findings, from any period", Proven, Some(findings));
         self.given("acknowledged", "… acknowledged", Attested, Some(audit.acknowledged() as u64));
+        for (name, what, codes) in [
+            (
+                "rollbacks",
+                "… about servers that went back to older data",
+                [Code::HomeRolledBack, Code::LogRolledBack],
+            ),
+            (
+                "fields_withheld",
+                "… about log entries whose details were withheld or erased",
+                [Code::FieldWithheld, Code::FieldsErased],
+            ),
+        ] {
+            let count = audit.findings.iter().filter(|f| codes.contains(&f.code)).count();
+            self.logged(name, what, Attested, count as u64);
+        }
     }
 
     fn shares(&mut self) {
@@ -225,6 +299,8 @@ pub(super) fn all(audit: &Audit, openings: &Openings, has_gaps: bool) -> Vec<Fig
     out.authorities(openings);
     out.access(openings);
     out.protection();
+    out.losses();
+    out.identity();
     out.audit(openings);
     out.shares();
     out.all

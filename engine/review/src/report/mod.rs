@@ -5,9 +5,11 @@
 mod decisions;
 mod figures;
 mod openings;
+mod orders;
 
 pub use decisions::Decision;
 pub use figures::{Figure, Topic};
+pub use orders::OrderGroup;
 
 use crate::checklist::{ChecklistItem, Inconclusive};
 use crate::checks::witnesses::AuditDate;
@@ -29,7 +31,7 @@ use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
 
 /// The company that runs a home, as its signed descriptor states it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +125,8 @@ pub struct Report {
     pub by_day: BTreeMap<u64, ByReason>,
     /// The decisions of the period, oldest first.
     pub decisions: Vec<Decision>,
+    /// The orders of the period, by country and kind of legal basis.
+    pub orders: Vec<OrderGroup>,
     pub disclosed: Option<BTreeMap<String, Volume>>,
     pub metadata: Option<Metadata>,
     pub unavailable: Vec<FreezeSpan>,
@@ -181,6 +185,7 @@ pub fn report(audit: &Audit, parties: &[Party], files: &dyn Files) -> Report {
         figures: figures::all(audit, &openings, has_gaps),
         by_day: openings.by_day,
         decisions: decisions::list(audit),
+        orders: orders::groups(audit),
         disclosed: audit.disclosed.clone(),
         metadata: audit.metadata.clone(),
         unavailable: audit.unavailable.clone(),

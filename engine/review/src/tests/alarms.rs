@@ -71,7 +71,7 @@ fn refusals_are_summed_up_by_hour_so_that_a_stranger_cannot_flood_the_events() {
 fn recoveries_of_many_accounts_do_not_flood_the_events() {
     let events = Watch::new().round(|log| {
         for _ in 0..50 {
-            let link = quorate_log::ChainLink { number: 1, change: "recover_begin".into() };
+            let link = link(1, "recover_begin");
             log.put(Logged::AccountStatement(link), LATE, |l| l.person(ANNA, PHONE));
         }
     });

@@ -1,8 +1,10 @@
 //! Each attack produces exactly its own finding code, and the honest deployment is clean.
 
 use super::super::*;
+use super::statements::{AUTHORITY, OF_ANNA};
 use super::world::*;
 use quorate_authz::budget::ACCOUNT_BUDGET;
+use quorate_authz::identity::AccountChange;
 use quorate_core::types::*;
 use quorate_log::publish::{TlogPolicy, log_vkey, witness_vkey};
 use quorate_log::{Event, *};
@@ -74,23 +76,15 @@ fn a_release_that_the_log_itself_forbids_is_found() {
             l.release(LATE, how, 7, (OTHER, &[1]));
         }),
         ("release_to_stranger", &|l| {
-            l.put(Event::ChatStatement(link(1, "leave")), LATE, |l| {
-                l.chat(CHAT);
-                l.person(ANNA, PHONE);
-            });
+            l.steps(LATE, &["leave"]);
             l.read(LATE, 7, &[1]);
         }),
         ("release_to_stranger", &|l| {
-            l.put(Event::AccountStatement(link(0, "revoke")), LATE, |l| {
-                l.person(ANNA, PHONE);
-            });
+            l.steps(LATE, &["revoke"]);
             l.read(LATE, 7, &[1]);
         }),
         ("release_to_stranger", &|l| {
-            l.put(Event::AccountStatement(link(1, "recover_with_code")), LATE, |l| {
-                l.person(ANNA, quorate_core::types::DeviceId([77; 32]));
-                l.open(DisclosedKind::Device, PHONE.0);
-            });
+            l.recover(LATE, true);
             l.read(LATE, 7, &[1]);
         }),
         ("authority_outlived", &|l| {
@@ -116,7 +110,7 @@ fn a_release_that_the_log_itself_forbids_is_found() {
         ("release_after_destruction", &|l| {
             l.put_decision("shred", LATE, |l| l.keys(CHAT, &[60], KeyOutcome::NotHeld));
             l.store(LATE, CHAT, &[60]);
-            l.put_decision("shred", LATE, |l| l.keys(CHAT, &[60], KeyOutcome::Destroyed));
+            l.put(Event::Abandon {}, LATE, |l| l.keys(CHAT, &[60], KeyOutcome::Destroyed));
         }),
         ("log_backdated", &|l| {
             l.put_decision("shred", T0, |l| l.entry.refused = Some("no".into()));
@@ -135,7 +129,7 @@ fn an_order_is_executed_as_approved_or_it_is_found() {
     assert_eq!(after(|w| give(w, LATE, CHAT, &[1])), [""; 0]);
     let wider = after(|w| give(w, LATE, OTHER, &[50]));
     assert_eq!(wider, ["order_wider_than_approved"]);
-    // Epochs of long after the dates, the last of them still being written.
+    // Epochs of long after the dates.
     for key in [80, 81] {
         let wider = after(|w| {
             for log in &mut w.logs {
@@ -154,6 +148,15 @@ fn an_order_is_executed_as_approved_or_it_is_found() {
         });
         assert_eq!(replaced, found, "{key}");
     }
+    // Its own date shows that this key replaces none of the second epoch.
+    let later = after(|w| {
+        for log in &mut w.logs {
+            log.store(LATE, CHAT, &[101]);
+            log.last().entry.keys[0].terms = Some(quorate_core::types::KeyTerms::first(Some(LATE)));
+        }
+        give(w, LATE, CHAT, &[101]);
+    });
+    assert_eq!(later, wider);
     let not_in_force: [&dyn Fn(&mut World); 4] = [
         // The order has expired.
         &|w| give(w, T0 + 16 * DAY, CHAT, &[1]),
@@ -400,11 +403,12 @@ fn of_two_auditors_who_are_shown_two_logs_one_at_least_finds_it() {
 fn an_account_is_closed_only_with_cause_and_gets_no_shares_afterwards() {
     let codes = |change: &str, reads: bool| {
         after(|w| {
-            w.logs[0].put(Event::AccountStatement(link(1, change)), LATE, |l| {
-                l.person(ANNA, PHONE);
-            });
-            w.logs[0]
-                .put(Event::AccountClosed { agreed: Vec::new() }, LATE, |l| l.person(ANNA, PHONE));
+            let (log, months) = (&mut w.logs[0], AccountChange::SetInactivity { months: 6 });
+            match change {
+                "close" => log.steps(LATE, &[change]),
+                _ => log.change_account((LATE, None), months, &[OF_ANNA, AUTHORITY]),
+            }
+            log.steps(LATE, &["closed"]);
             if reads {
                 w.logs[0].read(LATE, 77, &[5]);
             }
@@ -417,19 +421,18 @@ fn an_account_is_closed_only_with_cause_and_gets_no_shares_afterwards() {
 
 #[test]
 fn a_recovery_with_the_code_undoes_a_closing_but_no_revocation() {
-    let codes = |changes: [&str; 3]| {
+    let codes = |steps: &[&str], recovers: bool| {
         after(|w| {
-            for change in changes {
-                w.logs[0].put(Event::AccountStatement(link(1, change)), LATE, |l| {
-                    l.person(ANNA, PHONE);
-                });
+            w.logs[0].steps(LATE, steps);
+            if recovers {
+                w.logs[0].recover(LATE, false);
             }
             w.logs[0].read(LATE, 7, &[1]);
         })
     };
-    assert_eq!(codes(["announce", "close", "recover_with_code"]), [""; 0]);
-    assert_eq!(codes(["announce", "close", "renew"]), ["release_to_stranger"]);
-    assert_eq!(codes(["close", "revoke", "recover_with_code"]), ["release_to_stranger"]);
+    assert_eq!(codes(&["close"], true), [""; 0]);
+    assert_eq!(codes(&["close"], false), ["release_to_stranger"]);
+    assert_eq!(codes(&["close", "revoke"], true), ["release_to_stranger"]);
 }
 
 #[test]

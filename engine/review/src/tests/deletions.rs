@@ -242,22 +242,17 @@ fn only_a_custodian_that_a_move_replaces_needs_no_share_of_the_successor() {
 #[test]
 fn neither_a_bot_nor_a_removed_member_makes_the_end_of_a_chat_a_finding() {
     let cases: [(&[&str], bool); 3] = [
-        (&["add_many", "leave"], true),
-        (&["add_bot", "add_many", "leave"], false),
-        (&["add", "remove", "leave", "settle_chat"], false),
+        (&["add_bo_as_admin", "leave"], true),
+        (&["add_bo_as_bot", "close", "closed"], false),
+        (&["add_bo", "remove_bo", "leave", "settle_chat"], false),
     ];
     for (changes, is_found) in cases {
         let mut w = World::honest();
-        for (number, change) in (1..).zip(changes.iter().copied()) {
-            if change == "settle_chat" {
-                hold(&mut w.logs[0], change);
-                continue;
+        for change in changes.iter().copied() {
+            match change {
+                "settle_chat" => hold(&mut w.logs[0], change),
+                _ => w.logs[0].steps(LATE, &[change]),
             }
-            w.logs[0].put(Event::ChatStatement(link(number, change)), LATE, |l| {
-                l.chat(CHAT);
-                l.person(ANNA, PHONE);
-                l.open(DisclosedKind::Account, [2; 32]);
-            });
         }
         erase(&mut w.logs[0], "accounts_closed", Destroyed, None);
         assert_eq!(w.codes().contains(&"destroyed_without_cause"), is_found, "{changes:?}");

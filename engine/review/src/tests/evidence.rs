@@ -2,6 +2,7 @@
 
 use super::super::*;
 use super::signing::*;
+use super::statements::{AUTHORITY, OF_ANNA, add_device};
 use super::world::*;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::evidence;
@@ -427,8 +428,7 @@ fn a_device_that_a_custodian_invented_is_found_in_the_other_logs() {
     let is_found = |enrolled_at: usize, others_end_ms| {
         let mut w = World::honest();
         for log in &mut w.logs[..enrolled_at] {
-            let event = Event::AccountStatement(link(1, "add_device"));
-            log.put(event, LATE, |l| l.person(ANNA, own_device()));
+            log.change_account((LATE, None), add_device(66, OF_ANNA), &[66, OF_ANNA, AUTHORITY]);
         }
         read_with_own_device(&mut w.logs[0], LATE);
         w.logs[1..].iter_mut().for_each(|log| _ = log.put(Event::Expire {}, others_end_ms, |_| {}));

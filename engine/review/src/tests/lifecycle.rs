@@ -19,7 +19,7 @@ fn states(kept: &[TrackedFinding]) -> Vec<(&str, &'static str)> {
 }
 
 /// Admits the auditor at one custodian.
-fn admit(log: &mut Made) {
+pub(super) fn admit(log: &mut Made) {
     let auditor = Auditor {
         name: "Treuhand".into(),
         public: PublicKey(kit::key(9).public()),

@@ -35,7 +35,7 @@ fn receipts_and_the_last_audit_outlast_their_keys() {
 #[test]
 fn logs_under_retired_keys_prove_nothing_and_accuse_nobody() {
     let (mut old, new) = old_and_new();
-    // Key 0 was shredded.
+    // Key 0 has expired.
     old.logs[0].read(LATE, 7, &[0]);
     assert!(old.codes().contains(&"release_after_destruction"));
     let audit = new.audit_of(&old.files()).unwrap();

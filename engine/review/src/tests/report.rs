@@ -90,3 +90,56 @@ fn figures_are_lower_bounds_if_a_log_is_missing() {
     files.0.retain(|name, _| !name.starts_with("logs/sg/"));
     assert!(is_lower_bound(&files));
 }
+
+#[test]
+fn orders_are_grouped_by_country_and_basis_without_their_texts() {
+    let w = World::honest();
+    let groups = |audit: &Audit| report(audit, &w.parties, &w.files()).orders;
+    let mut audit = w.audit();
+    audit.orders[0].accounts = 3;
+    let all = OrderGroup {
+        country: Some("CH".into()),
+        basis_kind: Some(quorate_authz::officers::BasisKind::Criminal),
+        received: 1,
+        accounts: Some(3),
+        chats: Some(1),
+        approved: 1,
+        executed: 1,
+    };
+    assert_eq!(groups(&audit), std::slice::from_ref(&all));
+    let json = serde_json::to_string(&report(&audit, &w.parties, &w.files())).unwrap();
+    assert!(!json.contains("file 1") && !json.contains("a court"), "{json}");
+
+    audit.period = Period { from_ms: T0 + 7 * DAY, to_ms: T0 + 9 * DAY };
+    let (accounts, chats) = (Some(0), Some(0));
+    let later = OrderGroup { received: 0, accounts, chats, approved: 0, ..all.clone() };
+    assert_eq!(groups(&audit), [later]);
+    audit.period = Period { from_ms: 0, to_ms: T0 };
+    assert!(groups(&audit).is_empty());
+    (audit.period, audit.orders) = (Period::ALL, Vec::new());
+    let unknown =
+        OrderGroup { country: None, basis_kind: None, accounts: None, chats: None, ..all };
+    assert_eq!(groups(&audit), [unknown]);
+}
+
+#[test]
+fn a_result_that_withheld_content_counts_once() {
+    let w = World::honest();
+    let files = w.files();
+    let count = |results: &[ResultPart]| {
+        let asked = AuditRequest {
+            files: &files,
+            parties: &w.parties,
+            trust: &w.trust(),
+            results: Some(results),
+            registers: &registers(&[]),
+            period: Period::ALL,
+        };
+        let figures = report(&examine(&asked).unwrap(), &w.parties, &files).figures;
+        figures.iter().find(|f| f.name == "results_incomplete").unwrap().all
+    };
+    let incomplete = ResultPart { is_incomplete: true, ..w.result() };
+    assert_eq!(count(&[]), None);
+    assert_eq!(count(&[w.result()]), Some(0));
+    assert_eq!(count(&[incomplete.clone(), w.result(), incomplete]), Some(1));
+}

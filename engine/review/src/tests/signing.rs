@@ -1,6 +1,6 @@
 //! Signs the grants, deletion statements and private proposals of hand-written logs.
 
-use super::world::{ANNA, CHAT, D, DAY, Line, PHONE, home};
+use super::world::{ANNA, CHAT, D, DAY, Line, PHONE, home, officer_at};
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::evidence;
@@ -115,16 +115,17 @@ impl Line {
 
     /// Attaches a private proposal that officers 1 and 2 signed, and names it in the entry.
     pub(super) fn attach_proposal(&mut self, act: Action) {
+        let by = [1, 2].map(|n| officer_at(self.entry.custodian.as_str(), n));
         let proposal = Proposal {
             custodian: self.entry.custodian.clone(),
             number: self.entry.index,
             act,
             reason: "agreed".into(),
-            by: Some(kit::id(1)),
+            by: Some(kit::id(by[0])),
             signed_ms: self.entry.time_ms,
             expires_ms: self.entry.time_ms + DAY,
         };
-        let envelope = kit::sign(&Statement::Proposal(proposal), &[1, 2]);
+        let envelope = kit::sign(&Statement::Proposal(proposal), &by);
         self.officers().proposal = Some(HexBytes(envelope.hash()));
         let signatures = envelope.signatures.into_iter().map(|s| (s.key, s.signature));
         self.officers().signatures = signatures.collect();

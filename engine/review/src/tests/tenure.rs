@@ -80,7 +80,7 @@ pub(super) fn finish_move(w: &mut World, at: &[&str], at_ms: u64) {
     let step = |log: &mut Made, event, outcome| {
         log.put(event, at_ms, |l| {
             l.entry.home = Some(home());
-            // The others have shredded key 0.
+            // Key 0 has expired at the others.
             let first = u8::from(outcome != KeyOutcome::MovedAway);
             l.keys(CHAT, &Vec::from_iter(first..6), outcome);
             l.keys(OTHER, &[50], outcome);
@@ -169,6 +169,25 @@ fn a_former_custodian_is_still_judged_by_its_kept_log() {
     let found = w.audit_of(&files).unwrap().findings;
     let of_sg = found.iter().filter(|f| f.counts() && f.whom == "sg").map(|f| f.code);
     assert_eq!(Vec::from_iter(of_sg), [Code::LogRewritten, Code::ReleaseNotHeld]);
+}
+
+#[test]
+fn an_acknowledgement_outlasts_a_custodian_that_admitted_its_auditor() {
+    for (admitting, counts) in [(&["ch", "sg"][..], true), (&["sg"][..], false)] {
+        let mut w = World::honest();
+        w.receipts.pop_first();
+        let logs = w.logs.iter_mut().filter(|log| admitting.contains(&log.name));
+        logs.for_each(super::lifecycle::admit);
+        accept(&mut w, &NAMES, LATE, &kit::revision(1, &policy()));
+        accept(&mut w, &STAYING, LATE, &removing(2));
+        let mut files = files_without(&w, &["sg"]);
+        let found = w.audit_of(&files).unwrap().findings;
+        let finding = found.iter().find(|f| f.code == Code::ReceiptHidden).unwrap();
+        let signed = Acknowledgement::sign(&kit::key(9), &D, finding, ("Ada", "known"), NOW);
+        let all = serde_json::json!({&finding.id: signed.unwrap()});
+        files.0.insert(ACKNOWLEDGEMENTS.into(), all.to_string().into());
+        assert_eq!(w.audit_of(&files).unwrap().acknowledged(), usize::from(counts));
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use quorate_authz::budget::ACCOUNT_BUDGET;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::grant::Claims;
 use quorate_core::types::*;
-use quorate_log::{DisclosedKind, EntryKind, Event};
+use quorate_log::EntryKind;
 
 const LATE: u64 = T0 + 12 * DAY;
 const OLD: KeyTerms = KeyTerms::first(Some(LATE - RECENT_MS));
@@ -134,17 +134,9 @@ fn an_audit_allows_a_mandate_eight_releases_a_day_for_60_days_without_freezes() 
 fn an_audit_lets_a_mandate_outlast_leaving_and_closing_but_no_removal_or_revocation() {
     let after = |changes: &[&str], request: fn(&mut Made)| {
         replay(KeyTerms::first(Some(LATE)), |log| {
-            for (number, change) in (1..).zip(changes.iter().copied()) {
-                let event = match change {
-                    "close" | "revoke" => Event::AccountStatement(link(number, change)),
-                    _ => Event::ChatStatement(link(number, change)),
-                };
-                log.put(event, LATE, |l| {
-                    l.chat(CHAT);
-                    l.person(ANNA, PHONE);
-                    l.open(DisclosedKind::Account, ANNA.0);
-                });
-            }
+            log.hand_over(LATE);
+            log.steps(LATE, &["add", "public"]);
+            log.steps(LATE, changes);
             request(log);
         })
     };

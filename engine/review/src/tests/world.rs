@@ -28,15 +28,25 @@ pub(super) const DAY: u64 = 24 * HOUR;
 /// When everything is fetched.
 pub(super) const NOW: u64 = T0 + 20 * DAY;
 pub(super) const NAMES: [&str; 3] = ["ch", "is", "sg"];
-pub(super) const ANNA: AccountId = AccountId([0xaa; 32]);
+/// Like the ids of the chats, it is the hash of a genesis.
+pub(super) const ANNA: AccountId = AccountId([
+    0x4a, 0x2f, 0x86, 0xa4, 0x22, 0xb6, 0x40, 0x31, 0x9f, 0x62, 0x0e, 0xc3, 0x14, 0x4e, 0x6d, 0x4d,
+    0x0e, 0xf4, 0xc7, 0x0d, 0xf0, 0xdc, 0x69, 0xf5, 0x55, 0x38, 0x23, 0xa3, 0xa9, 0xfc, 0x1d, 0x73,
+]);
 /// The id of the key with the seed `[0xdd; 32]`.
 pub(super) const PHONE: DeviceId = DeviceId([
     0x9c, 0x68, 0x23, 0xde, 0x8e, 0x3b, 0x4c, 0xb6, 0x88, 0xa5, 0xa4, 0x5c, 0xaa, 0xe7, 0x79, 0x14,
     0x59, 0x2a, 0x52, 0x0a, 0x64, 0xa3, 0xf9, 0xde, 0xbc, 0x44, 0x06, 0x07, 0xd2, 0x93, 0x32, 0x28,
 ]);
-pub(super) const CHAT: ChatId = ChatId([0xcc; 32]);
+pub(super) const CHAT: ChatId = ChatId([
+    0x38, 0x36, 0x91, 0x25, 0xf0, 0x83, 0x81, 0xaf, 0xd0, 0x0e, 0x0d, 0xe0, 0xaf, 0xdf, 0x47, 0xbc,
+    0x83, 0x6d, 0x4f, 0xa8, 0x4d, 0x2c, 0x0a, 0x1b, 0x30, 0xac, 0xb8, 0xf4, 0x97, 0x0c, 0x13, 0xf3,
+]);
 /// A chat that the order does not name.
-pub(super) const OTHER: ChatId = ChatId([0xcd; 32]);
+pub(super) const OTHER: ChatId = ChatId([
+    0x4d, 0xfc, 0xc4, 0xf5, 0x89, 0x78, 0xca, 0x99, 0x55, 0xd7, 0xe3, 0x36, 0x97, 0xa8, 0x32, 0x43,
+    0x39, 0x12, 0xbc, 0xf3, 0xab, 0x1b, 0x45, 0x45, 0xf7, 0xb9, 0x42, 0x73, 0x27, 0x5a, 0x57, 0x67,
+]);
 
 /// Files in memory.
 #[derive(Clone, Default)]
@@ -56,6 +66,11 @@ pub(super) fn key(n: u8) -> KeyId {
 }
 pub(super) fn custodian(name: &str) -> CustodianId {
     CustodianId::new(name).unwrap()
+}
+/// Returns the test key of a custodian's officer `n`. Each has its own first four officers.
+pub(super) fn officer_at(custodian: &str, n: u8) -> u8 {
+    let position = NAMES.iter().position(|name| *name == custodian).unwrap();
+    if n <= 4 { n + 10 * u8::try_from(position).unwrap() } else { n }
 }
 pub(super) fn home() -> HomeId {
     HomeId::new("ae").unwrap()
@@ -115,7 +130,7 @@ impl Line {
 }
 
 pub(super) fn link(number: u64, change: &str) -> ChainLink {
-    ChainLink { number, change: change.into() }
+    ChainLink::new(number, change)
 }
 
 /// A custodian and its log.
@@ -238,7 +253,8 @@ impl Made {
         statement: &Statement,
         by: &[u8],
     ) -> &mut OfficersStatement {
-        let envelope = kit::sign(statement, by);
+        let by = Vec::from_iter(by.iter().map(|n| officer_at(self.name, *n)));
+        let envelope = kit::sign(statement, &by);
         let logged = OfficersStatement {
             proposal: matches!(statement, Statement::Proposal(_))
                 .then(|| HexBytes(envelope.hash())),
@@ -258,7 +274,7 @@ impl Made {
             number: self.lines.len() as u64,
             act,
             reason: "agreed".into(),
-            by: Some(kit::id(by[0])),
+            by: Some(kit::id(officer_at(self.name, by[0]))),
             signed_ms: at_ms,
             expires_ms: at_ms + DAY,
         };
@@ -269,6 +285,7 @@ impl Made {
     }
 
     pub(super) fn officer(&mut self, at_ms: u64, order: OrderId, n: u8, act: &str) {
+        let n = officer_at(self.name, n);
         let verdict: Verdict = serde_json::from_value(act.into()).unwrap();
         let decision = kit::decision(officers::Subject::Order(order), verdict, n);
         let decision =
@@ -406,6 +423,8 @@ fn order() -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: Some("CH".into()),
+        basis_kind: Some(quorate_authz::officers::BasisKind::Criminal),
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: BTreeSet::from([CHAT]),
@@ -430,22 +449,16 @@ impl World {
             let lines = Vec::new();
             let mut log = Made { name, lines, period: 1 };
             let Statement::Bootstrap(first) = kit::bootstrap(4, 2) else { unreachable!() };
-            let first = Statement::Bootstrap(Bootstrap { custodian: custodian(name), ..first });
+            let officers = (1..=4).map(|n| kit::officer(officer_at(name, n))).collect();
+            let first =
+                Statement::Bootstrap(Bootstrap { custodian: custodian(name), officers, ..first });
             log.signed(Event::OfficerBootstrap, T0, &first, &[1, 2, 3, 4]);
             log.decide(T0, kit::approve_policy(&policy()), &[1, 2]).policy = Some(policy().id());
-            log.put(Event::AccountStatement(link(0, "genesis")), T0, |l| {
-                l.person(ANNA, PHONE);
-            });
-            for chat in [CHAT, OTHER] {
-                log.put(Event::ChatStatement(link(0, "genesis")), T0, |l| {
-                    l.entry.home = Some(home());
-                    l.chat(chat);
-                    l.person(ANNA, PHONE);
-                });
-            }
-            // An epoch each day, one of them destroyed later.
+            log.begin_anna_and_her_chats();
+            // An epoch each day. The first one expires at the two custodians that release shares.
             for n in 0..6 {
                 log.store(T0 + u64::from(n) * DAY + 1, CHAT, &[n]);
+                log.last().entry.keys[0].due_ms = (n == 0 && name != "sg").then_some(T0 + 10 * DAY);
             }
             log.store(T0 + 5 * DAY + 1, OTHER, &[50]);
             let submitted = OfficersStatement {
@@ -481,7 +494,7 @@ impl World {
             }
             log.freeze(T0 + 9 * DAY, EntryKind::Freeze);
             log.freeze(T0 + 9 * DAY + 1, EntryKind::OfficerProposal);
-            log.put_decision("shred", T0 + 10 * DAY, |l| {
+            log.put(Event::Expire {}, T0 + 10 * DAY, |l| {
                 l.keys(CHAT, &[0], KeyOutcome::Destroyed);
             });
         }
@@ -594,6 +607,7 @@ impl World {
             home: home(),
             order: self.order,
             made_ms: T0 + 8 * DAY,
+            is_incomplete: false,
             volumes,
             keys,
             releases,

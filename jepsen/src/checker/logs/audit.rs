@@ -229,6 +229,30 @@ mod tests {
     }
 
     #[test]
+    fn only_the_workloads_shreds_explain_a_lost_key() {
+        let dir = Directory::new("audit-shreds");
+        dir.write("records/start.jsonl", START_MS.to_string());
+        let mut audit = audit(&[("key_lost", "default")]);
+        for (workload, kind, count, first, expected) in [
+            ("custody", "officer_proposal", 1, "k", True),
+            ("custody", "officer_proposal", 2, "k", False),
+            ("custody", "officer_proposal", 1, "other", False),
+            ("custody", "expire", 1, "k", False),
+            ("append", "officer_proposal", 1, "k", False),
+        ] {
+            let entry = json!({"kind": kind, "keys": [{"key": "k", "outcome": "destroyed"}]});
+            let bundle = encode_bundle([entry.to_string().as_bytes()]);
+            dir.write("audit/kept/logs/ch/tile/entries/000.p/1", bundle);
+            let what = format!("{count} keys (home ae, first: {first}) are held by nobody");
+            audit["findings"][0]["what"] = json!(what);
+            dir.write(AUDIT, audit.to_string());
+            let (dir, spec) = (dir.0.clone(), json!({"workload": workload}));
+            let test = TestRecord { dir, spec, ..record_every(10 * SECOND, "") };
+            assert_eq!(CHECKER.check(&test).verdict, expected, "{workload} {kind} {what}");
+        }
+    }
+
+    #[test]
     fn an_incomplete_audit_is_unknown_and_a_missed_rollback_is_false() {
         let dir = Directory::new("audit-gaps");
         let mut incomplete = audit(&[]);
@@ -245,9 +269,9 @@ mod tests {
     #[test]
     fn the_audit_must_report_a_restore_and_a_custodian_that_is_gone() {
         let dir = Directory::new("audit-omissions");
-        let mut restored = audit(&[("home_restored", "ae")]);
-        restored["findings"][0]["severity"] = json!("note");
+        let restored = audit(&[("home_restored", "ae")]);
         assert_eq!(verdict(&dir, "restore", &restored), True);
+        assert_eq!(verdict(&dir, "kill", &restored), False);
         assert_eq!(verdict(&dir, "restore", &audit(&[])), False);
         assert_eq!(verdict(&dir, "restore-and-kill", &audit(&[])), False);
         for (fault, state, expected) in [

@@ -38,6 +38,7 @@ struct LogEntry {
     #[serde(alias = "entry")]
     index: u64,
     time_ms: u64,
+    kind: String,
     /// The home and its node that asked for a release.
     home: String,
     node: u64,
@@ -57,6 +58,8 @@ pub(super) struct Causes<'a> {
     start_ms: u64,
     faults: Vec<Fault<'a>>,
     stalls: Vec<(u64, u64)>,
+    /// Whether the workload shreds keys.
+    shreds: bool,
     entries: Vec<LogEntry>,
     receipts: Vec<LogEntry>,
 }
@@ -88,6 +91,7 @@ impl<'a> Causes<'a> {
             start_ms: records::read(test, "start")?[0],
             faults: test.history.faults(),
             stalls: stalls(test),
+            shreds: test.spec["workload"] == "custody",
             ..Self::default()
         };
         causes.read_kept(&test.dir.join("audit/kept"), sizes).map_err(|e| format!("{e:#}"))?;
@@ -125,6 +129,10 @@ impl<'a> Causes<'a> {
             "receipt_contradicted" | "receipt_unproven" => {
                 self.receipts.iter().filter(is_cited).find_map(|r| self.explain_by_rollback(r))
             }
+            "margin_lost" | "key_lost" if self.were_shredded(&finding.what) == Some(true) => {
+                Some("a shred")
+            }
+            "home_restored" => self.find(|fault| fault.begun.f.contains("restore")),
             "margin_lost" => {
                 self.find(|fault| self.took_shares(fault, &finding.what) == Some(true))
             }
@@ -166,6 +174,16 @@ impl<'a> Causes<'a> {
                 && hits(fault, &entry.custodian)
                 && self.is_near(entry, fault.span(), IN_FLIGHT_MS, 0)
         })
+    }
+
+    /// Whether the workload shredded the first key that a finding counts, and enough others.
+    fn were_shredded(&self, what: &str) -> Option<bool> {
+        let count: usize = what.split_once(" keys")?.0.parse().ok()?;
+        let first = what.split_once("first: ")?.1.split_once(')')?.0;
+        let decisions = self.entries.iter().filter(|entry| entry.kind.starts_with("officer_"));
+        let lines = decisions.flat_map(|entry| &entry.keys).filter(|l| l.outcome == "destroyed");
+        let keys = BTreeSet::from_iter(lines.map(|line| line.key.as_str()));
+        Some(self.shreds && keys.contains(first) && count <= keys.len())
     }
 
     /// Whether a fault took a share of the first key of `margin_lost`, and of enough others.

@@ -7,15 +7,18 @@ use futures::future::BoxFuture;
 use quorate_authz::auditor::{AuditorContext, AuditorRefusal, AuditorToken, decide_auditor};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Action;
-use quorate_core::types::AuditorId;
 use quorate_core::types::kv::KvRead;
+use quorate_core::types::{AccountId, AuditorId};
 use quorate_http::audit::{AuditApi, AuditError, AuditResult};
 use quorate_http::registry::RegistryResult;
 use quorate_log::Log;
 use quorate_log::publish::{Tile, WitnessRefusal};
-use quorate_protocol::api::audit::{BundleFields, CharterProgress, SubmittedOrders};
+use quorate_protocol::api::audit::{
+    AccountErasure, BundleFields, CharterProgress, SubmittedOrders,
+};
 use quorate_protocol::api::officers::CharterView;
 use quorate_protocol::api::registry::AccountTip;
+use quorate_protocol::erasure::AccountAttestation;
 use quorate_protocol::possession::{PossessionAnswer, PossessionRequest};
 
 impl AuditApi for Custodian {
@@ -110,6 +113,20 @@ impl AuditApi for Custodian {
             })
         };
         self.replica.view(read).map_err(unavailable)
+    }
+
+    fn account_erasure(&self, account: AccountId) -> AuditResult<AccountErasure> {
+        let read = |kv: &dyn KvRead| {
+            let time_ms = Log::load(kv)?.time_ms();
+            Ok(quorate_custody::is_account_erased(kv, &account)?.then_some(time_ms))
+        };
+        let Some(time_ms) = self.replica.view(read).map_err(unavailable)? else {
+            return Ok(AccountErasure { attestation: None });
+        };
+        let keys = self.publisher.signing.keys().map_err(|e| AuditError::Unavailable(e.0))?;
+        let signer = (&self.replica.place.deployment, self.replica.place.custodian.clone());
+        let attestation = AccountAttestation::sign(signer, account, time_ms, &keys.log);
+        Ok(AccountErasure { attestation: Some(attestation) })
     }
 
     fn orders(&self) -> AuditResult<SubmittedOrders> {

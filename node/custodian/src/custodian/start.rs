@@ -126,7 +126,7 @@ impl Custodian {
             Exchange { replica, proposer, trust, chains, freezes }
             default { postponed, branches, at, unfinished, budgets, compared_to, restarts, wanted }
         );
-        let closing = part!(Closing { replica, proposer, trust, exchange });
+        let closing = part!(Closing { replica, proposer, trust, exchange, cosigning });
         let readiness = part!(Readiness { replica, keys, cosigning, chains });
         let takeovers = part!(
             ServedClusters { replica, proposer, trust }

@@ -74,9 +74,9 @@ impl ExchangeService {
             ExchangeCall::Statements(chain, from, reply) => {
                 reply.send(self.replica.view(|kv| quorate_custody::statements(kv, &chain, from))?)
             }
-            ExchangeCall::DueToClose(accounts, reply) => {
+            ExchangeCall::DueToClose(chains, reply) => {
                 self.replica.consensus.read_index().await?;
-                reply.send(self.exchange.due_among(accounts)?)
+                reply.send(self.exchange.due_among(chains)?)
             }
             ExchangeCall::Freezes(reply) => {
                 self.replica.consensus.read_index().await?;

@@ -21,7 +21,7 @@ use quorate_authz::identity::ACCOUNT_STATEMENTS_MAX;
 use quorate_authz::officers::ChatBranch;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AccountId, ChatId, CustodianId, NodeId, codec};
+use quorate_core::types::{ChatId, CustodianId, NodeId, codec};
 use quorate_custody::{ChainKind, ChainTip, Effect, Shown, catch_up};
 use quorate_net::workers::{Next, Signal, WorkResult, Workers};
 use quorate_platform::join_few;
@@ -132,16 +132,22 @@ pub(crate) fn start(exchange: &Arc<Exchange>, workers: &Workers) {
 }
 
 impl Exchange {
-    /// Returns the accounts that this custodian agrees to close.
-    pub(crate) fn due_among(&self, accounts: Vec<AccountId>) -> Result<Vec<AccountId>, KvError> {
+    /// Returns the accounts that this custodian agrees to close, and the chats that have ended.
+    pub(crate) fn due_among(&self, chains: Vec<ChainId>) -> Result<Vec<ChainId>, KvError> {
         // An unconfirmed clock must not count anybody as absent.
         let (now, mut due) = (self.replica.confirmed_now().unwrap_or(0), Vec::new());
-        for account in accounts.into_iter().take(ACCOUNTS_PER_PAGE) {
-            if self.chains.require_current([], Some(account)).is_ok()
-                && self.replica.view(|kv| quorate_custody::is_due_to_close(kv, &account, now))?
-            {
-                due.push(account);
-            }
+        for chain in chains.into_iter().take(ACCOUNTS_PER_PAGE) {
+            let is_due = match chain {
+                ChainId::Account(id) => {
+                    self.chains.require_current([], Some(id)).is_ok()
+                        && self.replica.view(|kv| quorate_custody::is_due_to_close(kv, &id, now))?
+                }
+                ChainId::Chat(id) => {
+                    self.chains.require_current([id], None).is_ok()
+                        && self.replica.view(|kv| quorate_custody::chat_is_orphaned(kv, &id))?
+                }
+            };
+            due.extend(is_due.then_some(chain));
         }
         Ok(due)
     }

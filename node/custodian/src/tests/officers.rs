@@ -124,12 +124,14 @@ async fn an_order_shows_what_it_would_open_before_anybody_signs() {
     let order = Statement::Order(Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: BTreeSet::from([chat()]),
             accounts: BTreeSet::new(),
             from_ms: T0 - DAY,
-            to_ms: T0 + DAY,
+            to_ms: T0 + 60_000,
         },
         reason: "served".into(),
         submitted_by: public_of(9),
@@ -142,8 +144,8 @@ async fn an_order_shows_what_it_would_open_before_anybody_signs() {
     c.submit_officer_statement(operator(), signed_statement).await.unwrap();
     let seen = c.order(&id).unwrap().unwrap();
     let epochs = &seen.value.scope[0].epochs;
-    let found: Vec<_> = epochs.iter().map(|e| (e.epoch, e.key, e.closed)).collect();
-    assert_eq!(found, [(EPOCH, key(1), false)]);
+    let found: Vec<_> = epochs.iter().map(|e| (e.epoch, e.key)).collect();
+    assert_eq!(found, [(EPOCH, key(1))]);
     for n in [1, 2] {
         c.submit_officer_statement(operator(), decision(Subject::Order(id), n)).await.unwrap();
     }

@@ -2,7 +2,7 @@
 
 use quorate_authz::chain::ChainId;
 use quorate_core::types::bound::{AtMost, Both, FreeText};
-use quorate_core::types::{AccountId, CustodianId, NodeId, WallMs};
+use quorate_core::types::{CustodianId, NodeId, WallMs};
 use quorate_custody::{ChainTip, FreezeReport};
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, WitnessRefusal};
 use quorate_protocol::api::audit::AUDIT_NOTE_BYTES_MAX;
@@ -49,9 +49,9 @@ quorate_protocol::requests! {
     Witnessed => Witnessed(#[serde(with = "AtMost::<AUDIT_NOTE_BYTES_MAX>")] Option<String>),
     /// Asks for the hash of the caller's appointment that the receiver's officers endorsed.
     Endorsed => Endorsed(Option<[u8; 32]>),
-    /// Asks which of these accounts are closed, or due to close, by the receiver's log and clock.
-    DueToClose(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] accounts: Vec<AccountId>)
-        => DueToClose(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] Vec<AccountId>),
+    /// Asks which accounts are due to close, and which chats have ended, by the receiver's log.
+    DueToClose(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] chains: Vec<ChainId>)
+        => DueToClose(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] Vec<ChainId>),
     /// Asks for the receiver's freezes. They count even if it has approved no move.
     Freezes => Freezes(FreezeReport),
     /// Tells a new custodian of a move about a new freeze.

@@ -13,9 +13,9 @@ use quorate_protocol::known_trust::Endorsement;
 
 pub use super::enrolment::FIRST_STATEMENTS_FILE;
 
-/// The directory of a local deployment that has a file `NAME.key` for each of [`LOCAL_OFFICERS`].
+/// The directory of a local deployment that has each officer's key, as `CUSTODIAN/NAME.key`.
 pub const LOCAL_OFFICERS_DIR: &str = "officers";
-/// The officers of every custodian in a local deployment.
+/// The names of the officers in a local deployment. At each custodian, they have other keys.
 pub const LOCAL_OFFICERS: [&str; 3] = ["anna", "bo", "cy"];
 
 impl Entity {

@@ -121,33 +121,20 @@ pub fn attested_by(
     attested_as_of(SystemTime::now(), cluster, made_ms, bytes, attestation)
 }
 
-/// Like [`attested_by`], for a verifier whose clock shows `now`.
-pub fn attested_as_of(
-    now: SystemTime,
-    cluster: &Descriptor,
-    made_ms: u64,
+/// Verifies that a node of `cluster` signed, according to a certificate that anybody could issue.
+///
+/// If this succeeds and [`attested_by`] fails, the verifier may only lack the signer's CA.
+pub fn claimed_signer(
+    cluster: &str,
     bytes: &[u8],
     attestation: &Attestation,
-) -> Result<(CertIdentity, KeyStanding), AttestError> {
+) -> Result<CertIdentity, AttestError> {
     let wrong = |e: &dyn std::fmt::Display| AttestError(e.to_string());
-    if attestation.certificate.len() > CERTIFICATE_BYTES_MAX {
-        return Err(wrong(&"the certificate is too long"));
-    }
-    let chain = attestation.certificate.as_slice();
-    let (issuer, x509) = X509Certificate::from_der(chain).map_err(|e| wrong(&e))?;
-    let der = CertificateDer::from(&chain[..chain.len() - issuer.len()]);
+    let (der, x509, _) = split_chain(attestation)?;
     let who = CertIdentity::of_certificate(&der).map_err(|e| wrong(&e))?;
-    let claimed = (who.deployment, who.role, who.cluster.as_str());
-    let own = (cluster.deployment, CertRole::from(cluster.role), cluster.id.as_str());
-    if claimed != own {
-        return Err(wrong(&format_args!(
-            "signed by {who}, not by a node of {} {}",
-            cluster.role, cluster.id
-        )));
+    if who.cluster != cluster {
+        return Err(wrong(&format_args!("signed by {who}, not by a node of {cluster}")));
     }
-    let made = UnixTime::since_unix_epoch(Duration::from_millis(made_ms));
-    verify_chain(cluster, &der, &[issuer.into()], made)
-        .map_err(|e| wrong(&format_args!("the certificate of {who}: {e}")))?;
     let algorithms = super::tls::hybrid_provider().signature_verification_algorithms;
     let key = &x509.public_key().subject_public_key.data;
     let of_scheme = algorithms.mapping.iter().find(|(s, _)| *s == scheme());
@@ -157,6 +144,42 @@ pub fn attested_as_of(
     if !holds {
         return Err(wrong(&format_args!("the signature is not by {who}")));
     }
+    Ok(who)
+}
+
+/// Returns the node's certificate, also parsed, and its issuing certificate.
+fn split_chain(
+    attestation: &Attestation,
+) -> Result<(CertificateDer<'_>, X509Certificate<'_>, &[u8]), AttestError> {
+    let chain = attestation.certificate.as_slice();
+    if chain.len() > CERTIFICATE_BYTES_MAX {
+        return Err(AttestError("the certificate is too long".into()));
+    }
+    let (issuer, x509) =
+        X509Certificate::from_der(chain).map_err(|e| AttestError(e.to_string()))?;
+    Ok((CertificateDer::from(&chain[..chain.len() - issuer.len()]), x509, issuer))
+}
+
+/// Like [`attested_by`], for a verifier whose clock shows `now`.
+pub fn attested_as_of(
+    now: SystemTime,
+    cluster: &Descriptor,
+    made_ms: u64,
+    bytes: &[u8],
+    attestation: &Attestation,
+) -> Result<(CertIdentity, KeyStanding), AttestError> {
+    let wrong = |e: &dyn std::fmt::Display| AttestError(e.to_string());
+    let who = claimed_signer(&cluster.id, bytes, attestation)?;
+    if (who.deployment, who.role) != (cluster.deployment, CertRole::from(cluster.role)) {
+        return Err(wrong(&format_args!(
+            "signed by {who}, not by a node of {} {}",
+            cluster.role, cluster.id
+        )));
+    }
+    let (der, _, issuer) = split_chain(attestation)?;
+    let made = UnixTime::since_unix_epoch(Duration::from_millis(made_ms));
+    verify_chain(cluster, &der, &[issuer.into()], made)
+        .map_err(|e| wrong(&format_args!("the certificate of {who}: {e}")))?;
     let is_present = check_floor(&who, &[issuer.into()], cluster.issuer_floor(who.node)).is_ok()
         && not_after_der(issuer).is_ok_and(|end| now < end);
     Ok((who, if is_present { KeyStanding::Present } else { KeyStanding::Retired }))

@@ -15,7 +15,9 @@ use quorate_core::crypto::labels::SIGN_OFFICER;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{BlobId, ChatId, EpochNo, HomeId, Secret};
-use quorate_home::read;
+use quorate_home::command::DeletionStep;
+use quorate_home::deletion::read::rekey;
+use quorate_home::{Command, read};
 use quorate_http::home_api::{HomeApi, HomeError};
 use quorate_protocol::api::disclosure::objects::{ObjectsOf, open_objects};
 use quorate_protocol::api::disclosure::{
@@ -37,6 +39,8 @@ fn signed_order(chats: &[ChatId], from_ms: u64, to_ms: u64) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: chats.iter().copied().collect(),
@@ -179,11 +183,12 @@ async fn what_is_not_disclosed_is_named() {
     blocking.iter().for_each(|name| w.net.get(name).advance_clock(120_000));
     let (chat, sent) = written(&w).await;
     let elsewhere = ChatId([0xff; 32]);
-    let signed_order = signed_order(&[chat, elsewhere], 0, u64::MAX);
+    // Only the clocks that are ahead have seen these dates end. The others allow for that.
+    let signed_order = signed_order(&[chat, elsewhere], 0, wall() + 120_000);
     approve(&w, &signed_order, &ALL).await;
     let (manifests, records) = result(&w, &signed_order).await;
     let found: Vec<_> = records.iter().map(|r| r.message).collect();
-    assert_eq!(found, [0, 1, 2], "the profile and the first epoch");
+    assert_eq!(found, [0, 1, 2, 3], "the profile and both epochs");
     assert_eq!(records[1].sent_ms, sent[0]);
     let of = |chat| manifests.iter().find(|m| m.chat == chat).unwrap();
     assert!(of(chat).held && manifests.len() == 1, "no custodian knows the other chat");
@@ -191,7 +196,7 @@ async fn what_is_not_disclosed_is_named() {
         let all = m.withheld.iter();
         all.map(|e| (e.epoch, e.why, e.records)).collect()
     };
-    assert_eq!(named(of(chat)), [(1, Withheld::StillWritten, 1)]);
+    assert!(!of(chat).is_incomplete(), "{manifests:?}");
 
     // These dates end before the first epoch began, by the clocks that are ahead.
     let until_now = self::signed_order(&[chat], 0, wall());
@@ -206,6 +211,54 @@ async fn what_is_not_disclosed_is_named() {
     }
     let (manifests, _) = result(&w, &signed_order).await;
     assert!(named(&manifests[0]).contains(&(0, Withheld::Destroyed, 2)), "{manifests:?}");
+    assert!(manifests[0].is_incomplete());
+}
+
+fn open_epoch(w: &World, chat: ChatId) -> Option<EpochNo> {
+    w.home().parts.cx.shard(&chat).chat(&chat).unwrap().open.map(|open| open.epoch)
+}
+
+/// Returns the messages of a result, which must be complete.
+async fn messages_under(w: &World, signed_order: &Envelope) -> Vec<u64> {
+    let (manifests, records) = result(w, signed_order).await;
+    assert!(!manifests[0].is_incomplete(), "{manifests:?}");
+    records.iter().map(|record| record.message).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_order_in_force_closes_the_open_epoch_once() {
+    let w = World::new().await;
+    let (chat, sent) = written(&w).await;
+    let earlier = signed_order(&[chat], 0, sent[1] + 1);
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    let whole = signed_order(&[chat], 0, wall());
+    assert!(matches!(ask(&w, &whole, chat).await, Err(HomeError::Quorum { .. })));
+    assert_eq!(open_epoch(&w, chat), Some(1), "nobody has approved it");
+    approve(&w, &earlier, &ALL).await;
+    approve(&w, &whole, &ALL).await;
+    assert_eq!(messages_under(&w, &earlier).await, [0, 1, 2]);
+    assert_eq!(open_epoch(&w, chat), Some(1), "the order does not need this epoch");
+    assert_eq!(messages_under(&w, &whole).await, [0, 1, 2, 3]);
+    assert_eq!(open_epoch(&w, chat), None);
+
+    w.home().append(caller(), chat, append(&["m4"])).await.unwrap();
+    assert_eq!(messages_under(&w, &whole).await, [0, 1, 2, 3]);
+    assert_eq!(open_epoch(&w, chat), Some(2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_order_also_closes_an_epoch_that_is_paused_for_a_new_key() {
+    let w = World::new().await;
+    let (chat, _) = written(&w).await;
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    let signed_order = signed_order(&[chat], 0, wall());
+    approve(&w, &signed_order, &ALL).await;
+    let shard = w.home().parts.cx.shard(&chat);
+    shard.propose(Command::Deletion(DeletionStep::Pause(key_of(&w, chat, 1)))).await.unwrap();
+    let is_paused = || shard.view(|kv| rekey(kv, &chat, 1)).unwrap().paused.is_some();
+    assert!(is_paused());
+    assert_eq!(messages_under(&w, &signed_order).await, [0, 1, 2, 3]);
+    assert!(!is_paused());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -253,7 +306,7 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
     tokio::time::sleep(Duration::from_millis(5)).await;
     let within = put("within").await;
     next_epoch(&w, chat).await;
-    let signed_order = signed_order(&[chat], before.at_ms + 1, u64::MAX);
+    let signed_order = signed_order(&[chat], before.at_ms + 1, wall());
     let (order, read, _) = read_order(&signed_order, &DEPLOYMENT).unwrap();
     let asked = async |objects| {
         let request = ExecuteOrder {

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::AuditorId;
+use quorate_core::types::{AccountId, AuditorId};
 use quorate_log::publish::{Tile, WitnessRefusal};
-use quorate_protocol::api::audit::{BundleFields, CharterProgress, SubmittedOrders};
+use quorate_protocol::api::audit::{
+    AccountErasure, BundleFields, CharterProgress, SubmittedOrders,
+};
 use quorate_protocol::api::registry::AccountTip;
 use quorate_protocol::possession::{PossessionAnswer, PossessionRequest};
 use std::sync::Arc;
@@ -57,6 +59,9 @@ impl AuditApi for FakeLog {
     }
     fn charter(&self) -> AuditResult<CharterProgress> {
         Ok(CharterProgress::default())
+    }
+    fn account_erasure(&self, _: AccountId) -> AuditResult<AccountErasure> {
+        unreachable!()
     }
     fn orders(&self) -> AuditResult<SubmittedOrders> {
         unreachable!()

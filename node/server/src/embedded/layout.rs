@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  DIR/layout.toml
-//!  DIR/officers/          keys of the officers of all custodians
+//!  DIR/officers/ENTITY/   keys of a custodian's officers
 //!  DIR/ENTITY/            keys, descriptor.json, operator.crt (see `pki::entity`)
 //!  DIR/ENTITY/node-N/     config.toml, certificates, data/
 //!  DIR/AUTHORITY/         an identity authority's keys, descriptor.json, authority.crt, sign-in.toml
@@ -102,7 +102,8 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
     let host = options.host.as_deref().unwrap_or("127.0.0.1");
     let mut ports = Ports::new(address(host)?, options.base_port);
     let deployment = entity::new_deployment()?;
-    let officers = LocalOfficers::create(&dir)?;
+    let officers =
+        LocalOfficers::create(&dir, topology.custodians.iter().map(|c| c.name.as_str()))?;
     let mut entities = Vec::new();
     let mut clusters = Vec::new();
     let all = topology

@@ -76,7 +76,6 @@ fn scope_view(c: &ChatEpochs) -> ChatScope {
         key: e.key.to_string(),
         from_ms: e.from_ms,
         to_ms: e.to_ms,
-        closed: e.closed,
     };
     ChatScope {
         chat: c.chat.to_string(),

@@ -52,7 +52,7 @@ fn accept(w: &mut World, company: &'static str) -> Reply {
     let mut command = format!("setup {accept}");
     if w.custodians().contains(&company) {
         for officer in SIGNERS {
-            let key = format!("--key {DIR}/officers/{officer}.key");
+            let key = format!("--key {DIR}/officers/{company}/{officer}.key");
             let reply = w.quorate(format!("officer {accept} {key} --custodian {company}"));
             let Some(signature) = reply.field("signature") else { return reply };
             command += &format!(" --signature {signature}");

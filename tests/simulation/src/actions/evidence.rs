@@ -2,7 +2,7 @@
 
 use super::operators::{AUDITOR_DIR, audit, update_auditor};
 use crate::machine::empty_dir;
-use crate::model::UserNo;
+use crate::model::{MoveStage, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
 use crate::world::commands::Reply;
@@ -35,7 +35,10 @@ pub fn keep_proof(w: &mut World, user: UserNo, show: &str) -> Option<()> {
 fn verify(w: &mut World, what: &str, line: &str, may_be_retired: bool) -> Option<()> {
     let line = line.replace(NEW_FILE, &w.new_name("verified"));
     let reply = w.quorate(format!("--deployment {AUDITOR_DIR} {line}"));
-    let is_retired = reply.json()["unproven"] == true || reply.text.contains("files are retired");
+    let answer = reply.json();
+    let is_retired = answer["unproven"] == true
+        || answer["retired"].get(0).is_some()
+        || reply.text.contains("files are retired");
     let is_expected = if is_retired { may_be_retired } else { reply.is_done };
     if !is_expected {
         let what = format!("{what} does not verify: {}", reply.last_line());
@@ -55,9 +58,20 @@ pub fn verify_all(w: &mut World) -> Option<()> {
         let file = Path::new(AUDITOR_DIR).join(format!("trust/{home}.json"));
         Descriptor::load(&file).is_ok_and(|home| !home.removed_nodes.is_empty())
     });
-    all.retain(|(what, line)| verify(w, what, line, has_revoked).is_some());
+    let has_removed_lost =
+        w.model.replacement.as_ref().is_some_and(|r| r.is_lost && r.stage == MoveStage::Left);
+    let may_be_retired = has_revoked || has_removed_lost;
+    all.retain(|(what, line)| verify(w, what, line, may_be_retired).is_some());
     w.model.evidence = all;
     Some(())
+}
+
+/// Checks that a renewal makes `earlier` evidence inconclusive at worst, and never false.
+pub fn verify_after_renewal(w: &mut World, earlier: Vec<(String, String)>) {
+    for (what, line) in earlier {
+        update_auditor(w);
+        verify(w, &format!("after a renewal, {what}"), &line, true);
+    }
 }
 
 /// Audits, and writes a report about everything that the audit has fetched.

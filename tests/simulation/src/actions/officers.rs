@@ -98,9 +98,10 @@ pub fn open_order(w: &mut World) -> Option<()> {
     std::fs::write(format!("{DOCUMENTS}/{file}"), &file).unwrap();
     let to_ms = now_ms();
     let reply = w.quorate(format!(
-        "order open {} --key {DIR}/officers/anna.key --issuer court --legal-basis law --reason simulation \
+        "order open {} --key {DIR}/officers/{}/anna.key --issuer court --legal-basis law --reason simulation \
          --document {DOCUMENTS}/{file}{} --from 2029-01-01 --to {to_ms} --recipient court.key.pub --out {file}",
         custodians.join(" "),
+        custodians.first()?,
         String::from_iter(chats.iter().map(|chat| format!(" --chat {}", w.chat_id(*chat)))),
     ));
     w.tell_result(format!("a court serves {file} for the chats {chats:?}"), &reply)?;
@@ -108,7 +109,7 @@ pub fn open_order(w: &mut World) -> Option<()> {
     let mut is_approved = approvers >= custodians.len();
     for custodian in custodians.into_iter().take(approvers) {
         for officer in ["bo", "cy"] {
-            let key = format!("--key {DIR}/officers/{officer}.key");
+            let key = format!("--key {DIR}/officers/{custodian}/{officer}.key");
             let reply = w
                 .quorate(format!("order approve {custodian} {id} {key} --reason simulation --yes"));
             is_approved &= reply.is_done;
@@ -173,6 +174,10 @@ pub fn execute_order(w: &mut World) -> Option<()> {
         }
         result?;
         check_court_has_all(w, &order, home, &disclosed);
+        let withholds = ["\"why\":", "\"pending_until_ms\":"].iter().any(|f| disclosed.contains(f));
+        if withholds && (opened.is_whole || opened.json()["complete"] == true) {
+            w.violate(Invariant::Disclosure, None, "a result that withholds content is complete");
+        }
         let line = format!("order open-result {} --key court.key --out {NEW_FILE}", dirs.join(" "));
         evidence::keep(w, "result of an order", line);
         let is_named = |home: &str| opened.json()["missing"].get(home).is_some();
@@ -203,18 +208,23 @@ fn check_court_has_all(w: &mut World, order: &Order, home: &str, disclosed: &str
     let manifests = Vec::from_iter(manifests.flatten().map(ToString::to_string));
     for chat in w.live_chats_at(home).into_iter().filter(|chat| order.chats.contains(chat)) {
         let mut of_chat = manifests.iter().filter(|text| text.contains(&w.chat_id(chat)));
-        let is_open =
-            of_chat.any(|text| text.contains("still_written") || text.contains("outside_there"));
-        // The result says so if it withholds an epoch that can still be in use.
-        let due_ms = if is_open { now_ms() - EPOCH_MS_MAX } else { u64::MAX };
+        let is_disputed = of_chat.any(|text| text.contains("outside_there"));
+        // A wrong clock or a late share can put the last epoch beyond the dates. The result says so.
+        let due_ms = if is_disputed { now_ms() - EPOCH_MS_MAX } else { u64::MAX };
         // The home dates a message by the custodians' clocks.
         let due_ms = due_ms.min(order.to_ms - SECOND_MS);
         let items = w.model.chats[chat].items.iter();
         let mut due = items.filter(|item| item.is_kept_for_good() && item.written_ms < due_ms);
         if let Some(item) = due.find(|item| !disclosed.contains(&item.text)) {
             let why =
-                if is_open { "an epoch counts as open after 8 days" } else { "no reason is given" };
+                if is_disputed { "custodians misdate its epoch" } else { "no reason is given" };
             let what = format!("the court does not get {} of chat {chat}: {why}", item.text);
+            w.violate(Invariant::Disclosure, Some(chat), what);
+        }
+        let items = w.model.chats[chat].items.iter();
+        let mut later = items.filter(|item| item.written_ms > order.opened_ms + DAY_MS);
+        if let Some(item) = later.find(|item| disclosed.contains(&item.text)) {
+            let what = format!("the court gets {}, which was written after its order", item.text);
             w.violate(Invariant::Disclosure, Some(chat), what);
         }
     }

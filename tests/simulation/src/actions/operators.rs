@@ -9,13 +9,14 @@ use crate::deployment::{
 };
 use crate::invariants::INSPECTIONS_WAITING_MAX;
 use crate::machine::{COPY_SITE, Host, empty_dir, now_ms};
-use crate::model::{Citation, Home, MoveStage, Replacement};
+use crate::model::{Citation, Home, Misdeed, MoveStage, Replacement};
 use crate::violation::Invariant;
 use crate::world::commands::Reply;
 use crate::world::{SETTLE_MS, World};
 use quorate_client::deployment::ClientFile;
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::charter::CHARTER_FILE;
+use quorate_deployment::pki::trust::revisions::is_former_file;
 use quorate_home::rows::table;
 use quorate_log::Event;
 use std::fs;
@@ -96,16 +97,30 @@ fn back_up_again(w: &mut World, home: &str) {
 }
 
 /// Enters a disclosure of metadata, which every custodian must then record.
+///
+/// Every second one is dated back by a year.
 pub fn disclose_metadata(w: &mut World) -> Option<()> {
     let home = w.pick_any_home();
     fs::write("demand.pdf", "a demand").unwrap();
+    let number = w.model.homes[home].disclosures.len();
+    let is_backdated = number % 2 == 1;
+    let date_ms = now_ms() - if is_backdated { 365 * DAY_MS } else { 0 };
     let line = format!(
         "home disclosure enter --legal-basis law --document demand.pdf --category times \
-         --accounts 1 --records {} --date 2026-01-01",
-        w.model.homes[home].disclosures.len()
+         --accounts 1 --records {number} --date {date_ms}"
     );
     w.model.home_mut(home).disclosures.push(line.clone());
     let reply = w.at_home(home, line);
+    // Two records must outlast the loss of one log. Otherwise they may be made much later.
+    let is_recorded = reply.json()["recorded_by"].as_array().is_some_and(|by| by.len() > 2);
+    let (codes, citation) = (&["disclosure_misdated"], || Citation::Disclosure(home, date_ms));
+    if is_backdated || !is_recorded {
+        w.excuse(codes, citation());
+    }
+    if is_backdated && is_recorded {
+        let (what, due_ms) = (format!("{home} dated a disclosure back"), now_ms() + MINUTE_MS);
+        w.model.misdeeds.push(Misdeed { what, codes, citation: citation(), witness: home, due_ms });
+    }
     w.tell_result(format!("the operator of {home} enters a disclosure of metadata"), &reply)
 }
 
@@ -438,7 +453,7 @@ pub(super) fn write_auditors_addresses() {
     file.write(Path::new(AUDITOR_DIR)).unwrap();
 }
 
-/// Gives the auditor the charter and its members' descriptors. Those of former members may stay.
+/// Gives the auditor all revisions and the members' descriptors. Those of former members may stay.
 pub(super) fn update_auditor(w: &mut World) {
     let trust = Path::new(AUDITOR_DIR).join("trust");
     if w.move_stage() == Some(MoveStage::Left) && w.chance(0.3) {
@@ -446,6 +461,11 @@ pub(super) fn update_auditor(w: &mut World) {
     }
     let charter = w.model.charters.newest();
     fs::write(trust.join(CHARTER_FILE), charter.to_json()).unwrap();
+    for file in fs::read_dir(format!("{DIR}/{}/trust", HOMES[0])).unwrap().flatten() {
+        if is_former_file(&file.path()) {
+            fs::copy(file.path(), trust.join(file.file_name())).unwrap();
+        }
+    }
     for name in charter.members.keys() {
         fs::copy(format!("{DIR}/{name}/descriptor.json"), trust.join(format!("{name}.json")))
             .unwrap();

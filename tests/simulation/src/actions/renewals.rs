@@ -86,9 +86,8 @@ pub fn end_keys(w: &mut World) -> Option<()> {
 
 fn renew_keys_of(w: &mut World, cluster: &'static str) -> Option<()> {
     w.act_alone();
-    // What a retired key has signed proves nothing.
     evidence::verify_all(w);
-    w.model.evidence.clear();
+    let earlier = std::mem::take(&mut w.model.evidence);
     // The copy has the former issuing keys, and a custodian's old disks would need a renewal.
     w.deployment.remove_cluster(HOME_COPY);
     w.model.images.retain(|image| image.cluster != cluster);
@@ -111,5 +110,7 @@ fn renew_keys_of(w: &mut World, cluster: &'static str) -> Option<()> {
     w.wait_for_calm(MINUTE_MS);
     w.homes()
         .into_iter()
-        .try_for_each(|home| operate(w, format!("--deployment {DIR}/{home} setup push")))
+        .try_for_each(|home| operate(w, format!("--deployment {DIR}/{home} setup push")))?;
+    evidence::verify_after_renewal(w, earlier);
+    Some(())
 }

@@ -140,6 +140,32 @@ impl World {
         }
     }
 
+    /// Checks that the logs which have the revocation of `device` name only `authority` for it.
+    pub fn check_revoked_by(&mut self, device: &quorate_core::types::DeviceId, authority: &str) {
+        let expected = BTreeSet::from([quorate_log::Signer::Authority(authority.parse().unwrap())]);
+        let signers_at = |kv: &dyn KvRead, index| {
+            let fields = quorate_log::disclosed_fields(kv, index).ok()?;
+            // Only the entry that accepts a statement has its text.
+            let is_revocation =
+                |text: &str| text.contains(&format!(r#""revoke":{{"device":"{device}""#));
+            fields.iter().find(|field| is_revocation(&field.text))?;
+            match Entry::from_json(&quorate_log::entry_bytes(kv, index).ok()??).ok()?.event {
+                Event::AccountStatement(link) => Some(link.signers),
+                _ => None,
+            }
+        };
+        for custodian in self.custodians() {
+            let read = |kv: &dyn KvRead| {
+                (0..Log::load(kv).ok()?.size()).rev().take(64).find_map(|n| signers_at(kv, n))
+            };
+            let signers = self.custodian_state(custodian, read).flatten();
+            if signers.is_some_and(|signers| signers != expected) {
+                let what = format!("{custodian} does not log that {authority} revoked a device");
+                self.violate(Invariant::Logging, None, what);
+            }
+        }
+    }
+
     pub fn follow_logs(&mut self) {
         if self.logs.looked_ms + LOOK_EVERY_MS <= self.uptime_ms() {
             self.copy_new_entries();

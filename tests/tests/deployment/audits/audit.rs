@@ -27,6 +27,7 @@ pub(crate) fn auditor(world: &World) -> PathBuf {
     let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
     let named = format!("Treuhand={}", made["public"].as_str().unwrap());
     for custodian in world.d.layout.custodians().map(|cluster| cluster.name.as_str()) {
+        let officers = Officers::of(world, custodian);
         let by = ["--key", officers.file("anna"), "--also", officers.file("bo")];
         let act = ["--reason", "the yearly audit", "admit-auditor", &named];
         let said = world.quorate_ok(&[&["officer", "propose", custodian][..], &by, &act].concat());
@@ -107,7 +108,16 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     let to = ["--out", text(&report), "--html", text(&page)];
     value(alone(&[&["audit", "report"][..], &of, &to].concat()), 0);
     let html = std::fs::read_to_string(&page).unwrap();
-    assert!(html.contains("nothing is wrong") && !html.contains("src=") && !html.contains("href="));
+    assert!(!html.contains("src=") && !html.contains("href="));
+    for claim in [
+        "verdict good",
+        "checks found no broken rule.",
+        "Not made, because not applicable: ",
+        "The operator can read a chat while it is in use",
+        "<b>0</b> keys lost",
+    ] {
+        assert!(html.split_once("</header>").unwrap().0.contains(claim), "{claim}");
+    }
     let again = ["audit", "report", "verify", text(&report), "--bundle", text(&bundle)];
     assert_eq!(value(alone(&again), 0)["to_compare"], offline["to_compare"]);
     let lie = std::fs::read_to_string(&report).unwrap();

@@ -4,6 +4,7 @@ mod acknowledgements;
 mod advice;
 mod archive;
 pub(crate) mod audit;
+mod first_page;
 mod forger;
 mod guide;
 pub(crate) mod interop;

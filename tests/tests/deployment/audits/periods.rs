@@ -97,7 +97,8 @@ fn a_saved_proof_of_a_deletion_still_shows_its_level_under_retired_keys() {
     }
     let ran = world.quorate(&["deletion", "verify", text(&proof)]);
     assert_eq!(ran.code, Some(6), "{ran:?}");
-    assert!(ran.out.contains("UNPROVEN") && ran.out.contains("unreadable"), "{ran:?}");
+    assert!(ran.out.contains("UNPROVEN") && ran.out.contains("destroyed their share"), "{ran:?}");
+    assert!(ran.out.starts_with("Proven unreadable: no"), "{ran:?}");
 }
 
 #[test]

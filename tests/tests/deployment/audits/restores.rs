@@ -43,7 +43,7 @@ fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, kept) = (world.chat("restored"), world.scratch().join("kept"));
     world.send(&chat, &["opens an epoch".into()]);
-    auditor(&world);
+    let signer = auditor(&world);
     enter(&world, "1");
     world.quorate_ok(&["home", "backup", "target"]);
     // The restore loses this audit's decoys, a disclosure, checkpoints and receipts.
@@ -59,7 +59,7 @@ fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
 
     simulated::skip(13 * HOURS);
     let audit = value(run(&world, &kept, &[]), 1);
-    assert_eq!(findings(&audit), [("disclosure_lost", HOME), ("home_restored", HOME)]);
+    assert_eq!(findings(&audit), [("home_restored", HOME), ("disclosure_lost", HOME)]);
     assert_eq!(audit["inconclusive"], json!([]));
     let register = &audit["homes"][HOME]["register"];
     assert!(register["restores"][0]["receipts_lost"].as_u64() > Some(0), "{register}");
@@ -67,11 +67,14 @@ fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
 
     enter(&world, "2");
     world.quorate_ok(&["home", "backup", "target"]);
+    assert_eq!(findings(&value(run(&world, &kept, &[]), 1)), [("home_restored", HOME)]);
+    let say = ["--by", "Ada", "--reason", "a test", "--key", text(&signer), "--keep", text(&kept)];
+    world.quorate_ok(&[&["audit", "acknowledge", "home_restored"][..], &say].concat());
     let audit = value(run(&world, &kept, &[]), 0);
     let events = audit["homes"][HOME]["register"]["events"].as_array().unwrap();
     assert_eq!(Vec::from_iter(events.iter().map(|e| &e["kind"])), ["restore", "backup_gap"]);
     assert_eq!(audit["metadata"]["accounts"], 6);
-    let fresh = value(run(&world, &world.scratch().join("fresh"), &[]), 0);
+    let fresh = value(run(&world, &world.scratch().join("fresh"), &[]), 1);
     assert_eq!(findings(&fresh), [("home_restored", HOME)]);
 }
 

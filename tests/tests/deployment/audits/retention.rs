@@ -3,6 +3,7 @@
 
 use crate::audits::audit::{auditor, text, value};
 use crate::world::{Ran, World, eventually, node, topology};
+use quorate_deployment::pki::charter::Charter;
 use serde_json::Value;
 use std::io::Write;
 use std::time::Duration;
@@ -16,7 +17,13 @@ fn log_of(world: &World, custodian: &str) -> Value {
     status[0]["log"].clone()
 }
 
+/// Enters a disclosure from the deployment's first day, so that a repetition has the same date.
 pub(super) fn enter(world: &World, accounts: &str) -> Value {
+    let charter = Charter::in_dir(&world.dir().join("ch/trust")).unwrap();
+    enter_dated(world, accounts, &charter.issued_ms.to_string())
+}
+
+pub(super) fn enter_dated(world: &World, accounts: &str, date: &str) -> Value {
     let signed_statement = world.scratch().join("demand.pdf");
     std::fs::write(&signed_statement, "a court's paper").unwrap();
     let what = [
@@ -33,7 +40,7 @@ pub(super) fn enter(world: &World, accounts: &str) -> Value {
         "--records",
         "12",
         "--date",
-        "2026-01-05",
+        date,
     ];
     let rest = ["--document", text(&signed_statement), "--accounts", accounts];
     value(world.quorate(&[&what[..], &rest].concat()), 0)

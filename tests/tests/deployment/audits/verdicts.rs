@@ -30,7 +30,7 @@ pub(super) fn first_audit(world: &World) -> PathBuf {
     kept
 }
 
-pub(super) fn run(world: &World, keep: &Path, more: &[&str]) -> Ran {
+pub(crate) fn run(world: &World, keep: &Path, more: &[&str]) -> Ran {
     let key = world.scratch().join("auditor.key");
     world.quorate(
         &[&["--json", "audit", "run", "--key", text(&key), "--keep", text(keep)], more].concat(),

@@ -2,7 +2,8 @@
 
 use super::rights::person::{Person, outcome};
 use crate::audits::audit::{auditor, text, value};
-use crate::world::{CUSTODIANS, HOME, World, eventually, node, topology};
+use crate::simulated::skip;
+use crate::world::{CUSTODIANS, HOME, World, eventually, node, sleep, topology};
 use anyhow::ensure;
 use quorate_authz::identity::{AccountChange, Intent, absence_ms};
 use quorate_client::accounts::enrolment::{
@@ -12,7 +13,7 @@ use quorate_client::{now_ms, small_file};
 use quorate_protocol::api::{PostStatement, SubmitAccountStatement};
 use quorate_protocol::releases::ListKeyReleases;
 use quorate_tests::deployment::http_get;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -279,6 +280,86 @@ fn a_chat_loses_its_keys_when_its_last_member_leaves() {
     let ran =
         world.quorate(&["--json", "audit", "run", "--key", text(&key), "--keep", text(&kept)]);
     assert_eq!(value(ran, 0)["clean"], true);
+}
+
+#[test]
+fn custodians_erase_a_closed_account_without_its_home_and_prove_it() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let [anna, bo] = ["anna", "bo"].map(|name| Person::log_in(&world, name));
+    let [own, dialogue] =
+        [["--kind", "own"], ["--with", "bo"]].map(|options| create(&world, "anna", &options));
+    wait_for_shares(&world, &CUSTODIANS, 4);
+    let (account, proof) = (anna.account.to_string(), world.scratch().join("erasure.json"));
+    let answers = |world: &World, args: &[&str], code: i32, line: &str| {
+        let ran = world.quorate(&[&["account"], args].concat());
+        let first = if code == 0 { "Proven erased: yes" } else { "Proven erased: no" };
+        let is_expected = ran.out.starts_with(first) && ran.out.contains(line);
+        assert!(ran.code == Some(code) && is_expected, "{line}: {ran:?}");
+    };
+    let ask = ["erasure", &account, "--proof", text(&proof)];
+    answers(&world, &ask, 3, "ch: has not attested");
+
+    // The freezes keep the home's own requests from having any effect until it is gone.
+    for custodian in CUSTODIANS {
+        world.quorate_ok(&["custodian", "freeze", custodian, "--chat", &own, "--reason", "test"]);
+    }
+    act(&world, "anna", &["account", "close", "--yes"]);
+    sleep(Duration::from_secs(30));
+    world.d.stop(&node(HOME, 1)).unwrap();
+    world.decide("ch", &["thaw", "--chat", &own]);
+    skip(Duration::from_millis(DAY_MS));
+    wait_for_shares(&world, &CUSTODIANS, 4);
+    let pass = |hours: u64| {
+        skip(Duration::from_secs(hours * 3_600));
+        sleep(Duration::from_secs(30));
+    };
+    [25, 2].into_iter().for_each(pass);
+    wait_for_shares(&world, &["ch"], 2);
+    answers(&world, &ask, 3, "sg: has not attested");
+    assert!(!proof.exists());
+    for custodian in ["is", "sg"] {
+        world.decide(custodian, &["thaw", "--chat", &own]);
+    }
+    [2, 2].into_iter().for_each(pass);
+    wait_for_shares(&world, &CUSTODIANS, 2);
+    answers(&world, &ask, 0, "sg: destroyed its shares");
+    answers(&world, &["erasure", &bo.account.to_string()], 3, "is: has not attested");
+
+    world.d.start_node(&node(HOME, 1)).unwrap();
+    world.wait_ready();
+    act(&world, "bo", &["message", "get", &dialogue, "1"]);
+    let (key, kept) = (auditor(&world), world.scratch().join("kept"));
+    let ran =
+        world.quorate(&["--json", "audit", "run", "--key", text(&key), "--keep", text(&kept)]);
+    assert_eq!(value(ran, 0)["clean"], true);
+    let log = world.quorate_ok(&[
+        "log",
+        "show",
+        "ch",
+        "--key",
+        text(&key),
+        "--from",
+        "0",
+        "--count",
+        "999",
+    ]);
+    assert!(log.contains("by its own timer"), "{log}");
+
+    world.d.stop(&node("sg", 1)).unwrap();
+    answers(&world, &ask, 0, "sg: did not answer");
+    let (verify, genuine) = (["verify-erasure", text(&proof)], read_json(&proof));
+    answers(&world, &verify, 0, "is: destroyed its shares");
+    let first = &genuine["attestations"][0];
+    for (field, forged, line) in [
+        ("/account", json!(bo.account), "ch: has not attested"),
+        ("/attestations", json!([first, first, first]), "is: has not attested"),
+        ("/attestations/0/time_ms", json!(1), "ch: its signature matches no key"),
+    ] {
+        let mut file = genuine.clone();
+        *file.pointer_mut(field).unwrap() = forged;
+        fs::write(&proof, file.to_string()).unwrap();
+        answers(&world, &verify, 3, line);
+    }
 }
 
 fn restart_ahead(world: &mut World, cluster: &str, ms: u64) {

@@ -20,9 +20,14 @@ pub struct Officers<'a> {
 }
 
 impl<'a> Officers<'a> {
-    /// Anna, Bo and Cy: the officers of every custodian in a local deployment.
+    /// Anna, Bo and Cy: the officers of `ch` in a local deployment.
     pub fn new(world: &'a World) -> Self {
-        let file = |name: &str| (name.to_owned(), world.dir().join(format!("officers/{name}.key")));
+        Self::of(world, CH)
+    }
+    /// The officers of any custodian. They have the same names, and other keys.
+    pub fn of(world: &'a World, custodian: &str) -> Self {
+        let file =
+            |name: &str| (name.to_owned(), PathBuf::from(world.officer_key(custodian, name)));
         let keys = LOCAL_OFFICERS.map(file).to_vec();
         Self { world, keys }
     }
@@ -163,8 +168,12 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     let mut order =
         vec!["order", "open", CH, "is", "--key", o.file("clerk"), "--issuer", "a court"];
     order.extend(["--legal-basis", "file 7", "--document", ruling.to_str().unwrap()]);
-    order.extend(["--chat", &chat, "--from", "2020-01-01", "--to", "2100-01-01"]);
     order.extend(["--reason", "served", "--recipient", &recipient]);
+    order.extend(["--chat", &chat, "--from", "2020-01-01", "--to"]);
+    let ahead = world.quorate(&[&order[..], &["2100-01-01"]].concat());
+    assert!(ahead.code != Some(0) && ahead.out.contains("ends in the future"), "{ahead:?}");
+    let to = quorate_client::now_ms().to_string();
+    order.push(&to);
     let answer = world.quorate(&[&["--json"], &order[..]].concat());
     // The other custodian has no officers, so it rejects the order.
     assert_eq!(answer.code, Some(6), "{answer:?}");
@@ -178,14 +187,14 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     assert_eq!(pending[0]["id"], id);
     let shown = o.json(&["order", "show", CH, &id]);
     assert_eq!(shown["scope"][0]["chat"], chat);
-    assert_eq!(shown["scope"][0]["epochs"][0]["closed"], false);
+    assert_eq!(shown["scope"][0]["epochs"][0]["epoch"], 0);
     refused(o.as_officer("clerk", &["order", "approve", CH, &id]), "may not decide");
     done(o.as_officer("cy", &["order", "approve", CH, &id]));
     let second = done(o.as_officer("anna", &["order", "approve", CH, &id]));
     assert!(second.contains("cooling_off"), "{second}");
     assert_eq!(o.json(&["order", "list", CH, "--pending"]), Value::Array(Vec::new()));
     let shown = world.quorate_ok(&["order", "show", CH, &id]);
-    assert!(shown.contains("approved by anna") && shown.contains("still being written"), "{shown}");
+    assert!(shown.contains("approved by anna") && shown.contains("epoch 0 from"), "{shown}");
     done(o.as_officer("clerk", &["order", "withdraw", CH, &id]));
     refused(o.as_officer("bo", &["order", "approve", CH, &id]), "withdrawn");
 
@@ -236,10 +245,11 @@ fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
     refused(submit(&real), "0 of 2 other custodians");
     world.decide("is", &["endorse-officers", &real]);
     refused(submit(&real), "1 of 2 other custodians");
-    world.decide("sg", &["--key", o.file("anna"), "endorse-officers", &real]);
+    let at_sg = Officers::of(&world, "sg");
+    world.decide("sg", &["--key", at_sg.file("anna"), "endorse-officers", &real]);
     refused(submit(&real), "1 of 2 other custodians");
     let open = o.json(&["officer", "list", "sg"]);
-    done(o.as_officer("bo", &["approve", "sg", open["proposals"][0]["id"].as_str().unwrap()]));
+    done(at_sg.as_officer("bo", &["approve", "sg", open["proposals"][0]["id"].as_str().unwrap()]));
     refused(submit(&forged), "0 of 2 other custodians");
     refused(thaw("di", "ed"), "no officer");
 

@@ -42,9 +42,9 @@ pub(crate) fn fill(world: &World, chat: &str) {
 }
 
 /// Has two officers approve the order. On simulated machines, it also skips the cool-off.
-pub(crate) fn approve(world: &mut World, keys: &[(&str, PathBuf)], custodian: &str, order: &str) {
-    for (_, key) in keys {
-        let yes = ["--key", text(key), "--reason", "lawful here", "--yes"];
+pub(crate) fn approve(world: &mut World, custodian: &str, order: &str) {
+    for key in ["anna", "bo"].map(|name| world.officer_key(custodian, name)) {
+        let yes = ["--key", &key, "--reason", "lawful here", "--yes"];
         let args = [&["order", "approve", custodian, order][..], &yes].concat();
         world.quorate_ok(&args);
     }
@@ -95,16 +95,15 @@ fn only_file(dir: &Path) -> PathBuf {
 }
 
 /// Checks that an audit of an order's result counts two messages and a photo.
-fn report_counts(world: &World, officers: &[(&str, PathBuf)], result: &Path) {
+fn report_counts(world: &World, result: &Path) {
     let scratch = world.scratch();
     let (key, keep) = (scratch.join("auditor.key"), scratch.join("audit"));
     let made = world.quorate_ok(&["--json", "audit", "init-key", "--out", text(&key)]);
     let made: Value = serde_json::from_str(&made).unwrap();
     let named = format!("Treuhand={}", made["public"].as_str().unwrap());
     for custodian in ["ch", "is"] {
-        let by = ["--key", text(&officers[0].1), "--also", text(&officers[1].1)];
         let act = ["--reason", "the yearly audit", "admit-auditor", &named];
-        world.quorate_ok(&[&["officer", "propose", custodian][..], &by, &act].concat());
+        world.quorate_ok(&[&["officer", "propose", custodian][..], &act].concat());
     }
     let run = ["audit", "run", "--key", text(&key), "--keep", text(&keep)];
     let ran = world.quorate(&[&run[..], &["--result", text(result)]].concat());
@@ -116,6 +115,9 @@ fn report_counts(world: &World, officers: &[(&str, PathBuf)], result: &Path) {
     let made = world.quorate(&[&of[..], &dates].concat());
     assert!(matches!(made.code, Some(0..=2)), "{made:?}");
     let report: Value = serde_json::from_slice(&std::fs::read(report).unwrap()).unwrap();
+    let group = &report["orders"][0];
+    assert!(group["country"] == "CH" && group["basis_kind"] == "national-security", "{group}");
+    assert!(group["executed"] == 1 && !report.to_string().contains("file 7"), "{report:#}");
     let disclosed = &report["disclosed"];
     assert_eq!(disclosed["messages"]["records"], 2, "{report:#}");
     let files = &disclosed["files"];
@@ -145,7 +147,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     let mode = std::fs::metadata(&key).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let ruling = ruling_of(&scratch);
-    let (id, officers) = {
+    let id = {
         let mut o = Officers::new(&world);
         o.key("clerk");
         let recipient = format!("{}.pub", text(&key));
@@ -153,16 +155,16 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);
         open.extend(["--document", text(&ruling), "--reason", "served"]);
         open.extend(["--chat", &chat, "--from", &from, "--to", &to]);
+        open.extend(["--country", "ch", "--basis-kind", "national-security"]);
         open.extend(["--recipient", &recipient, "--out", text(&signed_statement)]);
         let answer = o.json(&open);
         assert_eq!(o.json(&open)["order"], answer["order"], "a repetition makes no second order");
-        let officers = ["anna", "bo"].map(|n| (n, PathBuf::from(o.file(n))));
-        (answer["order"].as_str().unwrap().to_owned(), officers)
+        answer["order"].as_str().unwrap().to_owned()
     };
 
     // With one of two required custodians, execution fails and names the missing ones.
     let execute = ["order", "execute", text(&signed_statement), "--out", text(&dir)];
-    approve(&mut world, &officers, "ch", &id);
+    approve(&mut world, "ch", &id);
     // The home may still be reconnecting to the restarted custodian.
     let alone = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
@@ -181,7 +183,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     }
     assert!(!dir.exists() && !scratch.join("result.quorate-partial").exists());
 
-    approve(&mut world, &officers, "is", &id);
+    approve(&mut world, "is", &id);
     let answer = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
         anyhow::ensure!(ran.code == Some(0), "{ran:?}");
@@ -193,7 +195,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     let sealed = std::fs::read_to_string(dir.join("part-000002.json")).unwrap();
     assert!(!sealed.contains("in scope"), "the home's operator reads it");
 
-    report_counts(&world, &officers, &dir);
+    report_counts(&world, &dir);
 
     // The recipient gets only the records within the order's chat and dates.
     let open =
@@ -291,6 +293,48 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
     }
 }
 
+#[test]
+fn an_order_gets_the_last_words_of_a_quiet_chat_and_nothing_that_follows() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = world.chat("quiet");
+    world.send(&chat, &["the last words".into()]);
+    let to = moment();
+    let [key, order] = ["court.key", "order.json"].map(|name| world.scratch().join(name));
+    let (ruling, recipient) = (ruling_of(world.scratch()), format!("{}.pub", text(&key)));
+    world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
+    let id = {
+        let mut o = Officers::new(&world);
+        o.key("clerk");
+        let mut open = vec!["order", "open", "ch", "is", "--key", o.file("clerk")];
+        open.extend(["--issuer", "a court", "--legal-basis", "file 7", "--reason", "served"]);
+        open.extend(["--document", text(&ruling), "--recipient", &recipient]);
+        open.extend(["--chat", &chat, "--from", "2020-01-01", "--to", &to, "--out", text(&order)]);
+        o.json(&open)["order"].as_str().unwrap().to_owned()
+    };
+    for custodian in ["ch", "is"] {
+        approve(&mut world, custodian, &id);
+    }
+    // Returns whether the result is complete, and its messages.
+    let execute = |name: &str, code: i32| {
+        let dir = world.scratch().join(name);
+        let ran = world.quorate(&["order", "execute", text(&order), "--out", text(&dir)]);
+        assert_eq!(ran.code, Some(code), "{ran:?}");
+        let ran = world.quorate(&["order", "open-result", text(&dir), "--key", text(&key)]);
+        assert_eq!(ran.code, Some(code), "{ran:?}");
+        let read = std::fs::read(dir.join("records.json")).unwrap();
+        let read: Value = serde_json::from_slice(&read).unwrap();
+        let messages = read["records"].as_array().unwrap().iter().filter(|r| r["message"] != 0);
+        let texts = Value::from_iter(messages.map(|r| r["content"]["text"].clone()));
+        serde_json::json!([read["complete"], texts])
+    };
+    let whole = serde_json::json!([true, ["the last words"]]);
+    assert_eq!(execute("first", 0), whole);
+    world.send(&chat, &["after the order".into()]);
+    assert_eq!(execute("second", 0), whole);
+    world.quorate_ok(&["message", "edit", &chat, "1", "other words"]);
+    assert_eq!(execute("third", 6), serde_json::json!([false, []]));
+}
+
 /// Audits an executed order while all custodians' clocks are two hours ahead.
 fn audit_needs_result_and_document(world: &World, result: &Path) {
     let key = crate::audits::audit::auditor(world);
@@ -355,7 +399,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     let (signed_statement, dir) = (scratch.join("order.json"), scratch.join("result"));
     world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
     let ruling = ruling_of(&scratch);
-    let (id, officers) = {
+    let id = {
         let mut o = Officers::new(&world);
         o.key("clerk");
         let recipient = format!("{}.pub", text(&key));
@@ -376,16 +420,15 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
         assert_eq!(found, want, "{shown}");
         for chat in chats {
             assert_eq!(chat["named"], false, "{chat}");
-            assert_eq!(chat["epochs"][0]["closed"], true, "{chat}");
+            assert_eq!(chat["epochs"][0]["epoch"], 0, "{chat}");
         }
         let words = world.quorate_ok(&["order", "show", "ch", &id]);
         assert!(words.contains("its records only"), "{words}");
-        let officers = ["anna", "bo"].map(|n| (n, PathBuf::from(o.file(n))));
-        (id, officers)
+        id
     };
 
     let execute = ["order", "execute", text(&signed_statement), "--out", text(&dir)];
-    approve(&mut world, &officers, "ch", &id);
+    approve(&mut world, "ch", &id);
     pass_hours(&mut world, 1);
     let alone_answer = eventually(BACK_MAX, || {
         let ran = world.quorate(&execute);
@@ -397,7 +440,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     assert!(alone_answer.err.contains("1 more legal system must release"), "{alone_answer:?}");
     assert!(!dir.exists());
     for custodian in ["is", "sg"] {
-        approve(&mut world, &officers, custodian, &id);
+        approve(&mut world, custodian, &id);
     }
     pass_hours(&mut world, 2);
     let answer = eventually(BACK_MAX, || {

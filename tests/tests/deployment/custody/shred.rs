@@ -9,7 +9,7 @@ use quorate_tests::deployment::NodeName;
 const NO_QUORUM: Option<i32> = Some(4);
 
 /// Returns the newest key id of `chat`. Restarts the home, dropping its leases.
-fn key_of(world: &mut World, chat: &str) -> String {
+pub(crate) fn key_of(world: &mut World, chat: &str) -> String {
     world.d.stop(&node(HOME, 1)).unwrap();
     let config = world.d.node(&node(HOME, 1)).config.clone();
     let id: ChatId = chat.parse().unwrap();

@@ -85,10 +85,11 @@ fn officers_are_told_that_an_order_waits_and_nothing_of_what_it_is_about() {
     let mut o = Officers::new(&world);
     o.key("clerk");
     assert_eq!(*posted.lock().unwrap(), Vec::<String>::new(), "nothing waits");
+    let to = quorate_client::now_ms().to_string();
     let mut open = vec!["order", "open", "ch", "--key", o.file("clerk")];
     open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);
     open.extend(["--document", text(&ruling), "--reason", "served"]);
-    open.extend(["--chat", &chat, "--from", "2020-01-01", "--to", "2100-01-01"]);
+    open.extend(["--chat", &chat, "--from", "2020-01-01", "--to", &to]);
     open.extend(["--recipient", &recipient]);
     let answer = o.json(&open);
     let order = answer["order"].as_str().unwrap();

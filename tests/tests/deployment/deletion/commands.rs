@@ -238,7 +238,7 @@ fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
         };
         eventually(WAIT, look).unwrap();
     };
-    shows(user, &early, "not yet: waits for enough custodians");
+    shows(user, &early, "Proven unreadable: no; waits for enough custodians");
     assert_eq!(user.history(9), "kept");
 
     world.d.start_node(&node("sg", 1)).unwrap();
@@ -264,6 +264,7 @@ fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
     let dir = world.dir().to_str().unwrap();
     let shown = run("quorate", &["--deployment", dir, "deletion", "verify", proof.as_str()]);
     assert!(shown.out.contains(signed["device"].as_str().unwrap()), "{shown:?}");
+    assert!(shown.out.starts_with("Proven unreadable: yes\n"), "{shown:?}");
     // A stranger signs that the other message was deleted, and attaches the real attestations.
     let stranger = SigningKey::generate(&mut rand::rng());
     let device = device_id(&PublicKey(stranger.public()));
@@ -281,5 +282,6 @@ fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
         assert_eq!(verify(&proof, "unreadable"), Some(code), "{field}");
         let shown = run("quorate", &["--deployment", dir, "deletion", "verify", proof.as_str()]);
         assert_eq!(shown.out.contains("left out an attestation of ch"), code == 0, "{shown:?}");
+        assert_eq!(shown.out.starts_with("Proven unreadable: yes"), code == 0, "{shown:?}");
     }
 }

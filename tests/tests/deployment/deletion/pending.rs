@@ -257,20 +257,21 @@ fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear()
     tester.exits(0, &format!("order recipient-key --out {scratch}/court.key"));
     let id = tester.id("chat clear CHAT --yes");
     let opened = tester.json(&format!(
-        "order open ch is sg --key {dir}/officers/anna.key --issuer court --legal-basis law --reason theft \
+        "order open ch is sg --key {dir}/officers/ch/anna.key --issuer court --legal-basis law --reason theft \
          --document {scratch}/ruling --chat CHAT --from 2020-01-01 --to {} --recipient {scratch}/court.key.pub --out {scratch}/order",
         quorate_client::now_ms()
     ));
     let order = opened["order"].as_str().unwrap();
     for (custodian, officer) in CUSTODIANS.iter().flat_map(|c| [(c, "bo"), (c, "cy")]) {
-        let key = format!("--key {dir}/officers/{officer}.key");
+        let key = format!("--key {dir}/officers/{custodian}/{officer}.key");
         tester.exits(0, &format!("order approve {custodian} {order} {key} --reason lawful --yes"));
     }
     skip(2 * HOUR);
-    tester.exits(0, &format!("order execute {scratch}/order --out {scratch}/result"));
+    tester.exits(6, &format!("order execute {scratch}/order --out {scratch}/result"));
     let keys = format!("--key {scratch}/court.key");
-    let shown = tester.exits(0, &format!("order open-result {scratch}/result {keys}")).out;
+    let shown = tester.exits(6, &format!("order open-result {scratch}/result {keys}")).out;
     assert!(shown.contains("a pending deletion hides content"), "{shown}");
+    assert!(shown.contains("INCOMPLETE") && !shown.contains("complete:"), "{shown}");
     let result = std::fs::read(world.scratch().join("result/records.json")).unwrap();
     let result: serde_json::Value = serde_json::from_slice(&result).unwrap();
     assert!(result["records"].as_array().unwrap().iter().all(|record| record["message"] == 0));

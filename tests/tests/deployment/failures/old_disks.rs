@@ -125,7 +125,7 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     put_back(&mut world, &is, &old);
     not_ready(&world, &is, "closed");
 
-    let o = Officers::new(&world);
+    let o = Officers::of(&world, "is");
     // An operator cannot accept the loss, at the custodian or at its witness.
     for at in ["is", "ch"] {
         let alone = ["custodian", "accept-head", at, "--log", "is"];

@@ -40,8 +40,9 @@ fn an_audit_is_clean_only_with_one_journal_of_each_home() {
         // The lease ends, so that the read needs a release.
         simulated::skip(Duration::from_secs(3_600));
         world.wait(client.page(chat, 0, 1)).unwrap();
+        let today = quorate_client::now_ms().to_string();
         let mut enter = vec!["home", "disclosure", "enter", "--legal-basis", "file 7"];
-        enter.extend(["--document", text(&ruling), "--category", "times", "--date", "2026-01-01"]);
+        enter.extend(["--document", text(&ruling), "--category", "times", "--date", &today]);
         at(&world, home, &[&enter[..], &["--accounts", "1", "--records", "5"]].concat());
     }
     // Releases of the last minute need no receipt.

@@ -6,7 +6,7 @@ use crate::audits::verdicts::select;
 use crate::custody::officers::{Officers, refused};
 use crate::custody::orders::approve;
 use crate::simulated;
-use crate::world::{HOME, SECOND_HOME, World, message, run};
+use crate::world::{CUSTODIANS, HOME, SECOND_HOME, World, message, run};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
         (home, chat)
     });
     let to = (quorate_client::now_ms() + 1_000).to_string();
-    // A later message begins the next epoch. An order does not open the last one.
+    // A later message begins an epoch that the order does not cover.
     simulated::skip(Duration::from_secs(8 * 86_400));
     chats.iter().for_each(|(home, chat)| send(&world, home, chat, "later"));
 
@@ -36,7 +36,7 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
     std::fs::create_dir(&served).unwrap();
     std::fs::write(&ruling, "the ruling").unwrap();
     world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
-    let (id, officers) = {
+    let id = {
         let mut o = Officers::new(&world);
         o.key("clerk");
         let mut open = vec!["order", "open", "ch", "is", "--key", o.file("clerk")];
@@ -49,10 +49,10 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
         for (home, chat) in &chats {
             assert_eq!(select(&shown["scope"], "chat", chat)[0]["home"], *home);
         }
-        (id, ["anna", "bo"].map(|name| (name, PathBuf::from(o.file(name)))))
+        id
     };
     for custodian in ["ch", "is"] {
-        approve(&mut world, &officers, custodian, &id);
+        approve(&mut world, custodian, &id);
     }
     for (home, dir) in [(HOME, &ae), (SECOND_HOME, &us)] {
         at(&world, home, &["order", "execute", text(&order), "--out", text(dir)]);
@@ -95,4 +95,16 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
     assert_eq!(gaps.as_array().unwrap().len(), 1, "{gaps}");
     assert_eq!(select(&gaps, "check", "order_results")[0]["whom"], SECOND_HOME);
     assert_eq!(value(audit(&us), 0)["disclosed"]["messages"]["records"], 2);
+
+    // Whoever gets the keys of a home that has left could sign any result.
+    for custodian in CUSTODIANS {
+        world.decide(custodian, &["withdraw-home", SECOND_HOME]);
+    }
+    let without = world.revise(&["--remove", SECOND_HOME, "--abandon-chats"]);
+    let accepted = world.accept("ch", &without);
+    assert_eq!(accepted.code, Some(0), "{accepted:?}");
+    let (today, out) = (world.dir().join("ch/trust"), world.scratch().join("late.json"));
+    let mut args = vec!["--json", "--trust", text(&today), "order", "open-result"];
+    args.extend([text(&ae), text(&us), "--key", text(&key), "--out", text(&out)]);
+    assert_eq!(value(world.quorate(&args), 6)["retired"], json!([SECOND_HOME]));
 }

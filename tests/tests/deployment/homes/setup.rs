@@ -199,7 +199,7 @@ fn check_that_an_account_outlives_its_home(world: &World) {
 fn try_sign(shell: &Shell, file: &str) -> Ran {
     shell.execute(&format!(
         "hash=$(quorate --json setup show {file} | jq -r .hash)
-         for key in officers/*.key; do
+         for key in officers/ch/*.key; do
              quorate officer accept {file} --key $key --custodian ch --hash $hash
          done"
     ))
@@ -252,7 +252,7 @@ fn competing_revisions_do_not_divide_custodians_and_none_drops_one_too_early() {
     assert_refused(world.accept("is", &of_ae), rival);
     // As the guide says, these officers forget the revision that lost.
     for officer in ["anna", "bo", "cy"] {
-        std::fs::remove_file(world.dir().join(format!("officers/{officer}.key.is.charter")))
+        std::fs::remove_file(world.dir().join(format!("officers/is/{officer}.key.is.charter")))
             .unwrap();
     }
     accept(&world, &[HOME, SECOND_HOME, "ch", "is", "sg", "nz"], &of_us);

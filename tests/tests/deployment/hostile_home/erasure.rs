@@ -212,7 +212,7 @@ fn a_legal_hold_delays_a_deletion_and_a_restored_custodian_erases_again() {
         )
     };
     // One officer is not enough.
-    hold(&world, "sg", &["--key", Officers::new(&world).file("anna")]);
+    hold(&world, "sg", &["--key", Officers::of(&world, "sg").file("anna")]);
     for custodian in ["ch", "is"] {
         hold(&world, custodian, &[]);
         let in_force = eventually(WAIT, || {
@@ -307,7 +307,7 @@ fn a_home_cannot_prove_a_deletion_with_the_key_of_an_earlier_one() {
         world.quorate(&["deletion", "verify", text(&file)])
     };
     let control = verify(&mut proof);
-    assert!(control.code == Some(0) && control.out.contains("the home reports"), "{control:?}");
+    assert!(control.code == Some(0) && control.out.contains("the home's word"), "{control:?}");
 
     // The home gets the statement for message 2, does nothing, and reports the first key again.
     let target = DeletionTarget::new(DeletionScope::Anyone, &[2]);

@@ -8,7 +8,6 @@ use quorate_authz::membership::chat_id;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::types::{ChatId, KeyId, OrderId, RequestId, Share};
 use quorate_protocol::peer::*;
-use std::path::PathBuf;
 
 /// Stores two epochs of a chat at ch, so that the first is closed.
 fn dealt(h: &Hostile<'_>, chat: ChatId) -> KeyId {
@@ -61,7 +60,7 @@ fn what_a_home_says_about_members_opens_no_chat_that_officers_did_not_see() {
         (alice, hers, key, (mallory, others))
     };
     let (mallory, others) = others;
-    let (order, officers) = submitted(&world, &alice);
+    let order = submitted(&world, &alice);
     {
         let h = Hostile::new(&world);
         // A forged membership, not signed by any member of the chat.
@@ -79,7 +78,7 @@ fn what_a_home_says_about_members_opens_no_chat_that_officers_did_not_see() {
         }
         assert_eq!(accounts(&h, order), None);
     }
-    approve(&mut world, &officers, "ch", &order.to_string());
+    approve(&mut world, "ch", &order.to_string());
     let h = Hostile::new(&world);
     let answer = accounts(&h, order).unwrap();
     assert_eq!((answer.chats, answer.devices.len()), ([hers].into(), 1));
@@ -95,8 +94,8 @@ fn what_a_home_says_about_members_opens_no_chat_that_officers_did_not_see() {
     assert_eq!(opened.expose(), share(&key).expose());
 }
 
-/// Submits an order for the account at ch. Also returns the officers' key files.
-fn submitted(world: &World, of: &Person) -> (OrderId, [(&'static str, PathBuf); 2]) {
+/// Submits an order for the account at ch.
+fn submitted(world: &World, of: &Person) -> OrderId {
     let scratch = world.scratch();
     let (ruling, court) = (scratch.join("ruling.pdf"), scratch.join("court.key"));
     std::fs::write(&ruling, b"the ruling").unwrap();
@@ -105,15 +104,14 @@ fn submitted(world: &World, of: &Person) -> (OrderId, [(&'static str, PathBuf); 
     let mut o = Officers::new(world);
     o.key("clerk");
     let (account, recipient) = (of.account.to_string(), format!("{court}.pub"));
+    let to = (quorate_client::now_ms() + 1_000).to_string();
     let mut open = vec!["order", "open", "ch", "--key", o.file("clerk")];
     open.extend(["--issuer", "a court", "--legal-basis", "file 7"]);
     open.extend(["--document", ruling, "--reason", "served"]);
-    open.extend(["--from", "2020-01-01", "--to", "2100-01-01"]);
+    open.extend(["--from", "2020-01-01", "--to", &to]);
     open.extend(["--recipient", &recipient]);
     refused(world.quorate(&open), "--chat");
     open.extend(["--account", &account]);
     let answer = o.json(&open);
-    let order = answer["order"].as_str().unwrap().parse().unwrap();
-    let officers = ["anna", "bo"].map(|n| (n, PathBuf::from(o.file(n))));
-    (order, officers)
+    answer["order"].as_str().unwrap().parse().unwrap()
 }

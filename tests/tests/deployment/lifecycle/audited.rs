@@ -2,7 +2,7 @@
 
 use super::restore::{lose_home, restore, start, texts};
 use crate::audits::audit::{auditor, text, value};
-use crate::audits::verdicts::{select, state_of};
+use crate::audits::verdicts::{run, select, state_of};
 use crate::custody::officers::{Officers, wait_for_permissions};
 use crate::custody::orders::fill;
 use crate::simulated;
@@ -16,7 +16,7 @@ const WAIT: Duration = Duration::from_secs(120);
 
 /// Repeats a command until it succeeds, because nodes learn of changes in the background.
 #[track_caller]
-fn succeeds(command: impl Fn() -> Ran) -> Ran {
+pub(super) fn succeeds(command: impl Fn() -> Ran) -> Ran {
     let ran = eventually(WAIT, || {
         let ran = command();
         ensure!(ran.code == Some(0), "{ran:?}");
@@ -27,7 +27,7 @@ fn succeeds(command: impl Fn() -> Ran) -> Ran {
 
 /// Waits for an audit that ends with 0. An earlier one may lack an input, but must accuse nobody.
 #[track_caller]
-fn assert_clean(world: &World, step: &str, more: &[&str]) -> Value {
+pub(super) fn assert_clean(world: &World, step: &str, more: &[&str]) -> Value {
     let [key, kept] = ["auditor.key", "kept"].map(|name| world.scratch().join(name));
     let run = ["--json", "audit", "run", "--key", text(&key), "--keep", text(&kept)];
     let audit = eventually(WAIT, || {
@@ -41,7 +41,7 @@ fn assert_clean(world: &World, step: &str, more: &[&str]) -> Value {
     audit.unwrap()
 }
 
-fn accept(world: &World, companies: &[&str], change: &[&str]) {
+pub(super) fn accept(world: &World, companies: &[&str], change: &[&str]) {
     let revision = world.revise(change);
     for company in companies {
         let accepted = world.accept(company, &revision);
@@ -50,7 +50,7 @@ fn accept(world: &World, companies: &[&str], change: &[&str]) {
 }
 
 /// Lets `new` join, moves all keys to it, and admits the auditor there.
-fn replace(world: &mut World, new: &str, working: &[&str], change: &[&str]) {
+pub(super) fn replace(world: &mut World, new: &str, working: &[&str], change: &[&str]) {
     let answer = world.join_custodian(new);
     accept(world, &[&[HOME, new], working].concat(), &[&[text(&answer)], change].concat());
     world.start_joined(new);
@@ -61,8 +61,8 @@ fn replace(world: &mut World, new: &str, working: &[&str], change: &[&str]) {
     wait_for_permissions(world, new);
 }
 
-/// Has an order for `chat` approved, and executes it two hours later. Returns the audit's options.
-fn execute_order(world: &mut World, chat: &str) -> [String; 4] {
+/// Has `ch` and `other` approve an order for `chat`, and executes it. Returns the audit's options.
+pub(super) fn execute_order(world: &mut World, chat: &str, other: &str) -> [String; 4] {
     let [key, order, result, served] =
         ["court.key", "order.json", "result", "served"].map(|name| world.scratch().join(name));
     let (ruling, recipient) = (served.join("ruling.pdf"), format!("{}.pub", text(&key)));
@@ -73,14 +73,14 @@ fn execute_order(world: &mut World, chat: &str) -> [String; 4] {
     fill(world, chat);
     let mut officers = Officers::new(world);
     officers.key("clerk");
-    let mut open = vec!["order", "open", "ch", "nz", "--key", officers.file("clerk")];
+    let mut open = vec!["order", "open", "ch", other, "--key", officers.file("clerk")];
     open.extend(["--issuer", "a court", "--legal-basis", "file 7", "--reason", "served"]);
     open.extend(["--document", text(&ruling), "--recipient", &recipient, "--out", text(&order)]);
     open.extend(["--chat", chat, "--from", "2020-01-01", "--to", &to]);
     let opened = officers.json(&open);
-    for (custodian, officer) in [("ch", "anna"), ("ch", "bo"), ("nz", "anna"), ("nz", "bo")] {
+    for (custodian, officer) in [("ch", "anna"), ("ch", "bo"), (other, "anna"), (other, "bo")] {
         let approve = ["order", "approve", custodian, opened["order"].as_str().unwrap(), "--yes"];
-        let by = ["--key", officers.file(officer), "--reason", "lawful here"];
+        let by = ["--key", &world.officer_key(custodian, officer), "--reason", "lawful here"];
         world.quorate_ok(&[&approve[..], &by].concat());
     }
     world.d.names().iter().for_each(|name| world.d.stop(name).unwrap());
@@ -130,11 +130,21 @@ fn an_honest_deployment_audits_as_clean_after_each_event_of_its_life() {
     assert_eq!(restored.code, Some(6), "{restored:?}");
     assert!(restored.out.contains("chats with known losses: 1"), "{restored:?}");
     world.wait_ready();
-    let audit = assert_clean(&world, "a restore", &[]);
-    assert_eq!(select(&audit["findings"], "code", "home_restored").len(), 1);
+    let [key, kept] = ["auditor.key", "kept"].map(|name| world.scratch().join(name));
+    let found = eventually(WAIT, || {
+        let ran = run(&world, &kept, &[]);
+        ensure!(ran.code == Some(1), "{ran:?}");
+        Ok(value(ran, 1))
+    });
+    let found = found.unwrap();
+    assert_eq!(select(&found["findings"], "code", "home_restored").len(), 1);
+    assert_eq!(found["waiting"], 1, "{}", found["findings"]);
+    let say = ["--by", "Ada", "--reason", "a test", "--key", text(&key), "--keep", text(&kept)];
+    world.quorate_ok(&[&["audit", "acknowledge", "home_restored"][..], &say].concat());
+    assert_clean(&world, "a restore", &[]);
     assert_eq!(texts(&world, &chat), ["stays"]);
 
-    let inputs = execute_order(&mut world, &chat);
+    let inputs = execute_order(&mut world, &chat, "nz");
     let audit = assert_clean(&world, "an order", &inputs.each_ref().map(String::as_str));
     assert_eq!(state_of(&audit, "order_results"), "done");
 }

@@ -85,8 +85,15 @@ impl Shell {
         shell.set("NAME", cluster).set("ROLE", if cluster == HOME { "home" } else { "custodian" });
         shell.set("NODE", id).set("NODE_DIR", place.config.parent().unwrap().display());
         shell.set("HEALTH", place.health).set("OPERATOR", place.operator).set("REASON", "a test");
-        shell.set("OFFICER_KEY", "officers/anna.key").set("SECOND_KEY", "officers/bo.key");
+        shell.set("OFFICER_KEY", format!("officers/{cluster}/anna.key"));
         shell.run("reference#decide-as-officers");
+        // One shell plays several custodians, and each has its own officers.
+        shell.execute(
+            r#"eval "guide_$(declare -f decide)"
+            decide() {
+                OFFICER_KEY=officers/$NAME/anna.key SECOND_KEY=officers/$NAME/bo.key guide_decide "$@"
+            }"#,
+        );
         shell.run("reference#talking-to-the-operator-plane");
         shell
     }

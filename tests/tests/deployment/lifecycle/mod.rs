@@ -5,6 +5,7 @@ mod backups;
 mod bucket;
 mod drill;
 pub(crate) mod enrolment;
+mod evidence;
 pub mod guide;
 mod install;
 mod join;

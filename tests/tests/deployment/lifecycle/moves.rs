@@ -83,7 +83,7 @@ fn accept(world: &World, names: &[&str], charter: &str) -> String {
         let shell = company(world, name, charter);
         shell.set("HASH", hash).run("replace#accept-the-revision/1");
         let sign = |officer: &&str| {
-            shell.set("OFFICER_KEY", format!("officers/{officer}.key"));
+            shell.set("OFFICER_KEY", format!("officers/{name}/{officer}.key"));
             let shown = shell.run("replace#accept-the-revision/2");
             let line = shown.split_whitespace().rfind(|word| word.starts_with("accepted:"));
             format!(" --signature {}", line.unwrap())

@@ -194,12 +194,12 @@ fn a_viewer_gets_true_pages_in_a_real_browser_and_support_bundles_without_secret
         "--records",
         "40",
         "--date",
-        "2026-02-03",
+        &quorate_client::now_ms().to_string(),
         "--document",
         text(&signed_statement),
     ]);
     // Create pending decisions containing markup that the page must escape.
-    let anna = world.dir().join("officers/anna.key");
+    let anna = world.dir().join("officers/ch/anna.key");
     let [clerk, court] = ["clerk.key", "court.key"].map(|f| scratch.join(f));
     world.quorate_ok(&["officer", "init-key", "--no-passphrase", "--out", text(&clerk)]);
     world.quorate_ok(&["order", "recipient-key", "--out", text(&court)]);

@@ -29,26 +29,29 @@ impl Items {
         }
     }
 
-    /// Adds the newest grant and deletion statement in a file of disclosed fields.
+    /// Adds the newest grant, and the newest statement of each kind, in a file of disclosed fields.
     ///
     /// Evidence has no signature, so the two parts of its proof that resemble one take its place.
     pub fn add_evidence(&mut self, path: &Path) {
         let file: BundleFields = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
-        let (mut token, mut statement) = (None, None);
+        let (mut token, mut statements) = (None, BTreeMap::new());
         for field in file.entries.iter().flat_map(|entry| &entry.disclosed_fields) {
             let Some((head, text)) = field.text.split_once(' ') else { continue };
             let Ok(head) = URL_SAFE_NO_PAD.decode(head) else { continue };
-            let signature = [&head[32..64], &head[96..]].concat();
+            let signature = |pair: &[u8]| [&pair[32..64], &pair[96..128]].concat();
             if text.starts_with('{') {
-                let (key, signature) = (hex::encode(&head[..32]), hex::encode(signature));
-                let signatures = vec![Signature { key, signature }];
-                statement = Some(Envelope { payload: text.to_owned(), signatures });
+                let signatures = Vec::from_iter(head.chunks(128).map(|pair| Signature {
+                    key: hex::encode(&pair[..32]),
+                    signature: hex::encode(signature(pair)),
+                }));
+                let first_field = text.split(':').next();
+                statements.insert(first_field, Envelope { payload: text.to_owned(), signatures });
             } else {
-                token = Some(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature)));
+                token = Some(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signature(&head))));
             }
         }
         self.tokens.extend(token);
-        self.statements.extend(statement.map(|s| (s.payload.clone(), s)));
+        self.statements.extend(statements.into_values().map(|s| (s.payload.clone(), s)));
     }
 
     pub fn add_bytes(&mut self, bytes: &[u8]) {

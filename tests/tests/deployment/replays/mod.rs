@@ -63,7 +63,7 @@ quorate custodian freeze ch --chat "$CHAT" --reason replays
 quorate officer propose ch --reason agreed thaw --chat "$CHAT"
 quorate order recipient-key --out court.key
 echo ruling >ruling
-quorate order open ch is --key officers/anna.key --issuer Court --legal-basis "Art. 1" --document ruling \
+quorate order open ch is --key officers/ch/anna.key --issuer Court --legal-basis "Art. 1" --document ruling \
     --chat "$CHAT" --from 2020-01-01 --to 2021-01-01 --reason served --recipient court.key.pub --out order.json
 quorate custodian refresh --yes
 quorate audit run --key "$AUDITOR_KEY" --keep kept/auditor/kept || [ -d kept/auditor/kept ]

@@ -37,6 +37,9 @@ const OWN_ROWS_ROUTES: [&str; 4] = [
     "DELETE /v1/blocks/{account}",
 ];
 
+/// The threat model lets anybody ask whether an account is erased, because it has no device left.
+const ERASURE_ROUTE: &str = "/erasures/{account}";
+
 pub struct Party {
     pub name: &'static str,
     /// The cluster that this party runs.
@@ -185,7 +188,8 @@ pub async fn over_http(world: &World, party: &Party, target: &Target) -> (BTreeS
             let is_about_target = route.contains("{chat}") || route.contains("{account}");
             let is_own = OWN_ROWS_ROUTES.contains(&&*format!("{method} {route}"));
             // An authority's certificate shows it the devices of the accounts that rely on it.
-            let is_entitled = is_own || (plane == "registry" && method == "GET");
+            let is_registry = plane == "registry" && method == "GET";
+            let is_entitled = is_own || is_registry || route == ERASURE_ROUTE;
             judge("own token", as_itself, !is_about_target || is_entitled);
             // A route that accepts the request without a statement does not read one.
             if method == "GET" || as_itself.0 {

@@ -13,10 +13,11 @@ use crate::output::{remark, time};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_client::accounts::TrustedCustodians;
-use quorate_client::accounts::trust::TRUST_NEXT;
+use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, now_ms, small_file};
 use quorate_core::types::{ChatId, CustodianId, StatementHash};
+use quorate_deployment::pki::trust::revisions::Trusted;
 use quorate_protocol::api::{
     Deletion, DeletionLevel, DeletionProof, DeletionTarget, GetDeletionProof, ShareStatus,
 };
@@ -143,7 +144,7 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
             if let Some(file) = file {
                 small_file::save(&file, &proof)?;
             }
-            show(&proof.deletion, &returned.into_iter().collect(), context)?;
+            show(&proof.deletion, &returned.into_iter().collect(), &tracker)?;
             tracker.require_level(&proof.deletion)
         }
         DeletionCommand::Pending { chat } => {
@@ -219,10 +220,11 @@ async fn original_statement(
 fn show(
     deletion: &Deletion,
     returned: &BTreeSet<CustodianId>,
-    context: &Context,
+    tracker: &Tracker<'_>,
 ) -> Result<(), Failure> {
+    let context = tracker.context;
     if returned.is_empty() {
-        return context.show(deletion, || text::describe(deletion));
+        return context.show(deletion, || tracker.describe(deletion));
     }
     let others = deletion.keys.iter().flat_map(|key| &key.other_splits).map(|split| &split.policy);
     let policies = others.chain(deletion.keys.iter().map(|key| &key.policy));
@@ -240,7 +242,7 @@ fn show(
             true => "they and the remaining shares CAN open the deleted content",
             false => "the deleted content stays unreadable",
         };
-        let (status, names) = (text::describe(deletion), text::join(returned));
+        let (status, names) = (tracker.describe(deletion), text::join(returned));
         format!("{status}\nIf old disks of {names} come back with their root keys, {result}.")
     })
 }
@@ -262,6 +264,9 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     })?;
     let trusted = context.trusted(context.deployment().ok().as_ref());
     let trusted = trusted.and_then(|found| found.ok_or_else(unverified)).map_err(as_usage)?;
+    let revisions = context.revisions()?.ok_or_else(|| as_usage(unverified()))?;
+    let (trusted, former) = trusted.for_saved_proof(&proof, &revisions);
+    former.and_then(Trusted::caveat).into_iter().for_each(remark);
     let proven = trusted.verify_deletion(&proof);
     let reached = proven.as_ref().ok().map(|deletion| deletion.level);
     let unproven = trusted.unproven_deletion(&proof);
@@ -275,6 +280,14 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     let mandate = Mandate::read(&(&proof.statement).into()).map_err(Failure::internal)?;
     let signed = mandate.deletion();
     let (chat, device, at) = (signed.chat, signed.device, time(signed.at_ms));
+    let is_known = |id: &CustodianId| trusted.custodians().any(|known| known == id);
+    if deletion.level < level.min(proof.deletion.level)
+        && revisions.has_gap_since(signed.at_ms)
+        && let Some(unknown) = proof.attestations.iter().find(|a| !is_known(&a.custodian))
+    {
+        let name = &unknown.custodian;
+        return Err(unknown_signer(format!("the proof needs {name}, which may have left since")));
+    }
     let mut value = json!(deletion);
     value["chat"] = json!(chat);
     value["device"] = json!(device);
@@ -283,10 +296,10 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     let written = time(proof.home_signature.at_ms);
     context.show(&value, || {
         format!(
-            "{verdict} of a deletion in chat {chat}\n\
-             The proof shows its state at {written}; no server was asked.\n{}\n\
+            "{}\n{verdict} of a deletion in chat {chat}\n\
+             The proof shows its state at {written}; no server was asked.\n\
              Signed at {at} by device {device}, and accepted by the home.",
-            text::describe(&deletion)
+            text::describe(&deletion, !is_unproven)
         )
     })?;
     require_level(chat, &deletion, level).map_err(|mut failure| {
@@ -299,6 +312,12 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
         }
         failure
     })?;
+    if is_unproven {
+        remark(format!(
+            "next: if you did not verify the proof when you got it, its signer writes a new one with `quorate deletion show {chat} {} --proof FILE`",
+            deletion.id
+        ));
+    }
     Ok(if is_unproven { Exit::Partial } else { Exit::Ok })
 }
 
@@ -409,6 +428,11 @@ impl<'a> Tracker<'a> {
         }
     }
 
+    /// Describes a deletion that [`Self::wait`] has returned.
+    fn describe(&self, deletion: &Deletion) -> String {
+        text::describe(deletion, self.trusted.is_some())
+    }
+
     fn require_level(&self, deletion: &Deletion) -> CommandResult {
         require_level(self.chat, deletion, self.level)
     }
@@ -418,7 +442,7 @@ impl<'a> Tracker<'a> {
         let recorded =
             |e: Failure| Failure { what: format!("cannot follow deletion {id}: {}", e.what), ..e };
         let deletion = self.wait(id).await.map_err(recorded)?.deletion;
-        self.context.show(&deletion, || text::describe(&deletion))?;
+        self.context.show(&deletion, || self.describe(&deletion))?;
         self.require_level(&deletion)
     }
 }
@@ -470,7 +494,9 @@ pub(crate) async fn delete(
         };
         done += 1;
         match tracker.level {
-            DeletionLevel::Hidden => context.show(&deletion, || text::describe(&deletion))?,
+            DeletionLevel::Hidden => {
+                context.show(&deletion, || text::describe(&deletion, false))?
+            }
             _ => pending.push(deletion.id),
         }
     }

@@ -65,28 +65,40 @@ fn destroyed(deletion: &Deletion) -> Option<String> {
     Some(format!("after {seconds:.1} s: {names} destroyed their share, {left}"))
 }
 
-pub(super) fn describe(deletion: &Deletion) -> String {
-    let (waits, destroyed) =
-        (format!("not yet: {}", waits(deletion)), destroyed(deletion).unwrap_or_default());
-    let (unreadable, purged) = match deletion.level {
-        DeletionLevel::Cancelled => {
-            let (id, at) = (deletion.id, time(deletion.cancelled_ms.unwrap_or_default()));
-            let subject = subject(&deletion.target);
-            return format!("Did not delete {subject}\ndeletion:   {id}\ncancelled:  at {at}");
+/// Answers whether the content is unreadable. Only signatures that were verified make it a yes.
+fn verdict(deletion: &Deletion, is_verified: bool) -> String {
+    let answer = match deletion.level {
+        DeletionLevel::Cancelled => "no; an admin cancelled the deletion".into(),
+        DeletionLevel::Pending | DeletionLevel::Hidden => format!("no; {}", waits(deletion)),
+        DeletionLevel::Unreadable | DeletionLevel::Purged if is_verified => "yes".into(),
+        DeletionLevel::Unreadable | DeletionLevel::Purged => {
+            "no; the report below is not verified with the custodians' keys".to_owned()
         }
-        DeletionLevel::Pending | DeletionLevel::Hidden => (&*waits, "not yet"),
-        DeletionLevel::Unreadable => (&*destroyed, &*waits),
-        DeletionLevel::Purged => (
-            &*destroyed,
-            "yes: all custodians destroyed the wrapping and sealing keys of that time",
-        ),
     };
+    format!("Proven unreadable: {answer}")
+}
+
+/// Describes a deletion. The first line says yes or no.
+pub(super) fn describe(deletion: &Deletion, is_verified: bool) -> String {
     let (id, subject, at) = (deletion.id, subject(&deletion.target), time(deletion.recorded_ms));
+    let verdict = verdict(deletion, is_verified);
+    if deletion.level == DeletionLevel::Cancelled {
+        let at = time(deletion.cancelled_ms.unwrap_or_default());
+        return format!(
+            "{verdict}\nDid not delete {subject}\ndeletion:   {id}\ncancelled:  at {at}"
+        );
+    }
     let only_hides = deletion.level == DeletionLevel::Pending || needs_rekey(deletion);
     let verb = if only_hides { "Hid" } else { "Deleted" };
-    let mut text = format!(
-        "{verb} {subject}\ndeletion:   {id}\nhidden:     since {at}\nunreadable: {unreadable}\npurged:     {purged}"
-    );
+    let mut text = format!("{verdict}\n{verb} {subject}\ndeletion:   {id}\nhidden:     since {at}");
+    if let Some(shares) = destroyed(deletion).filter(|_| deletion.level > DeletionLevel::Hidden) {
+        text += &format!("\ndestroyed:  {shares}");
+    }
+    if deletion.level == DeletionLevel::Unreadable {
+        text += &format!("\nnext level: `purged`, which {}", waits(deletion));
+    } else if deletion.level == DeletionLevel::Purged {
+        text += "\npurged:     all custodians destroyed the wrapping and sealing keys of that time";
+    }
     if let Some(until_ms) = deletion.pending_until_ms {
         let until = time(until_ms);
         text += &format!(
@@ -94,7 +106,7 @@ pub(super) fn describe(deletion: &Deletion) -> String {
         );
     }
     for claim in &deletion.reported_by_home {
-        text += &format!("\nunproven:   the home reports that {claim}");
+        text += &format!("\nassumes:    the home's word that {claim}");
     }
     for IgnoredAttestation { custodian, reason } in &deletion.ignored {
         text += &format!("\nwarning:    left out an attestation of {custodian}: {reason}");

@@ -17,7 +17,7 @@ use quorate_core::types::{KeyId, StatementHash, WallMs};
 use quorate_log::{DisclosedKind, Event, HexBytes, KeyOutcome};
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome, KeptReason};
 
-fn record_cause(draft: &mut Draft<'_>, cause: &EraseCause) {
+pub(super) fn record_cause(draft: &mut Draft<'_>, cause: &EraseCause) {
     let (cause, authority) = match cause {
         EraseCause::AccountsClosed => ("accounts_closed", None),
         EraseCause::Expiry => ("expiry", None),

@@ -3,6 +3,7 @@
 mod erase;
 mod kept_deletions;
 mod metadata;
+mod timers;
 
 use super::{Draft, Run};
 use crate::command::reply::{Effect, ShredOutcome};

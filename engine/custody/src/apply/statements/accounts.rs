@@ -1,21 +1,24 @@
 //! Stores account statements, and the officers' settlement of a fork.
 
-use super::{NO_DEPLOYMENT, behind};
+use super::{NO_DEPLOYMENT, behind, other_time};
 use crate::apply::decisions::{ActionResult, impossible};
 use crate::apply::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
 use crate::state::accounts::{account_history, check_account_statement};
 use crate::state::rows::AccountRow;
-use crate::state::{chains, tables};
+use crate::state::{chains, tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
+use quorate_authz::evidence;
 use quorate_authz::identity::{
     AccountHistory, AccountPayload, AccountState, IdentityRefusal, account_id, device_id,
 };
+use quorate_core::crypto::labels::SIGN_ACCOUNT;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, DeploymentId, DeviceId, StatementHash, WallMs};
 use quorate_log::{ChainLink, DisclosedKind, Event, LoggedName};
 use quorate_protocol::peer::Voucher;
+use quorate_protocol::signers;
 use std::collections::BTreeSet;
 
 /// Limit for the further devices that one entry names, so that it stays within its size limit.
@@ -44,7 +47,7 @@ impl Run<'_> {
                 }
                 Err(e) => return Ok(draft.refuse(e.to_string())),
             };
-        draft.record(Event::AccountStatement(ChainLink { number, change: change.into() }));
+        draft.record(Event::AccountStatement(ChainLink::new(number, change)));
         draft.open(DisclosedKind::Account, account.0);
         if let Some(device) = device {
             draft.open(DisclosedKind::Device, device.0);
@@ -71,17 +74,22 @@ impl Run<'_> {
         if tables::STALLED.get(self.kv, account)? == Some(hash) {
             tables::STALLED.delete(self.kv, account)?;
         }
-        if LoggedName::from(change) == LoggedName::Close && history.closed_ms.is_none() {
-            // A recovery on another branch overrides it, so audits must not take it for a closing.
-            draft
-                .record(Event::AccountStatement(ChainLink { number, change: "void_close".into() }));
-        }
-        // Audits need the devices that a statement revokes, also those that it does not name.
-        let before = chains::account(self.kv, &account)?.map(|state| state.restrictions());
-        let before = before.unwrap_or_default().revoked;
+        // A recovery on another branch overrides it, so readers must not take it for a closing.
+        let is_void = LoggedName::from(change) == LoggedName::Close && history.closed_ms.is_none();
+        let before = account_history(self.kv, &account)?;
+        let (keys, authorities) = (c.envelope.claimed_signers(), view::authorities(self.kv)?);
+        let link = ChainLink {
+            signers: signers::of_account(&keys, (before.as_ref(), &history), &authorities),
+            judged_ms: other_time(draft, now_ms),
+            ..ChainLink::new(number, if is_void { "void_close" } else { change })
+        };
+        draft.record(Event::AccountStatement(link));
+        // Without the account's older statements, audits cannot tell which devices this one revokes.
+        let before = before.map(|before| before.restrictions().revoked).unwrap_or_default();
         let is_further = |id: &DeviceId| !before.contains_key(id) && Some(*id) != device;
         let further = history.restrictions().revoked.into_keys().filter(is_further);
         further.take(LOGGED_DEVICES_MAX).for_each(|id| draft.open(DisclosedKind::Device, id.0));
+        draft.attach(hash.0, evidence::of_statement(&c.envelope, SIGN_ACCOUNT, &deployment));
         let chain = ChainId::Account(account);
         let position = self.store_account(&history)?;
         self.append_link(draft, (&chain, position), c)?;

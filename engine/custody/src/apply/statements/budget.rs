@@ -9,10 +9,10 @@ use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
 
 /// The log entry and the rows that every statement has.
-const BASE_BYTES: usize = 1536;
+const BASE_BYTES: usize = 1728;
 const SIGNATURE_BYTES: usize = 200;
 /// The rows of one right, and the largest free statement that takes it away again.
-const RIGHT_BYTES: usize = 3456;
+const RIGHT_BYTES: usize = 3808;
 
 impl Run<'_> {
     /// Charges a valid, new statement to its signer. Returns whether the budget allows it.
@@ -36,7 +36,8 @@ impl Run<'_> {
             }
         };
         let signed = envelope.payload.len() + SIGNATURE_BYTES * envelope.signatures.len();
-        let bytes = BASE_BYTES + signed + RIGHT_BYTES * rights;
+        // The chain has the statement, and the log has its evidence.
+        let bytes = BASE_BYTES + 2 * signed + RIGHT_BYTES * rights;
         let spender = Spender::Account(signer);
         Ok(STATEMENT_BUDGET.spend_for(self.kv, &spender, now_ms, bytes as u64)?.is_ok())
     }

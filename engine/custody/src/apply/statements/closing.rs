@@ -4,6 +4,7 @@ use crate::apply::{Draft, Run};
 use crate::command::CloseAccount;
 use crate::command::reply::Effect;
 use crate::state::accounts::{ANNOUNCED_ENTRIES, account_history, closure_count};
+use crate::state::erasure::timers::{has_ended, start_timer};
 use crate::state::tables;
 use quorate_authz::chain::ChainId;
 use quorate_core::types::kv::KvError;
@@ -39,9 +40,14 @@ impl Run<'_> {
             if n == CHATS_PER_COMMAND {
                 tables::CLOSES.put(self.kv, due, &Some(chat))?;
             } else {
+                let had_ended = has_ended(self.kv, &chat)?;
                 tables::CLOSURES.update(self.kv, &chat, account)?;
+                if !had_ended && has_ended(self.kv, &chat)? {
+                    start_timer(self.kv, ChainId::Chat(chat), draft.time_ms())?;
+                }
             }
         }
+        start_timer(self.kv, ChainId::Account(*account), draft.time_ms())?;
         Ok(Effect::Done)
     }
 

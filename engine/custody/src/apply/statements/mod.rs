@@ -13,19 +13,22 @@ use super::{Draft, Run};
 use crate::command::Chained;
 use crate::command::reply::Effect;
 use crate::leader::time::OFF_MS_MAX;
+use crate::state::erasure::timers::{has_ended, start_timer};
 use crate::state::rows::{ChatRow, ForkRow, LinkRow};
 use crate::state::{chains, memberships, tables, view};
 use quorate_authz::chain::{ChainId, SequenceError, Source};
 use quorate_authz::envelope::Envelope;
+use quorate_authz::evidence;
 use quorate_authz::identity::{AuthorityKeys, Intent};
 use quorate_authz::membership::{
-    self, ADD_MANY_MAX, ChatChange, ChatPayload, ChatSummary, INVITES_MAX, IssuedInvite, Member,
+    self, ChatChange, ChatPayload, ChatSummary, INVITES_MAX, IssuedInvite, Member,
     MembershipContext, MembershipDelta, MembershipReads, MembershipRefusal, Succession, chat_id,
 };
 use quorate_authz::standing::DeviceStanding;
+use quorate_core::crypto::labels::{SIGN_AUTHORITY, SIGN_MEMBERSHIP};
 use quorate_core::types::kv::{Kv, KvError};
 use quorate_core::types::{AccountId, ChatId, DeviceId, PublicKey, StatementHash, WallMs};
-use quorate_log::{ChainLink, DisclosedKind, Event};
+use quorate_log::{ChainLink, DisclosedKind, Event, Signer};
 use quorate_protocol::code::StatementCode;
 
 const NO_DEPLOYMENT: &str = "cannot verify statements: the state machine has no deployment id";
@@ -104,7 +107,9 @@ impl Run<'_> {
             Ok(s) => s,
             Err(e) => return Ok(draft.refuse(e.to_string())),
         };
-        draft.record(Event::RotateAuthority { identity_authority: s.authority.clone() });
+        let event =
+            |signed| Event::RotateAuthority { identity_authority: s.authority.clone(), signed };
+        draft.record(event(None));
         let known = view::authorities(self.kv)?;
         let Some(record) = known.get(&s.authority) else {
             return Ok(draft.refuse(format!("authority {} is not registered here", s.authority)));
@@ -121,6 +126,7 @@ impl Run<'_> {
             return Ok(draft.refuse(format!("authority {} has this key", other.id)));
         }
         tables::AUTHORITY.put(self.kv, &next.id, &next)?;
+        draft.record(event(Some(evidence::of_statement(envelope, SIGN_AUTHORITY, &deployment))));
         Ok(Effect::Done)
     }
 
@@ -143,7 +149,7 @@ impl Run<'_> {
             }
         };
         let chain = ChainId::Chat(chat);
-        draft.record(Event::ChatStatement(ChainLink { number, change: change.into() }));
+        draft.record(Event::ChatStatement(ChainLink::new(number, change)));
         draft.chat(&chat);
         record_accounts(draft, &payload);
         if let ChatPayload::Genesis(g) = &payload {
@@ -200,6 +206,11 @@ impl Run<'_> {
             self.announce(&chain)?;
         }
         self.append_link(draft, (&chain, number), c)?;
+        let (signers, judged_ms) = ([Signer::Device].into(), other_time(draft, now_ms));
+        let link = ChainLink { signers, judged_ms, ..ChainLink::new(number, change) };
+        draft.record(Event::ChatStatement(link));
+        let text = evidence::of_statement(&c.envelope, SIGN_MEMBERSHIP, &deployment);
+        draft.attach(c.envelope.hash(), text);
         Ok(Effect::Chained { chain, number, hash: delta.summary.tip.hash })
     }
 
@@ -236,7 +247,11 @@ impl Run<'_> {
             }
         }
         let row = ChatRow { summary: delta.summary, entry: draft.entry.index };
-        tables::CHAT_SUMMARY.put(self.kv, chat, &row)
+        tables::CHAT_SUMMARY.put(self.kv, chat, &row)?;
+        if has_ended(self.kv, &chat)? {
+            start_timer(self.kv, ChainId::Chat(chat), now_ms)?;
+        }
+        Ok(())
     }
 
     /// Stores the statement for peers and moves its chain to the end of the change list.
@@ -296,22 +311,17 @@ impl Run<'_> {
 
 /// Discloses a statement's signer, and then the accounts that it names.
 fn record_accounts(draft: &mut Draft<'_>, payload: &ChatPayload) {
-    let (account, device, subject) = match payload {
-        ChatPayload::Genesis(g) => (g.creator, g.device, g.kind.partner()),
-        ChatPayload::Statement(s) => (s.account, s.device, s.change.subject()),
-    };
+    let (account, device, others) = payload.parties();
     draft.open(DisclosedKind::Account, account.0);
     draft.open(DisclosedKind::Device, device.0);
-    if let Some(subject) = subject {
-        draft.open(DisclosedKind::Account, subject.0);
+    for other in others {
+        draft.open(DisclosedKind::Account, other.0);
     }
-    if let ChatPayload::Statement(s) = payload
-        && let ChatChange::AddMany { accounts, .. } = &s.change
-    {
-        for account in accounts.iter().take(ADD_MANY_MAX) {
-            draft.open(DisclosedKind::Account, account.0);
-        }
-    }
+}
+
+/// Returns the time by which a statement was judged, unless it is that of the entry.
+fn other_time(draft: &Draft<'_>, judged_ms: WallMs) -> Option<WallMs> {
+    (judged_ms != draft.time_ms()).then_some(judged_ms)
 }
 
 fn forked(draft: &mut Draft<'_>) -> Effect {

@@ -41,6 +41,10 @@ impl Run<'_> {
         if let Command::Erase(c) = command {
             return self.admit_erasure(draft, c);
         }
+        // Usually the home has asked already, and nothing is left to destroy.
+        if let Command::EraseByTimer(_) = command {
+            return Ok(!draft.entry.keys.is_empty());
+        }
         if let Command::Move(c) = command
             && !draft.entry.is_done()
         {

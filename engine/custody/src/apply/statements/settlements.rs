@@ -77,7 +77,7 @@ impl Run<'_> {
         else {
             return Ok(draft.refuse("only a later statement of a chat can replace a tip"));
         };
-        draft.record(Event::ChatStatement(ChainLink { number, change: LoggedName::ReplaceTip }));
+        draft.record(Event::ChatStatement(ChainLink::new(number, LoggedName::ReplaceTip)));
         draft.chat(&chat);
         let is_rival = chains::chat(self.kv, &chat)?
             .is_some_and(|own| own.tip.number == number && own.tip.hash != hash);

@@ -11,6 +11,7 @@ pub(crate) mod kept_deletions;
 pub(crate) mod pending;
 pub(crate) mod pending_deletions;
 pub(crate) mod remaining;
+pub(crate) mod timers;
 
 use super::rows::AcceptedErasure;
 use crate::command::Erase;
@@ -61,7 +62,7 @@ pub(crate) enum EraseStep {
     Wait(ShareRow),
 }
 
-enum ValidCause {
+pub(crate) enum ValidCause {
     Statement(Box<ValidDeletion>),
     AccountsClosed { creator: AccountId },
     Expiry,
@@ -245,7 +246,7 @@ impl<'a> ErasePlan<'a> {
 }
 
 /// Checks that a chat has ended, because its members have left or closed their accounts.
-fn verify_orphan(
+pub(crate) fn verify_orphan(
     kv: &dyn KvRead,
     chat: &ChatId,
     now_ms: WallMs,

@@ -5,6 +5,7 @@ pub(crate) mod inherited_freezes;
 
 use crate::state::erasure::pending::pending;
 use crate::state::erasure::remaining::precedes_erasure;
+use crate::state::erasure::timers::has_erasure_begun;
 use crate::state::log::waiting::{WaitsFor, waiting, waits_for};
 use crate::state::rows::{MoveApproval, ShareRow, TombstoneCause};
 use crate::state::tables;
@@ -300,7 +301,8 @@ impl Route {
         let (mut out, mut refused) = (Vec::new(), BTreeMap::new());
         for key in &batch.keys {
             let is_due = key.expires_ms.is_some_and(|at| at <= now_ms)
-                || any_pending && pending(kv, &key.key_id)?.is_some();
+                || any_pending && pending(kv, &key.key_id)?.is_some()
+                || has_erasure_begun(kv, &key.chat)?;
             let is_late = batch.is_repair()
                 && precedes_erasure(kv, (&batch.home, &key.chat, key.epoch), &key.key_id)?;
             let result = match view::share(kv, &key.key_id)? {

@@ -206,10 +206,10 @@ fn an_order_covers_the_same_dates_after_any_number_of_new_keys() {
     let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: u64::MAX };
     let dates = |epoch, k| {
         let scoped = scoped_epoch(&b.kv, (&home("ae"), &chat(1)), (epoch, key(k)), &scope).unwrap();
-        scoped.map(|e| (e.from_ms, e.to_ms, e.closed))
+        scoped.map(|e| (e.from_ms, e.to_ms))
     };
-    assert_eq!(dates(Content(EPOCH), 0), Some((T0, T0 + DAY, true)));
-    assert_eq!(dates(Content(EPOCH + 1), 1), Some((T0 + DAY, T0 + 8 * DAY, false)));
+    assert_eq!(dates(Content(EPOCH), 0), Some((T0, T0 + DAY)));
+    assert_eq!(dates(Content(EPOCH + 1), 1), Some((T0 + DAY, T0 + 8 * DAY)));
     assert_eq!(dates(Admin(EPOCH), 50), None);
 }
 

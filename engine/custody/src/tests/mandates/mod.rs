@@ -2,6 +2,7 @@
 
 mod brakes;
 mod budget;
+mod ended_chats;
 mod erasure;
 mod evidence;
 mod honest_use;

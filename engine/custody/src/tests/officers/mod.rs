@@ -248,6 +248,8 @@ pub(super) fn order(from_ms: u64, to_ms: u64, chats: &[u8]) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: chats.iter().map(|c| chat(*c)).collect(),
@@ -281,7 +283,7 @@ fn epoch(c: u8, k: u8) -> StoreItem {
 }
 
 #[test]
-fn an_order_opens_its_closed_epochs_after_the_cool_off_and_nothing_else() {
+fn an_order_opens_its_epochs_after_the_cool_off_and_nothing_else() {
     use Refusal::NotAuthorised;
     let mut b = Bench::ready();
     let t1 = T0 + DAY;
@@ -317,8 +319,8 @@ fn an_order_opens_its_closed_epochs_after_the_cool_off_and_nothing_else() {
     assert_eq!((entry.kind(), entry.event.order()), (EntryKind::OrderRelease, Some(id)));
     assert_eq!(entry.reason.as_deref(), Some("order"));
     let shown = order_scope(&b.kv, &id, &order_of(&b, &id)).unwrap();
-    let keys: Vec<_> = shown[0].epochs.iter().map(|e| (e.key, e.closed)).collect();
-    assert_eq!((shown.len(), keys), (1, vec![(key(2), true)]));
+    let keys: Vec<_> = shown[0].epochs.iter().map(|e| e.key).collect();
+    assert_eq!((shown.len(), keys), (1, vec![key(2)]));
     // A freeze overrides any order, and an ordinary release cannot stand in for an order.
     b.effect(freeze(FreezeScope::Chat(chat(1))));
     assert_eq!(
@@ -343,53 +345,97 @@ fn order_of(b: &Bench, id: &OrderId) -> Order {
     super::order(&b.kv, id).unwrap().unwrap().order().unwrap()
 }
 
-#[test]
-fn an_open_epoch_waits_for_its_successor_and_an_abandoned_one_is_none() {
-    let mut b = Bench::ready();
-    b.effect(store(1, vec![epoch(1, 1)]));
-    let signed_statement = order(T0, T0 + HOUR, &[1]);
+/// Submits an order for chat 1 whose dates end now, approves it, and lets the cool-off pass.
+fn in_force_until_now(b: &mut Bench) -> OrderId {
+    let signed_statement = order(T0, b.clock, &[1]);
     let id = order_id(&signed_statement);
     b.effect(submit_signed(signed_statement));
     for n in [1, 2] {
         b.effect(say(Subject::Order(id), Verdict::Approve, n));
     }
-    b.clock += 2 * HOUR;
-    let ask = |r| order_release(r, id, vec![key_ref(1, 1)]);
-    assert_eq!(results(&b.effect(ask(1))), [Err(Refusal::NotAuthorised)]);
-    b.effect(store(1, vec![epoch(1, 2)]));
-    b.effect(abandon(vec![key_ref(1, 2)]));
-    assert_eq!(results(&b.effect(ask(2))), [Err(Refusal::NotAuthorised)]);
-    b.effect(store(1, vec![epoch(1, 3)]));
-    assert_eq!(results(&b.effect(ask(3))), [Ok(1)]);
+    b.clock += COOL_OFF_MS_MIN;
+    id
+}
+
+/// Returns those of chat 1's `keys` that the order opens. Officers must be shown the same ones.
+fn opened(b: &mut Bench, request: u8, id: OrderId, keys: &[u8]) -> Vec<u8> {
+    let asked = keys.iter().map(|k| key_ref(1, *k)).collect();
+    let released = results(&b.effect(order_release(request, id, asked)));
+    let released = Vec::from_iter(released.into_iter().flatten());
+    let shown = order_scope(&b.kv, &id, &order_of(b, &id)).unwrap().remove(0).epochs;
+    let shown = shown.iter().map(|e| e.key.0[0]).filter(|k| keys.contains(k));
+    assert_eq!(BTreeSet::from_iter(shown), BTreeSet::from_iter(released.iter().copied()));
+    released
 }
 
 #[test]
-fn an_open_epoch_is_not_closed_by_a_share_that_comes_late() {
+fn an_order_opens_the_last_epoch_and_its_replacements_but_no_later_epoch() {
+    let mut b = Bench::ready();
+    b.effect(store(1, vec![epoch(1, 1)]));
+    b.clock += HOUR;
+    let ahead = order(T0, b.clock + HOUR, &[1]);
+    assert!(refused(&b.effect(submit_signed(ahead))).contains("ends in the future"));
+    let id = in_force_until_now(&mut b);
+    assert_eq!(opened(&mut b, 1, id, &[1]), [1]);
+    b.effect(store(1, vec![epoch(1, 2)]));
+    b.clock += 20 * DAY;
+    let replacement = |of: u32, k| StoreItem { epoch: KeyEpoch::Content(of), ..item(1, k, k) };
+    b.effect(store(1, vec![epoch(1, 3), replacement(1, 11), replacement(2, 12)]));
+    assert_eq!(opened(&mut b, 2, id, &[1, 2, 3, 11, 12]), [1, 11]);
+}
+
+#[test]
+fn an_order_that_was_accepted_under_a_false_time_opens_nothing() {
+    let mut b = Bench::ready();
+    b.effect(store(1, vec![epoch(1, 1)]));
+    b.clock += DAY;
+    let id = in_force_until_now(&mut b);
+    // This is what remains of the order once the time is set back.
+    let state = OrderState { submitted_ms: T0, ..super::order(&b.kv, &id).unwrap().unwrap() };
+    crate::state::tables::ORDER.put(&mut b.kv, id, &state).unwrap();
+    let asked = order_release(1, id, vec![key_ref(1, 1)]);
+    assert_eq!(results(&b.effect(asked)), [Err(Refusal::Order)]);
+}
+
+#[test]
+fn junk_under_future_epoch_numbers_brings_no_later_key_into_an_order() {
+    let mut b = Bench::ready();
+    b.clock += HOUR;
+    b.effect(store(1, vec![epoch(1, 1), epoch(1, 2), epoch(1, 9)]));
+    b.clock += HOUR;
+    let id = in_force_until_now(&mut b);
+    b.clock += 2 * DAY;
+    let terms = KeyTerms::first(Some(b.clock));
+    // The first looks like a replacement of key 2, and the second like a share that came late.
+    let later = [(2, 12), (5, 15)].map(|(of, k)| StoreItem {
+        epoch: KeyEpoch::Content(of),
+        terms,
+        ..item(1, k, k)
+    });
+    assert_eq!(b.effect(store(1, later.into())), Effect::Stored(vec![StoreOutcome::Stored; 2]));
+    assert_eq!(opened(&mut b, 1, id, &[1, 12, 15]), [1]);
+}
+
+#[test]
+fn an_abandoned_epoch_and_a_share_that_comes_late_end_no_epoch() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![epoch(1, 2)]));
-    let signed_statement = order(T0, T0 + DAY, &[1]);
-    let id = order_id(&signed_statement);
-    b.effect(submit_signed(signed_statement));
-    for n in [1, 2] {
-        b.effect(say(Subject::Order(id), Verdict::Approve, n));
-    }
-    b.clock += 2 * HOUR;
-    // Epoch 1 was delayed in the home's outbox; epoch 2 is still being written.
+    b.clock += HOUR;
+    b.effect(store(1, vec![epoch(1, 3)]));
+    b.effect(abandon(vec![key_ref(1, 3)]));
+    // Epoch 1 was delayed in the home's outbox.
     b.effect(store(1, vec![epoch(1, 1)]));
-    let asked = vec![key_ref(1, 1), key_ref(1, 2)];
-    let refused = Err(Refusal::NotAuthorised);
-    let early = order(T0 - DAY, T0, &[1]);
-    assert_eq!(results(&b.effect(order_release(1, id, asked))), [refused, refused]);
-    let shown = |b: &Bench, signed_statement: &Envelope| {
-        let Statement::Order(order) = Statement::read(signed_statement).unwrap() else {
+    let shown = |from_ms, to_ms| {
+        let signed_statement = order(from_ms, to_ms, &[1]);
+        let Statement::Order(order) = Statement::read(&signed_statement).unwrap() else {
             unreachable!()
         };
-        let shown = order_scope(&b.kv, &order_id(signed_statement), &order);
+        let shown = order_scope(&b.kv, &order_id(&signed_statement), &order);
         let shown = shown.unwrap().remove(0).epochs;
-        shown.iter().map(|e| (e.epoch, e.closed)).collect::<Vec<_>>()
+        shown.iter().map(|e| (e.epoch, e.to_ms)).collect::<Vec<_>>()
     };
-    assert_eq!(shown(&b, &order(T0, T0 + DAY, &[1])), [(2, false)]);
-    assert_eq!(shown(&b, &early), [(1, true)]);
+    assert_eq!(shown(T0, T0 + DAY), [(2, T0 + 7 * DAY)]);
+    assert_eq!(shown(T0 - DAY, T0), [(1, T0)]);
 }
 
 #[derive(Clone, Debug)]
@@ -420,15 +466,24 @@ proptest! {
 
     /// Under an order for one chat and two days, releases match the reference model.
     #[test]
-    fn who_gets_what_under_an_order(ops in prop::collection::vec(op(), 1..60)) {
+    fn who_gets_what_under_an_order(
+        before in prop::collection::vec((0u8..2, 0u64..30), 0..6),
+        ops in prop::collection::vec(op(), 1..60),
+    ) {
         let mut b = Bench::ready();
         let (from, to) = (T0 + DAY, T0 + 3 * DAY);
+        let mut stored: Vec<(u8, u8, u64)> = vec![];
+        for (k, (c, hours)) in (0u8..).zip(before) {
+            b.clock += hours * HOUR;
+            b.effect(store(1, vec![epoch(c, k)]));
+            stored.push((c, k, b.clock));
+        }
+        b.clock = b.clock.max(to);
         let signed_statement = order(from, to, &[1]);
         let id = order_id(&signed_statement);
         b.effect(submit_signed(signed_statement));
         let (mut yes, mut no) = (BTreeMap::<u8, u64>::new(), BTreeSet::<u8>::new());
         let (mut withdrawn, mut frozen) = (false, false);
-        let mut stored: Vec<(u8, u8, u64)> = vec![];
         for (n, op) in ops.into_iter().enumerate() {
             let now = b.clock;
             let over = |yes: &BTreeMap<u8, u64>, no: &BTreeSet<u8>| {
@@ -469,7 +524,7 @@ proptest! {
                     let approved = !over(&yes, &no) && yes.len() == 2 && now >= last + COOL_OFF_MS_MIN;
                     let want = held.is_some_and(|(c, _, at)| {
                         let next = stored.iter().find(|(d, s, _)| d == c && *s > k).map(|(_, _, t)| *t);
-                        *c == 1 && *at < to && next.is_some_and(|t| t.max(at + 1).min(at + 7 * DAY) > from)
+                        *c == 1 && *at < to && next.unwrap_or(u64::MAX).max(at + 1).min(at + 7 * DAY) > from
                     });
                     prop_assert_eq!(got[0].is_ok(), approved && want && !frozen, "{:?}", got);
                 }

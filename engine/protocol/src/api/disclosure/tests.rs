@@ -24,6 +24,8 @@ fn signed_order(recipient: &RecipientPublic) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: [ChatId([1; 32]), ChatId([2; 32])].into(),

@@ -104,9 +104,16 @@ impl Home {
         self.audit_of(Period::ALL)
     }
 
-    /// Lists the findings except notes, as `code: whom`.
+    fn figure(&self, name: &str, from_ms: u64, to_ms: u64) -> Option<u64> {
+        let audit = self.audit_of(Period { from_ms, to_ms });
+        let figures = report(&audit, &self.w.parties, &self.w.files()).figures;
+        figures.into_iter().find(|f| f.name == name).unwrap().all
+    }
+
+    /// Lists the findings as `code: whom`, except notes and the one that each restore has.
     fn found(&self) -> Vec<String> {
-        let found = self.audit().findings.into_iter().filter(Finding::counts);
+        let found = self.audit().findings.into_iter();
+        let found = found.filter(|f| f.counts() && f.code != Code::HomeRestored);
         found.map(|f| format!("{}: {}", f.code, f.whom)).collect()
     }
 }
@@ -121,7 +128,7 @@ fn disclosures_are_counted_and_none_can_be_taken_back() {
     let metadata = whole.metadata.unwrap();
     assert_eq!((metadata.disclosures, metadata.accounts, metadata.records), (3, 6, 30));
     assert_eq!((metadata.by_category["times"], metadata.by_category["kind 2"]), (3, 1));
-    let part = h.audit_of(Period { from_ms: T0 + 2 * DAY, to_ms: T0 + 3 * DAY });
+    let part = h.audit_of(Period { from_ms: at(2), to_ms: at(3) });
     assert_eq!(part.metadata.unwrap().accounts, 2);
 
     h.entries.pop();
@@ -165,7 +172,7 @@ fn a_restore_excuses_only_its_own_time() {
         h
     };
     let audit = restored(|_| {}, |_| {}).audit();
-    assert!(audit.clean(), "{:#?}", audit.findings);
+    assert_eq!((audit.open(), audit.inconclusive.len()), (1, 0), "{:#?}", audit.findings);
     assert_eq!((audit.findings[0].code, &*audit.findings[0].whom), (Code::HomeRestored, "ae"));
     assert_eq!(audit.homes[&home()].register.clone().unwrap().restores[0].receipts_lost, 1);
     // After a fast clock, many entries have the same time as the takeover.
@@ -223,7 +230,53 @@ fn a_disclosure_that_a_restore_lost_must_be_entered_again() {
     h.enter(4, disclosure(2));
     assert_eq!(h.found(), ["disclosure_lost: ae"]);
     h.enter(5, disclosure(1));
-    assert!(h.audit().clean());
+    assert_eq!(h.found(), [""; 0]);
+    assert_eq!(h.figure("metadata_accounts", at(2), at(3)), Some(1), "it keeps its period");
+}
+
+#[test]
+fn a_disclosure_counts_when_custodians_recorded_it_whatever_the_home_and_one_of_them_say() {
+    for false_ms in [T0 - 400 * DAY, NOW + 400 * DAY] {
+        let mut h = Home::new();
+        let HomeEvent::Disclosure { by, metadata } = disclosure(1) else { unreachable!() };
+        let metadata = DisclosedMetadata { at_ms: false_ms, ..metadata };
+        let disclosure = Some(HexBytes(register_hash(&metadata).0));
+        let event = HomeEvent::Disclosure { by, metadata };
+        let entry =
+            RegisterEntry { number: 2, previous: h.entries[0].hash(), time_ms: false_ms, event };
+        for (log, hour) in h.w.logs.iter_mut().zip([1, 5, 9]) {
+            let hash = HexBytes(entry.hash().0);
+            let event = Event::HomeCheckpoint { number: 2, hash, disclosure };
+            log.put(event, at(hour), |l| l.entry.home = Some(home()));
+        }
+        h.entries.push(entry);
+        assert_eq!(h.found(), ["disclosure_misdated: ae"]);
+        let counts = [(0, at(5)), (at(5), at(6)), (at(6), u64::MAX)]
+            .map(|(from_ms, to_ms)| h.figure("metadata_disclosures", from_ms, to_ms));
+        assert_eq!(counts, [Some(0), Some(1), Some(0)]);
+    }
+}
+
+#[test]
+fn custodians_that_join_later_do_not_move_a_disclosure() {
+    let mut h = Home::new();
+    h.enter_at(1, disclosure(1), 1);
+    let recorded = h.w.logs[0].last().entry.event.clone();
+    for log in &mut h.w.logs[1..] {
+        log.lines.clear();
+        log.put(recorded.clone(), at(50), |l| l.entry.home = Some(home()));
+    }
+    assert_eq!(h.figure("metadata_disclosures", at(1), at(2)), Some(1));
+}
+
+#[test]
+fn a_restore_counts_when_custodians_logged_it() {
+    let mut h = Home::new();
+    h.log_takeover(5, 1);
+    h.enter_at(1, HomeEvent::Takeover { number: 1, backup_ms: Some(at(1)) }, 0);
+    h.enter(6, checkpoint());
+    assert_eq!(h.figure("restores", 0, at(5)), Some(0));
+    assert_eq!(h.figure("restores", at(5), NOW), Some(1));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Two homes over the same custodians. Each journal counts only for its own home.
 
+use crate::tests::statements::chat_genesis;
 use crate::tests::tenure::{accept, finish_move, replacing};
 use crate::tests::world::*;
 use crate::*;
@@ -12,7 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const LATE: u64 = T0 + 12 * DAY;
 /// The chat of the second home. It has key 60.
-const THEIRS: ChatId = ChatId([0xee; 32]);
+/// The id of `chat_genesis(us(), 0)`.
+const THEIRS: ChatId = ChatId([
+    0x2b, 0x37, 0xb1, 0x43, 0xdd, 0x07, 0x71, 0xc8, 0xd4, 0xdf, 0xcf, 0x30, 0xfe, 0xdc, 0x59, 0x4e,
+    0x45, 0xcb, 0xe3, 0x01, 0xc7, 0xda, 0x7f, 0x70, 0x92, 0x1f, 0x3c, 0x8a, 0xf0, 0x79, 0x13, 0x70,
+]);
 const NONE: [&str; 0] = [];
 
 fn us() -> HomeId {
@@ -66,11 +71,7 @@ impl Two {
         accept(&mut w, &NAMES, LATE, &with_us(kit::revision(2, &policy())));
         w.parties.push(party("us", 8));
         for log in &mut w.logs {
-            log.put(Event::ChatStatement(link(0, "genesis")), LATE, |l| {
-                l.chat(THEIRS);
-                l.person(ANNA, PHONE);
-            });
-            for_us(log);
+            log.put_chat(LATE, &chat_genesis(us(), 0));
             log.store(LATE, THEIRS, &[60]);
             for_us(log);
             read_at_us(log, LATE, 20);
@@ -244,12 +245,10 @@ fn a_restore_explains_only_the_receipts_of_its_own_home() {
         read_at_us(&mut two.w.logs[0], LATE + HOUR, 21);
         two.restore(&home);
         let audit = two.audit();
-        let note = audit.findings.iter().find(|f| f.code == Code::HomeRestored);
-        assert_eq!(note.unwrap().whom, home.as_str());
         found(&audit)
     };
-    assert_eq!(restored(us()), NONE);
-    assert_eq!(restored(home()), ["release_without_receipt: ch"]);
+    assert_eq!(restored(us()), ["home_restored: us"]);
+    assert_eq!(restored(home()), ["home_restored: ae", "release_without_receipt: ch"]);
 
     let mut two = Two::new();
     two.restore(&us());
@@ -327,14 +326,10 @@ fn a_share_of_a_chat_for_another_home_is_found() {
     );
 
     // Before the genesis arrives, a custodian cannot know the chat's home.
-    let (mut two, new) = (Two::new(), ChatId([0xef; 32]));
+    let (mut two, genesis) = (Two::new(), chat_genesis(us(), 1));
     for log in &mut two.w.logs {
-        log.store(LATE, new, &[62]);
-        log.put(Event::ChatStatement(link(0, "genesis")), LATE, |l| {
-            l.chat(new);
-            l.person(ANNA, PHONE);
-        });
-        for_us(log);
+        log.store(LATE, quorate_authz::membership::chat_id(&genesis), &[62]);
+        log.put_chat(LATE, &genesis);
     }
     assert_eq!(wrong(&two), NONE);
 }

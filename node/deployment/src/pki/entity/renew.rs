@@ -26,7 +26,7 @@ const ISSUER_AGE_DAYS_MAX: u64 = 30;
 
 /// Puts a new CA into `body` as the revision after `old`, and ends all issuing keys.
 ///
-/// Keeps `old` in `dir`, because it verifies earlier backups and disclosure results.
+/// Keeps `old` in `dir`, because it verifies earlier backups.
 fn new_ca(
     dir: &Path,
     old: &Descriptor,

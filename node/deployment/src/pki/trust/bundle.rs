@@ -3,6 +3,7 @@
 //! A bundle tells the entity's own nodes whom to trust. The identity key is on no node, so nodes
 //! can pass the bundle on without being able to change it.
 
+use super::revisions::keep_replaced;
 use super::updates::{check_update, lock};
 use super::{TrustError, TrustStore, json_files, supersedes};
 use crate::pki::charter::{CHARTER_FILE, Charter};
@@ -175,6 +176,7 @@ impl Bundle {
         if Self::accepted(dir, own).is_ok_and(|known| known.issued_ms > self.issued_ms) {
             return Err(invalid(format!("{} has a newer one", dir.display())));
         }
+        self.charter.iter().try_for_each(|next| keep_replaced(dir, next))?;
         let mut unlisted = json_files(dir)?;
         for (name, Member { descriptor, .. }) in &self.members {
             let path = dir.join(format!("{name}.json"));

@@ -2,6 +2,7 @@
 
 pub mod bundle;
 pub mod history;
+pub mod revisions;
 pub mod updates;
 
 use super::descriptor::{Descriptor, DescriptorError, PublicKey};
@@ -147,7 +148,7 @@ pub fn json_files(dir: &Path) -> Result<Stamp, TrustError> {
     for file in listing {
         let file = file.map_err(io)?;
         let path = file.path();
-        if path.extension().is_some_and(|e| e == "json") {
+        if path.extension().is_some_and(|e| e == "json") && !revisions::is_former_file(&path) {
             let meta = file.metadata().map_err(io)?;
             out.insert(path, (meta.modified().unwrap_or(SystemTime::UNIX_EPOCH), meta.len()));
         }

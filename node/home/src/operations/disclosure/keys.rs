@@ -2,11 +2,15 @@
 
 use crate::context::Context;
 use crate::data_keys::collect::{Authority, KeySplit, UnleasedKey, gather, new_lease_key};
-use crate::error::{OperationError, Result, quorum_error, quorum_problem, unavailable};
+use crate::error::{OperationError, Result, not_done, unavailable};
+use crate::operations::disclosure::scope::{resolve_accounts, too_few_releases};
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, EpochNo, KeyId, OrderId};
+use quorate_home::command::Reply;
 use quorate_home::deletion::Opener;
-use quorate_home::quorum::{NoQuorum, join_names};
+use quorate_home::deletion::read::rekey;
+use quorate_home::quorum::NoQuorum;
+use quorate_home::{Command, read};
 use quorate_protocol::api::disclosure::{OpenedEpoch, Withheld, WithheldEpoch};
 use quorate_protocol::peer::{KeyRef, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,23 +20,18 @@ pub type OrderKeys = BTreeMap<KeyId, UnleasedKey>;
 
 /// Obtains the keys of the epochs in `under`, which has one item for each record, and lists the withheld epochs.
 ///
-/// The epoch `open` still accepts writes and is withheld. If a retry or a further approval could
-/// produce a missing key, the whole part fails.
+/// If a retry or a further approval could produce a missing key, the whole part fails.
 pub async fn obtain_keys(
     cx: &Arc<Context>,
     id: OrderId,
     chat: ChatId,
-    open: Option<EpochNo>,
     under: Vec<EpochNo>,
 ) -> Result<(OrderKeys, Vec<WithheldEpoch>)> {
+    close_epoch(cx, &id, chat, &under).await?;
     let (mut opened, mut withheld, mut found) = (OrderKeys::new(), BTreeMap::new(), Vec::new());
     for epoch in BTreeSet::from_iter(under.iter().copied()) {
         let key_id = cx.current_key(chat, epoch)?.key_id;
-        if open == Some(epoch) {
-            withheld.insert(key_id, (epoch, Withheld::StillWritten));
-        } else {
-            found.push(KeySplit::load(cx, KeyRef { chat, key_id }).map_err(unavailable)?);
-        }
+        found.push(KeySplit::load(cx, KeyRef { chat, key_id }).map_err(unavailable)?);
     }
     for (split, quorum) in gather(cx, new_lease_key(), Authority::Order(id), found).await {
         // A key that a deletion replaced meanwhile must not be reported as destroyed.
@@ -56,6 +55,29 @@ pub async fn obtain_keys(
         records: under.iter().filter(|of| **of == epoch).count(),
     });
     Ok((opened, withheld.collect()))
+}
+
+/// Closes the chat's open epoch if it is among `needed`, so that its key encrypts nothing more.
+///
+/// An order does this once, because no later epoch has a record within its dates.
+async fn close_epoch(cx: &Context, id: &OrderId, chat: ChatId, needed: &[EpochNo]) -> Result<()> {
+    let shard = cx.shard(&chat);
+    let open = shard.view(|kv| {
+        let Some(row) = read::chat(kv, &chat)? else { return Ok(None) };
+        let Some((epoch, key_id)) = row.last.filter(|(epoch, _)| needed.contains(epoch)) else {
+            return Ok(None);
+        };
+        // An epoch that is paused for a deletion would open again with its new key.
+        let is_open = row.open.is_some() || rekey(kv, &chat, epoch)?.paused.is_some();
+        Ok(is_open.then_some(KeyRef { chat, key_id }))
+    })?;
+    let Some(key) = open else { return Ok(()) };
+    // Anybody can sign an order. Only one that is in force may change a chat.
+    resolve_accounts(cx, id).await?;
+    match shard.propose(Command::CloseEpoch(key)).await?.1 {
+        Reply::Done => Ok(()),
+        _ => Err(not_done(format!("the key of chat {chat} has just been replaced"))),
+    }
 }
 
 pub fn openers(cx: &Context, chat: ChatId, opened: &OrderKeys) -> BTreeMap<EpochNo, Opener> {
@@ -89,34 +111,4 @@ fn withheld_reason(policy: &Policy, e: &NoQuorum) -> Option<Withheld> {
         return Some(Withheld::Destroyed);
     }
     without(&|why| gone(why) || *why == Refusal::NotAuthorised).then_some(Withheld::OutsideThere)
-}
-
-/// Explains how many more legal systems must release, and which custodians would suffice.
-///
-/// The collector stops once failure is certain, so custodians that were not asked count as willing.
-pub fn too_few_releases(id: &OrderId, policy: &Policy, e: &NoQuorum) -> OperationError {
-    let unwilling = e.refused.iter().map(|(c, _)| c).chain(&e.lied).chain(&e.unreachable);
-    let willing = &policy.custodians() - &unwilling.cloned().collect();
-    let systems = match policy.missing_branches(&willing) {
-        1 => "1 more legal system".to_owned(),
-        n => format!("{n} more legal systems"),
-    };
-    let gone = e.refused.iter();
-    let gone = gone.filter(|(_, why)| matches!(why, Refusal::Tombstoned | Refusal::NotHeld));
-    let gone = gone.map(|(c, _)| c.clone()).collect();
-    let e = NoQuorum { would_suffice: policy.what_would_suffice(&willing, &gone), ..e.clone() };
-    let sets: Vec<_> = e.would_suffice.iter().map(|s| format!("{{{}}}", join_names(s))).collect();
-    let refused: Vec<_> = e.refused.iter().map(|(c, why)| format!("{c} ({why})")).collect();
-    let groups = [
-        ("released", join_names(&e.answered)),
-        ("not asked", join_names(willing.difference(&e.answered))),
-        ("refused", refused.join(", ")),
-        ("gave a false share", join_names(&e.lied)),
-        ("not reached", join_names(&e.unreachable)),
-        ("would suffice in addition", sets.join(" or ")),
-    ];
-    let groups = groups.iter().filter(|(_, who)| !who.is_empty());
-    let groups = groups.map(|(what, who)| format!("{what}: {who}")).collect::<Vec<_>>().join("; ");
-    let detail = format!("order {id} opens nothing: at least {systems} must release. {groups}");
-    quorum_error(detail, quorum_problem(&e))
 }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Data keys are neither disclosed nor leased. Each custodian checks the order's chats, dates and
-//! approval itself. From chats that an order does not name, only its accounts' records are disclosed.
+//! approval itself. An epoch is closed before its key is requested.
+//! From chats that an order does not name, only its accounts' records are disclosed.
 
 mod keys;
 mod objects;
@@ -21,7 +22,7 @@ use base64::engine::general_purpose::STANDARD;
 use keys::{OrderKeys, list_opened, obtain_keys, openers};
 use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
-use quorate_core::types::{ChatId, EpochNo, MessageId, WallMs};
+use quorate_core::types::{ChatId, EpochNo, KeyId, MessageId, WallMs};
 use quorate_home::deletion::list::Ciphertext;
 use quorate_home::read;
 use quorate_home::rows::RecordRow;
@@ -30,11 +31,12 @@ use quorate_log::HexBytes;
 use quorate_platform::system_rng;
 use quorate_protocol::api::disclosure::{
     Disclosed, ExecuteOrder, Listed, Listing, Manifest, PART_BYTES_MAX, PART_LOOKED_AT_MAX,
-    PART_RECORDS_MAX, Part,
+    PART_RECORDS_MAX, Part, Withheld, WithheldEpoch,
 };
 use quorate_protocol::api::{Content, sender_label};
 use scope::{Accounts, OrderScope, in_force, resolve_accounts, resolve_scope};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Records read from the store at a time.
@@ -47,8 +49,8 @@ struct ScannedRecords {
     pending_until_ms: Option<WallMs>,
     next: Option<MessageId>,
     records: Vec<(MessageId, RecordRow)>,
-    /// The epoch that is being written.
-    open: Option<EpochNo>,
+    /// For each key, the number of records whose version of the order's dates was replaced.
+    edited_later: BTreeMap<(EpochNo, KeyId), usize>,
 }
 
 /// Returns when the record's current content was written.
@@ -89,7 +91,10 @@ async fn part(
     let from = request.from;
     let scanned = scan(shard, &chat, from, &scope)?;
     let under = scanned.records.iter().map(|(_, r)| r.epoch);
-    let (opened, withheld) = obtain_keys(cx, scope.id, chat, scanned.open, under.collect()).await?;
+    let (opened, mut withheld) = obtain_keys(cx, scope.id, chat, under.collect()).await?;
+    withheld.extend(scanned.edited_later.into_iter().map(|((epoch, key), records)| {
+        WithheldEpoch { epoch, key, why: Withheld::EditedLater, records }
+    }));
     let place = scope.binding(cx, chat, from);
     let manifest = Manifest {
         deployment: place.deployment,
@@ -140,7 +145,7 @@ fn scan(
             pending_until_ms: quorate_home::deletion::pending::next_due_ms(kv, chat)?,
             next: None,
             records: Vec::new(),
-            open: row.and_then(|r| r.last).map(|(epoch, _)| epoch),
+            edited_later: BTreeMap::new(),
         };
         let (mut at, mut looked_at, mut bytes) = (from, 0, 0);
         while at < end {
@@ -159,6 +164,8 @@ fn scan(
                 if scope.contains(&record.device, written_ms(&record)) {
                     bytes += record.sealed.len();
                     out.records.push((id, record));
+                } else if scope.contains(&record.device, record.sent_ms) {
+                    *out.edited_later.entry((record.epoch, record.key_id)).or_default() += 1;
                 }
             }
         }

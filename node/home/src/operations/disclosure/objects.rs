@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use quorate_core::crypto::blob::{self, Manifest};
 use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
-use quorate_core::types::{BlobId, ChatId, EpochNo};
+use quorate_core::types::{BlobId, ChatId};
 use quorate_home::deletion::list::Ciphertext;
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
 use quorate_home::read::{self, shown_object};
@@ -59,9 +59,9 @@ async fn part(
     after: Option<BlobId>,
 ) -> Result<Part> {
     let cx = &objects.cx;
-    let (found, open, next) = scan(shard, &scope, &chat, after)?;
+    let (found, next) = scan(shard, &scope, &chat, after)?;
     let under = found.iter().map(|(_, r, _)| r.header.epoch);
-    let (opened, withheld) = obtain_keys(cx, scope.id, chat, open, under.collect()).await?;
+    let (opened, withheld) = obtain_keys(cx, scope.id, chat, under.collect()).await?;
     let place = scope.binding(cx, chat, 0);
     let manifest = ObjectsManifest {
         deployment: place.deployment,
@@ -84,16 +84,14 @@ async fn part(
     Ok(part)
 }
 
-/// Returns one part's objects, the chat's newest epoch, and the next part's cursor.
+/// Returns one part's objects, and the next part's cursor.
 fn scan(
     shard: &Shard,
     scope: &OrderScope,
     chat: &ChatId,
     after: Option<BlobId>,
-) -> Result<(Vec<ObjectInScope>, Option<EpochNo>, Option<BlobId>)> {
+) -> Result<(Vec<ObjectInScope>, Option<BlobId>)> {
     shard.view(|kv| {
-        let last = read::chat(kv, chat)?.and_then(|row| row.last);
-        let open = last.map(|(epoch, _)| epoch);
         let read::ObjectPage { rows, mut next } =
             read::objects(kv, chat, after.as_ref(), PART_OBJECTS_MAX)?;
         let (mut found, mut bytes) = (Vec::new(), 0);
@@ -110,7 +108,7 @@ fn scan(
                 break;
             }
         }
-        Ok((found, open, next))
+        Ok((found, next))
     })
 }
 

@@ -4,15 +4,15 @@
 //! those. So an extra chat in an answer opens nothing, and a missing chat is their responsibility.
 
 use crate::context::Context;
-use crate::error::{Result, invalid};
-use crate::operations::disclosure::keys::too_few_releases;
+use crate::error::{OperationError, Result, invalid, quorum_error, quorum_problem};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
 use quorate_authz::orders::SCOPE_MAX;
 use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientPublic;
+use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};
-use quorate_home::quorum::NoQuorum;
+use quorate_home::quorum::{NoQuorum, join_names};
 use quorate_platform::join_few;
 use quorate_protocol::api::disclosure::{ExecuteOrder, RecordsOf, read_order};
 use quorate_protocol::order_chats::SealedChats;
@@ -85,6 +85,36 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId) -> Result<Accounts> {
     Ok(Accounts { chats, devices, lists: replies.into_values().map(|reply| reply.list).collect() })
 }
 
+/// Explains how many more legal systems must release, and which custodians would suffice.
+///
+/// The collector stops once failure is certain, so custodians that were not asked count as willing.
+pub fn too_few_releases(id: &OrderId, policy: &Policy, e: &NoQuorum) -> OperationError {
+    let unwilling = e.refused.iter().map(|(c, _)| c).chain(&e.lied).chain(&e.unreachable);
+    let willing = &policy.custodians() - &unwilling.cloned().collect();
+    let systems = match policy.missing_branches(&willing) {
+        1 => "1 more legal system".to_owned(),
+        n => format!("{n} more legal systems"),
+    };
+    let gone = e.refused.iter();
+    let gone = gone.filter(|(_, why)| matches!(why, Refusal::Tombstoned | Refusal::NotHeld));
+    let gone = gone.map(|(c, _)| c.clone()).collect();
+    let e = NoQuorum { would_suffice: policy.what_would_suffice(&willing, &gone), ..e.clone() };
+    let sets: Vec<_> = e.would_suffice.iter().map(|s| format!("{{{}}}", join_names(s))).collect();
+    let refused: Vec<_> = e.refused.iter().map(|(c, why)| format!("{c} ({why})")).collect();
+    let groups = [
+        ("released", join_names(&e.answered)),
+        ("not asked", join_names(willing.difference(&e.answered))),
+        ("refused", refused.join(", ")),
+        ("gave a false share", join_names(&e.lied)),
+        ("not reached", join_names(&e.unreachable)),
+        ("would suffice in addition", sets.join(" or ")),
+    ];
+    let groups = groups.iter().filter(|(_, who)| !who.is_empty());
+    let groups = groups.map(|(what, who)| format!("{what}: {who}")).collect::<Vec<_>>().join("; ");
+    let detail = format!("order {id} opens nothing: at least {systems} must release. {groups}");
+    quorum_error(detail, quorum_problem(&e))
+}
+
 /// An order in force, and its scope within one chat.
 pub struct OrderScope {
     pub id: OrderId,
@@ -106,6 +136,7 @@ impl OrderScope {
     }
 
     pub fn contains(&self, device: &DeviceId, written_ms: WallMs) -> bool {
+        quorate_net::failpoint!("home::order_scope", |_| false);
         let theirs = self.devices.as_ref().is_none_or(|d| d.contains(device));
         theirs && (self.order.scope.from_ms..self.order.scope.to_ms).contains(&written_ms)
     }

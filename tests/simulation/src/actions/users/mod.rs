@@ -331,7 +331,8 @@ fn lose_device_to(
     thief(w, &keystore);
     let stolen = Keystore::load(Path::new(&keystore)).unwrap();
     let device = stolen.device().unwrap();
-    let (revoker, reply) = if w.chance(0.7) {
+    let by_owner = w.chance(0.7);
+    let (revoker, reply) = if by_owner {
         (w.name(owner), w.as_user(owner, format!("device revoke {device}")))
     } else {
         let who = format!("--account {} --device {device}", w.model.users[owner].account);
@@ -342,6 +343,9 @@ fn lose_device_to(
         let state = quorate_custody::account(kv, &stolen.account).unwrap();
         state.is_some_and(|state| state.revoked.contains_key(&device))
     });
+    if !by_owner {
+        w.check_revoked_by(&device, "id-ee");
+    }
     w.model.lost_devices.push(LostDevice { owner, keystore, added_ms, revoked_ms: now_ms() });
     Some(())
 }

@@ -23,6 +23,8 @@ fn order() -> Order {
     Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
+        country: None,
+        basis_kind: None,
         document_hash: DocumentHash([1; 32]),
         scope: OrderScope {
             chats: [CHAT].into(),

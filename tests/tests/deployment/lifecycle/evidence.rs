@@ -1,0 +1,107 @@
+//! Saved evidence of each kind, verified after companies and keys have changed.
+
+use super::audited::{accept, assert_clean, execute_order, replace, succeeds};
+use crate::audits::audit::{auditor, text, value};
+use crate::custody::rotation::copy;
+use crate::world::{HOME, Ran, World, node, topology};
+use quorate_cli::audit::AuditorKey;
+use std::path::Path;
+
+/// Runs a command in which `@` stands for the scratch directory.
+fn run(world: &World, line: &str) -> Ran {
+    let line = line.replace('@', text(world.scratch()));
+    world.quorate(&Vec::from_iter(line.split(' ')))
+}
+
+/// Returns the exit codes for the report, the bundle, the result, the proof and the receipt.
+#[track_caller]
+fn verdicts(world: &World, trust: &Path) -> [i32; 5] {
+    let key = AuditorKey::load(&world.scratch().join("auditor.key")).unwrap().public();
+    let _ = std::fs::remove_file(world.scratch().join("records"));
+    let lines = [
+        format!("audit report verify @/page --bundle @/bundle --auditor {key}"),
+        format!("audit verify @/bundle --signed @/signed --auditor {key}"),
+        "order open-result @/result --key @/court.key --out @/records".into(),
+        "deletion verify @/proof --level unreadable".into(),
+        "receipt verify @/receipt".into(),
+    ];
+    lines.map(|line| {
+        let ran = run(world, &format!("--trust {} {line}", text(trust)));
+        assert!(matches!(ran.code, Some(0 | 2 | 6)), "{line}: {ran:?}");
+        ran.code.unwrap()
+    })
+}
+
+/// Saves evidence of each kind. All but the proof need the signature of `sg`.
+fn save_evidence(world: &mut World) {
+    let [chat, other] = ["ordered", "deleted"].map(|title| world.chat(title));
+    world.send(&chat, &["disclosed".into()]);
+    world.send(&other, &["gone".into()]);
+    let key = AuditorKey::load(&auditor(world)).unwrap().public();
+    let delete = format!("--json message delete {other} 1 --now --wait unreadable");
+    let id = value(run(world, &delete), 0)["id"].as_str().unwrap().to_owned();
+    succeeds(|| run(world, &format!("deletion show {other} {id} --proof @/proof")));
+    let inputs = execute_order(world, &chat, "sg");
+    assert_clean(world, "an order", &inputs.each_ref().map(String::as_str));
+    let report = "audit report --bundle @/bundle --from 2020-01-01 --to 2100-01-01 --html @/page";
+    for line in [
+        "receipt save ch --out @/receipt",
+        "audit export --key @/auditor.key --keep @/kept --out @/bundle --force",
+        "audit sign @/bundle --key @/auditor.key --out @/signed",
+        &format!("{report} --signed @/signed --auditor {key}"),
+    ] {
+        succeeds(|| run(world, line));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn evidence_outlasts_a_custodian_and_is_inconclusive_without_its_revisions() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    save_evidence(&mut world);
+    let trust = world.dir().join(HOME).join("trust");
+    assert_eq!(verdicts(&world, &trust), [0; 5]);
+
+    replace(&mut world, "nz", &["ch", "is", "sg"], &["--replace", "sg=nz"]);
+    accept(&world, &[HOME, "ch", "is", "nz"], &["--remove", "sg"]);
+    assert_eq!(verdicts(&world, &trust), [0; 5]);
+
+    let partial = world.scratch().join("partial");
+    copy(&trust, &partial);
+    for revision in [1, 2] {
+        std::fs::remove_file(partial.join(format!("revision-{revision}.former.json"))).unwrap();
+    }
+    let codes = verdicts(&world, &partial);
+    assert!(matches!(codes, [2, 2, 2, 0 | 2, 2]), "{codes:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn evidence_is_not_called_false_after_a_home_has_replaced_its_ca() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    save_evidence(&mut world);
+    let trust = world.dir().join(HOME).join("trust");
+
+    // A thief of the former CA could have signed for the home, but not for the custodians.
+    world.d.stop(&node(HOME, 1)).unwrap();
+    world.quorate_ok(&["home", "replace-ca", text(&world.dir().join(HOME)), "--yes"]);
+    world.d.start_node(&node(HOME, 1)).unwrap();
+    accept(&world, &[HOME], &[text(&world.dir().join(HOME).join("descriptor.json"))]);
+    assert_eq!(verdicts(&world, &trust), [2, 2, 6, 6, 0]);
+
+    // The next audit stores the new descriptor beside the manifests that the former CA signed.
+    let kept = world.scratch().join("kept/descriptors/ae.json");
+    std::fs::copy(trust.join("ae.json"), kept).unwrap();
+    let audit =
+        value(run(&world, &format!("--json --trust {} audit verify @/kept", text(&trust))), 2);
+    assert_eq!(audit["findings"], serde_json::json!([]));
+
+    // A changed result is still called false.
+    let part = world.scratch().join("result/part-000001.json");
+    let changed =
+        std::fs::read_to_string(&part).unwrap().replacen("made_ms\\\":1", "made_ms\\\":2", 1);
+    std::fs::write(part, changed).unwrap();
+    let open = "order open-result @/result --key @/court.key --out @/changed";
+    let ran = run(&world, &format!("--trust {} {open}", text(&trust)));
+    assert!(ran.code == Some(1) && ran.err.contains("the signature is not by"), "{ran:?}");
+}
