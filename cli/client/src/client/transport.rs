@@ -25,6 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::BufReader;
+use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 
 /// Largest reply that is read.
@@ -101,14 +102,17 @@ impl Stream {
     }
 }
 
-type Sender = SendRequest<Full<Bytes>>;
+/// One connection.
+struct Sender {
+    requests: SendRequest<Full<Bytes>>,
+    /// Drives the connection. It ends with the error that no request was there to receive.
+    driver: JoinHandle<hyper::Result<()>>,
+}
 
 struct Node {
     authority: String,
     server_name: ServerName<'static>,
     idle: Mutex<Vec<Sender>>,
-    /// Why the node last refused our certificate. hyper tells an unsent request only "closed".
-    refusal: Arc<Mutex<Option<&'static str>>>,
 }
 
 /// Connections to the nodes of one cluster.
@@ -293,17 +297,17 @@ impl Transport {
                 Some(sender) => (sender, true),
                 None => (self.connect(node).await?, false),
             };
-            if let Err(e) = sender.ready().await {
+            if let Err(e) = sender.requests.ready().await {
                 if reused {
                     continue;
                 }
-                return Err(self.failure(node, &e, SendError::NotSent));
+                return Err(self.not_sent(node, sender, &e).await);
             }
-            match sender.try_send_request(request).await {
+            match sender.requests.try_send_request(request).await {
                 Ok(response) => return self.read(node, sender, response, bytes_max).await,
                 Err(mut e) => match e.take_message() {
                     Some(unsent) if reused => request = unsent,
-                    Some(_) => return Err(self.failure(node, e.error(), SendError::NotSent)),
+                    Some(_) => return Err(self.not_sent(node, sender, e.error()).await),
                     None => return Err(self.failure(node, e.error(), SendError::Unknown)),
                 },
             }
@@ -317,13 +321,21 @@ impl Transport {
         error: &hyper::Error,
         kind: fn(String) -> SendError,
     ) -> SendError {
-        let (name, mut refusal) = (self.name(node), self.nodes[node].refusal.lock());
-        let now = certificate_refusal(error);
-        *refusal = now.or(*refusal);
-        let other = kind(format!("{name}: {error}"));
-        match refusal.filter(|_| now.is_some() || matches!(other, SendError::NotSent(_))) {
+        let name = self.name(node);
+        match certificate_refusal(error) {
             Some(why) => SendError::NotSent(format!("{name} {CERTIFICATE_REFUSED}: {why}")),
-            None => other,
+            None => kind(format!("{name}: {error}")),
+        }
+    }
+
+    /// Describes a new connection that ended before it took a request.
+    ///
+    /// hyper may tell that request only "closed". The cause then comes when the driver has ended.
+    async fn not_sent(&self, node: usize, sender: Sender, error: &hyper::Error) -> SendError {
+        let limit = Duration::from_millis(self.connect_ms_max);
+        match tokio::time::timeout(limit, sender.driver).await {
+            Ok(Ok(Err(cause))) => self.failure(node, &cause, SendError::NotSent),
+            _ => self.failure(node, error, SendError::NotSent),
         }
     }
 
@@ -346,7 +358,7 @@ impl Transport {
             headers.insert("last-event-id", last);
         }
         let mut sender = self.connect(node).await?;
-        let response = sender.send_request(request).await;
+        let response = sender.requests.send_request(request).await;
         let response = response.map_err(|e| SendError::Unknown(format!("{name}: {e}")))?;
         if response.status() != StatusCode::OK {
             return self.read(node, sender, response, REPLY_BYTES_MAX).await.map(Err);
@@ -397,7 +409,7 @@ impl Transport {
 
     fn idle(&self, node: usize) -> Option<Sender> {
         let mut idle = self.nodes[node].idle.lock();
-        std::iter::from_fn(|| idle.pop()).find(|sender| !sender.is_closed())
+        std::iter::from_fn(|| idle.pop()).find(|sender| !sender.requests.is_closed())
     }
 
     async fn connect(&self, node: usize) -> Result<Sender, SendError> {
@@ -411,19 +423,15 @@ impl Transport {
         };
         // The TLS state has several KiB, which each request's future would otherwise contain.
         let connecting = Box::pin(connecting);
-        let (sender, connection) =
+        let (requests, connection) =
             tokio::time::timeout(Duration::from_millis(limit_ms), connecting)
                 .await
                 .unwrap_or_else(|_| Err(format!("no connection within {limit_ms} ms").into()))
                 .map_err(|e| SendError::NotSent(format!("{}: {e}", node.authority)))?;
-        let refusal = node.refusal.clone();
-        tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                *refusal.lock() = certificate_refusal(&error);
-                tracing::debug!(%error, "connection closed");
-            }
+        let driver = tokio::spawn(async move {
+            connection.await.inspect_err(|error| tracing::debug!(%error, "connection closed"))
         });
-        Ok(sender)
+        Ok(Sender { requests, driver })
     }
 }
 
@@ -461,12 +469,7 @@ fn parse_endpoint(text: &str) -> Result<Node, SetupError> {
     }
     let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let server_name = ServerName::try_from(name).map_err(|_| wrong())?;
-    Ok(Node {
-        authority: format!("{host}:{port}"),
-        server_name,
-        idle: Mutex::default(),
-        refusal: Arc::default(),
-    })
+    Ok(Node { authority: format!("{host}:{port}"), server_name, idle: Mutex::default() })
 }
 
 #[cfg(test)]
