@@ -48,6 +48,24 @@ pub(crate) fn best<'a>(
     Some((best, margin(best)))
 }
 
+/// Returns the holders that shreds had left a key with before it was no longer needed, if these
+/// shreds had made it unreadable. Deleting its messages afterwards does not undo that loss.
+fn left_by_shreds(
+    policies: &[KnownPolicy],
+    logs: &ReplayedLogs<'_>,
+    key: &KeyId,
+) -> Option<BTreeSet<CustodianId>> {
+    let shares = logs.iter().filter_map(|(id, (log, _))| Some((*id, log.shares.get(key)?)));
+    let unneeded = shares.clone().filter(|(_, share)| !share.is_shredded);
+    let unneeded_ms = unneeded.filter_map(|(_, share)| share.destroyed_ms).min()?;
+    let holders_at = |ms: WallMs| {
+        let left = shares.clone().filter(|(_, s)| s.destroyed_ms.is_none_or(|at| at >= ms));
+        BTreeSet::from_iter(left.map(|(id, _)| id.clone()))
+    };
+    let open = |holders: &BTreeSet<_>| policies.iter().any(|p| p.policy.satisfied_by(holders));
+    Some(holders_at(unneeded_ms)).filter(|left| !open(left) && open(&holders_at(0)))
+}
+
 /// Adds a home's keys to `counts` by fault tolerance. `lacks` tells whether a custodian's share is unusable.
 ///
 /// Logs do not record a key's policy, so the most favourable one is assumed.
@@ -79,16 +97,22 @@ pub(crate) fn count(
         }
     }
     let delivered_ms = made_ms.saturating_sub(DELIVERY_MS_MAX);
+    let bit = |n: usize| 1u64.checked_shl(n as u32).unwrap_or(0);
     let mut sets: BTreeMap<(u64, bool), Vec<KeyId>> = BTreeMap::new();
     for (key, held) in &keys {
         if !held.destroyed && (held.shredded || held.first_ms < delivered_ms) {
             sets.entry((held.by, held.opens_content)).or_default().push(*key);
+        } else if held.shredded
+            && held.opens_content
+            && let Some(left) = left_by_shreds(policies, logs, key)
+        {
+            let by = logs.keys().enumerate().filter(|(_, id)| left.contains(**id));
+            sets.entry((by.map(|(n, _)| bit(n)).sum(), true)).or_default().push(*key);
         }
     }
     for ((by, opens_content), all) in sets {
         let (count, first) = (all.len() as u64, all[0]);
-        let bit = |n: usize| 1u64.checked_shl(n as u32).is_some_and(|bit| by & bit != 0);
-        let holders = logs.keys().enumerate().filter(|(n, _)| bit(*n));
+        let holders = logs.keys().enumerate().filter(|(n, _)| by & bit(*n) != 0);
         let holders: BTreeSet<CustodianId> = holders.map(|(_, c)| (*c).clone()).collect();
         let Some((best, margin)) = best(policies, &holders) else {
             continue;

@@ -56,6 +56,8 @@ pub(crate) struct Share {
     pub(crate) stored_ms: WallMs,
     /// The entry that destroyed it.
     pub(crate) destroyed: Option<u64>,
+    /// The time of that entry.
+    pub(crate) destroyed_ms: Option<WallMs>,
     /// Whether that entry was a decision of the officers, who act for their custodian alone.
     pub(crate) is_shredded: bool,
     pub(crate) epoch: KeyEpoch,
@@ -489,6 +491,7 @@ impl Replay {
                 chat,
                 stored_ms: entry.time_ms,
                 destroyed: None,
+                destroyed_ms: None,
                 is_shredded: false,
                 epoch,
                 terms: line.terms,
@@ -535,6 +538,7 @@ impl Replay {
             }
             share.is_shredded |= share.destroyed.is_none() && entry.event.officers().is_some();
             share.destroyed = share.destroyed.or(Some(entry.index));
+            share.destroyed_ms = share.destroyed_ms.or(Some(entry.time_ms));
             let others = share.chat.and_then(|chat| self.stored.get_mut(&chat));
             let own = others.and_then(|all| all.iter_mut().find(|s| s.key == line.key));
             if let Some(own) = own.filter(|_| entry.kind() == EntryKind::Abandon) {

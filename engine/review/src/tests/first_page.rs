@@ -46,6 +46,19 @@ fn a_shred_counts_at_once_and_until_its_key_is_no_longer_needed() {
 }
 
 #[test]
+fn a_key_stays_lost_if_it_was_shredded_while_it_was_needed() {
+    for (shred_ms, codes) in [(NOW - 3, &["key_lost"][..]), (NOW - 1, &[])] {
+        let mut w = World::honest();
+        w.logs.iter_mut().for_each(|log| log.store(NOW - 4, CHAT, &[70]));
+        w.logs[..2].iter_mut().for_each(|log| shred(log, shred_ms, 70));
+        let before = w.audit().findings.remove(0);
+        w.logs[2].put(Event::Abandon {}, NOW - 2, |l| l.keys(CHAT, &[70], KeyOutcome::Destroyed));
+        assert_eq!(w.codes(), codes);
+        assert!(w.audit().findings.iter().all(|f| f.code != Code::KeyLost || f.id == before.id));
+    }
+}
+
+#[test]
 fn lost_keys_and_restores_are_unknown_without_their_inputs() {
     let (w, mut files) = (World::honest(), World::honest().files());
     files.0.retain(|name, _| !name.starts_with("homes/"));
