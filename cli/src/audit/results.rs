@@ -6,7 +6,9 @@ use base64::engine::general_purpose::STANDARD;
 use quorate_authz::periods::KeyStanding;
 use quorate_client::accounts::trust::unknown_signer;
 use quorate_client::exit::{Exit, Failure};
-use quorate_core::types::{DeploymentId, HomeId, WallMs};
+use quorate_core::types::{
+    BlobId, ChatId, DeploymentId, HomeId, MessageId, OrderId, Revision, WallMs,
+};
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
 use quorate_deployment::pki::attest::{Attestation, attested_by, claimed_signer};
@@ -16,6 +18,7 @@ use quorate_protocol::api::disclosure::{Manifest, SignedBy, SignedPart, signed_b
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{Files, ResultPart, Volume, home_file, read_json};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -95,8 +98,8 @@ pub fn read(
 ) -> Result<Vec<ResultPart>, Failure> {
     let revisions = trust.into_iter().flat_map(|trust| trust.since(0));
     let former = Vec::from_iter(revisions.filter_map(|trusted| trusted.store.get(id.as_str())));
-    let mut out = Vec::new();
-    for (n, signed) in manifests(files, id)?.into_iter().enumerate() {
+    let mut all = manifests(files, id)?;
+    for (n, signed) in all.iter().enumerate() {
         // An old order cannot be executed again, so retired keys count. The logs confirm the part.
         if !signed.is_by(home) && !former.iter().any(|home| signed.is_by(home)) {
             let claimed = signed.claimed_home(&home.deployment).map_err(|e| wrong(n, e))?;
@@ -107,9 +110,12 @@ pub fn read(
                 false => wrong(n, format!("it is from home {claimed}")),
             });
         }
-        out.extend(part(id.clone(), &signed.manifest));
     }
-    Ok(out)
+    all.sort_by_cached_key(|signed| {
+        serde_json::from_str::<SignedBy>(&signed.manifest).ok().map(|by| by.made_ms)
+    });
+    let mut delivered = BTreeSet::new();
+    Ok(all.iter().filter_map(|signed| part(id.clone(), &signed.manifest, &mut delivered)).collect())
 }
 
 /// Verifies that a node of the home signed a manifest, with a certificate valid at that time.
@@ -144,17 +150,37 @@ pub(super) fn node_of(
     who.map(|(who, standing)| (who.cluster, standing)).map_err(|e| e.to_string())
 }
 
-/// `None` for the part that only lists chats.
-fn part(home: HomeId, json: &str) -> Option<ResultPart> {
+/// One thing that an order's recipient got.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Delivered {
+    Record(MessageId, Revision),
+    File(BlobId),
+}
+
+/// Reads a manifest, and counts what no earlier execution of its order has `delivered`.
+///
+/// Returns `None` for the part that only lists chats.
+fn part(
+    home: HomeId,
+    json: &str,
+    delivered: &mut BTreeSet<(OrderId, ChatId, Delivered)>,
+) -> Option<ResultPart> {
     let one = |bytes| Volume { records: 1, bytes };
     let (order, made_ms, is_incomplete, volumes, opened) =
         if let Ok(m) = serde_json::from_str::<ObjectsManifest>(json) {
-            let sizes = m.objects.iter().map(|o| ("files", one(Some(o.length))));
+            let new = m
+                .objects
+                .iter()
+                .filter(|o| delivered.insert((m.order, m.chat, Delivered::File(o.object))));
+            let sizes = new.map(|o| ("files", one(Some(o.length))));
             (m.order, m.made_ms, m.is_incomplete(), Volume::totals(sizes), m.opened)
         } else if let Ok(m) = serde_json::from_str::<Manifest>(json) {
             // Message 0 is the chat's own description.
             let category = |message| if message == 0 { "chat profiles" } else { "messages" };
-            let sizes = m.records.iter().map(|r| (category(r.message), one(r.bytes)));
+            let new = m.records.iter().filter(|r| {
+                delivered.insert((m.order, m.chat, Delivered::Record(r.message, r.revision)))
+            });
+            let sizes = new.map(|r| (category(r.message), one(r.bytes)));
             (m.order, m.made_ms, m.is_incomplete(), Volume::totals(sizes), m.opened)
         } else {
             return None;
@@ -185,4 +211,41 @@ pub fn home_of<'a>(
     found.ok_or_else(|| {
         unknown_signer(format!("{shown} is from home {id}, but from no CA that is known for it"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_log::HexBytes;
+    use quorate_protocol::api::disclosure::{Listed, RecordsOf};
+
+    #[test]
+    fn a_record_counts_once_for_each_order_and_revision() {
+        let (home, mut delivered) = ("ae".parse::<HomeId>().unwrap(), BTreeSet::new());
+        let mut count = |order, revision| {
+            let sealed = HexBytes([0; 32]);
+            let record =
+                Listed { message: 1, revision, epoch: 0, written_ms: 0, sealed, bytes: Some(9) };
+            let manifest = Manifest {
+                deployment: DeploymentId([0; 16]),
+                home: home.clone(),
+                order: OrderId([order; 32]),
+                chat: ChatId([0; 32]),
+                records_of: RecordsOf::Everybody,
+                held: true,
+                pending_until_ms: None,
+                from: 0,
+                next: None,
+                made_ms: 0,
+                encapsulated: sealed,
+                opened: Vec::new(),
+                withheld: Vec::new(),
+                records: vec![record],
+            };
+            let json = serde_json::to_string(&manifest).unwrap();
+            let volumes = part(home.clone(), &json, &mut delivered).unwrap().volumes;
+            volumes.get("messages").map_or(0, |volume| volume.records)
+        };
+        assert_eq!([count(1, 0), count(1, 0), count(1, 1), count(2, 0)], [1, 0, 1, 1]);
+    }
 }

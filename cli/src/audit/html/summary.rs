@@ -147,7 +147,7 @@ const DEMANDS: [Highlight; 6] = [
     ("orders_received", "order", "orders", "to disclose content received"),
     ("orders_executed", "order", "orders", "carried out"),
     ("chats_disclosed", "chat", "chats", "opened under orders"),
-    ("records_disclosed", "record", "records", "handed over, counting titles and repetitions"),
+    ("records_disclosed", "record", "records", "handed over, counting chat titles"),
     ("metadata_disclosures", "disclosure", "disclosures", "of who wrote when"),
     ("freeze_periods", "freeze", "freezes", "of access by custodians"),
 ];
