@@ -23,7 +23,7 @@ use quorate_deployment::pki::charter::Charter;
 use quorate_deployment::pki::trust::revisions::{Revisions, Trusted, is_former_file};
 use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_deployment::trust_file::TrustFile;
-use quorate_protocol::api::{Deletion, DeletionProof, StatementAck, StatementAcks};
+use quorate_protocol::api::{Deletion, DeletionProof, ShareStatus, StatementAck, StatementAcks};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::erasure::AccountAttestation;
 use quorate_protocol::known_trust::KnownTrust;
@@ -355,20 +355,38 @@ impl TrustedCustodians {
         proof: &DeletionProof,
         revisions: &'a Revisions,
     ) -> (Self, Option<&'a Trusted>) {
-        let shown = |trust: &Self| {
-            let (proven, unproven) = (trust.verify_deletion(proof), trust.unproven_deletion(proof));
-            [proven.ok(), unproven].map(|deletion| deletion.map(|deletion| deletion.level))
+        let Ok(statement) = Mandate::read(&Envelope::from(&proof.statement)) else {
+            return (self.clone(), None);
         };
-        let (mut best, mut most) = ((self.clone(), None), shown(self));
-        let Ok(statement) = Mandate::read(&Envelope::from(&proof.statement)) else { return best };
+        self.best_since(statement.deletion().at_ms, revisions, |trust| {
+            let (proven, unproven) = (trust.verify_deletion(proof), trust.unproven_deletion(proof));
+            let both = [proven.ok(), unproven];
+            let shares = both[0].iter().flat_map(|d| &d.keys).flat_map(|key| key.shares.values());
+            let is_attested = |share: &&ShareStatus| {
+                matches!(share, ShareStatus::Destroyed { .. } | ShareStatus::Purged { .. })
+            };
+            let attested = shares.filter(is_attested).count();
+            (both.map(|deletion| deletion.map(|deletion| deletion.level)), attested)
+        })
+    }
+
+    /// Returns the trust with the highest `score` among the revisions since `date_ms`.
+    ///
+    /// Of equal ones, the newest wins. The second value is its revision, unless that is this value's.
+    pub fn best_since<'a, S: Ord>(
+        &self,
+        date_ms: WallMs,
+        revisions: &'a Revisions,
+        score: impl Fn(&Self) -> S,
+    ) -> (Self, Option<&'a Trusted>) {
+        let (mut best, mut most) = ((self.clone(), None), score(self));
         let followed = self.updater.as_ref().map(|updater| updater.known().charter.revision);
         let is_outdated = followed > revisions.today().charter.as_ref().map(|c| c.revision);
-        for revision in revisions.since(statement.deletion().at_ms).skip(usize::from(!is_outdated))
-        {
+        for revision in revisions.since(date_ms).skip(usize::from(!is_outdated)) {
             let trust = self.under(revision, is_outdated);
-            let levels = shown(&trust);
-            if levels > most {
-                (best, most) = ((trust, Some(revision)), levels);
+            let shown = score(&trust);
+            if shown > most {
+                (best, most) = ((trust, Some(revision)), shown);
             }
         }
         best

@@ -1,7 +1,7 @@
 //! `quorate account erasure` and `verify-erasure`: the proof that a closed account is erased.
 
 use crate::commands::Context;
-use crate::output::time;
+use crate::output::{remark, time};
 use quorate_authz::periods::KeyStanding;
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::accounts::registry::RegistryClient;
@@ -10,6 +10,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
 use quorate_core::policy::Policy;
 use quorate_core::types::{AccountId, CustodianId, WallMs};
+use quorate_deployment::pki::trust::revisions::Trusted;
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::erasure::AccountAttestation;
 use serde::{Deserialize, Serialize};
@@ -95,6 +96,12 @@ pub(super) fn verify(file: &Path, context: &Context) -> CommandResult {
     let bytes = small_file::read_limited(file).map_err(|e| unreadable(&e))?;
     let proof: ErasureProof = serde_json::from_slice(&bytes).map_err(|e| unreadable(&e))?;
     let trusted = context.trusted(context.deployment().ok().as_ref())?.ok_or_else(no_trust)?;
+    let revisions = context.revisions()?.ok_or_else(no_trust)?;
+    // The latest attestation dates the proof, so no signer can choose an older revision alone.
+    let date_ms = proof.attestations.iter().map(|a| a.time_ms).max().unwrap_or(WallMs::MAX);
+    let holds = |trusted: &TrustedCustodians| is_proven(&judge(&proof, trusted), trusted);
+    let (trusted, former) = trusted.best_since(date_ms, &revisions, holds);
+    former.and_then(Trusted::caveat).into_iter().for_each(remark);
     let next =
         format!("get a new proof with `quorate account erasure {} --proof FILE`", proof.account);
     let states = judge(&proof, &trusted);

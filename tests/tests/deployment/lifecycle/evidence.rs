@@ -2,10 +2,14 @@
 
 use super::audited::{accept, assert_clean, execute_order, replace, succeeds};
 use crate::audits::audit::{auditor, text, value};
+use crate::chats::rights::person::Person;
 use crate::custody::rotation::copy;
+use crate::simulated;
 use crate::world::{HOME, Ran, World, node, topology};
 use quorate_cli::audit::AuditorKey;
-use std::path::Path;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Runs a command in which `@` stands for the scratch directory.
 fn run(world: &World, line: &str) -> Ran {
@@ -61,18 +65,63 @@ fn evidence_outlasts_a_custodian_and_is_inconclusive_without_its_revisions() {
     save_evidence(&mut world);
     let trust = world.dir().join(HOME).join("trust");
     assert_eq!(verdicts(&world, &trust), [0; 5]);
+    let attested = |world: &World| {
+        let line = format!("--trust {} deletion verify @/proof --level unreadable", text(&trust));
+        run(world, &line)
+            .out
+            .lines()
+            .find(|line| line.starts_with("destroyed:"))
+            .unwrap()
+            .to_owned()
+    };
+    let before = attested(&world);
 
     replace(&mut world, "nz", &["ch", "is", "sg"], &["--replace", "sg=nz"]);
     accept(&world, &[HOME, "ch", "is", "nz"], &["--remove", "sg"]);
     assert_eq!(verdicts(&world, &trust), [0; 5]);
+    assert_eq!(attested(&world), before, "the attestation of sg no longer counts");
 
+    let codes = verdicts(&world, &without_revisions(&world));
+    assert!(matches!(codes, [2, 2, 2, 0 | 2, 2]), "{codes:?}");
+}
+
+/// Returns a copy of the home's trust directory that lacks the two former revisions.
+fn without_revisions(world: &World) -> PathBuf {
     let partial = world.scratch().join("partial");
-    copy(&trust, &partial);
+    copy(&world.dir().join(HOME).join("trust"), &partial);
     for revision in [1, 2] {
         std::fs::remove_file(partial.join(format!("revision-{revision}.former.json"))).unwrap();
     }
-    let codes = verdicts(&world, &partial);
-    assert!(matches!(codes, [2, 2, 2, 0 | 2, 2]), "{codes:?}");
+    partial
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_proof_of_an_erasure_outlasts_a_custodian_that_it_needs() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    auditor(&world);
+    world.send(&world.chat("stays"), &["moved".into()]);
+    let account = Person::log_in(&world, "anna").account;
+    assert_eq!(world.quorate_as("anna", &["account", "close", "--yes"]).code, Some(0));
+    for hours in [25, 25, 2] {
+        simulated::sleep(Duration::from_secs(30));
+        simulated::skip(Duration::from_secs(hours * 3_600));
+    }
+    simulated::sleep(Duration::from_secs(60));
+    succeeds(|| run(&world, &format!("account erasure {account} --proof @/erasure")));
+    let file = world.scratch().join("erasure");
+    let mut proof: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    proof["attestations"].as_array_mut().unwrap().retain(|a| a["custodian"] != "is");
+    std::fs::write(file, proof.to_string()).unwrap();
+
+    replace(&mut world, "nz", &["ch", "is", "sg"], &["--replace", "sg=nz"]);
+    accept(&world, &[HOME, "ch", "is", "nz"], &["--remove", "sg"]);
+    for (trust, code) in [(world.dir().join(HOME).join("trust"), 0), (without_revisions(&world), 3)]
+    {
+        let ran =
+            run(&world, &format!("--trust {} account verify-erasure @/erasure", text(&trust)));
+        assert_eq!(ran.code, Some(code), "{ran:?}");
+    }
 }
 
 #[test]
