@@ -5,7 +5,6 @@ mod backups;
 mod bounds;
 mod closing;
 mod hiding;
-mod holds;
 mod inbox;
 mod keys;
 mod moderation;

@@ -43,7 +43,7 @@ pub struct Scene {
     lists: Vec<RekeyIntent>,
 }
 
-pub fn data_key(id: KeyId) -> DataKey {
+fn data_key(id: KeyId) -> DataKey {
     DataKey(Secret::take(&mut [id.0[0]; 32]))
 }
 
