@@ -188,6 +188,7 @@ impl Command {
                 | DeletionStep::DropGarbage
                 | DeletionStep::NotAbandoned(_)
                 | DeletionStep::Retry(..)
+                | DeletionStep::Hold(..)
                 | DeletionStep::Cancel(_),
             )
             | Self::Upload(
@@ -378,6 +379,8 @@ pub enum DeletionStep {
     Retry(quorate_core::types::StatementHash, RecordDeletion),
     /// Cancels a pending deletion. The statement is a cancellation.
     Cancel(RecordDeletion),
+    /// Sets the custodians that have a chat under a legal hold. Without any, the hold ends.
+    Hold(ChatId, BTreeSet<CustodianId>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -775,4 +778,6 @@ pub enum RestoreStep {
     AdoptPolicy(SetPolicy),
     /// Removes some of the rows that need a skipped part or chunk. Repeat it before `PrepareChat`.
     DropSkipped(ChatId),
+    /// Like [`DeletionStep::Hold`]. It must come before the deletions that are repeated.
+    Hold(ChatId, BTreeSet<CustodianId>),
 }

@@ -8,6 +8,8 @@ pub const SHARES_PER_REQUEST_MAX: usize = 128;
 pub const STATEMENTS_PER_REPLY_MAX: usize = 4_096;
 /// The feed of freezes must fit into one peer message. Beyond this, freeze everything.
 pub const FREEZES_MAX: usize = 65_536;
+/// Legal holds that a custodian lists, in its status and in a feed.
+pub const HOLDS_MAX: usize = 4_096;
 pub const CHANGES_PER_FEED_MAX: usize = 4_096;
 /// Most approved homes of a custodian, and most approved authorities.
 pub const APPROVED_MAX: usize = 64;

@@ -12,7 +12,7 @@ use crate::code::StatementCode;
 use crate::erasure::{EraseOutcome, EraseRequest};
 use crate::limits::{
     ADDRESS_BYTES_MAX, APPROVED_MAX, CHANGES_PER_FEED_MAX, COSIGNED_BYTES_MAX, FREEZES_MAX,
-    STATEMENTS_PER_REPLY_MAX, VOTERS_MAX,
+    HOLDS_MAX, STATEMENTS_PER_REPLY_MAX, VOTERS_MAX,
 };
 pub use crate::limits::{KEYS_PER_REQUEST_MAX, SHARES_PER_REQUEST_MAX};
 use crate::order_chats::{ORDER_CHATS_MAX, SealedChats};
@@ -676,6 +676,16 @@ pub struct Feed {
     pub changes: Option<ChainChanges>,
     /// The number of closed accounts.
     pub closed_accounts: u64,
+    pub holds: Holds,
+}
+
+/// The chats that a custodian has under a legal hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holds {
+    #[serde(with = "AtMost::<HOLDS_MAX>")]
+    pub chats: Vec<ChatId>,
+    /// Others may be held, too: the list is full, or the custodian has lost a part of its log.
+    pub is_partial: bool,
 }
 
 /// The chains in which a device or member may have lost a right.

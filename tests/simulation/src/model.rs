@@ -183,6 +183,10 @@ pub struct Chat {
     /// A hostile home has put the chat's state beyond any promise.
     pub is_forfeit: bool,
     pub held_until_ms: u64,
+    /// The custodians that were ever asked to hold it.
+    pub holders: BTreeSet<&'static str>,
+    /// A time after all custodians had decided on a hold, and the texts that it had then.
+    pub preserved: Option<(u64, Vec<String>)>,
     /// Users who may have a deletion that is not yet unreadable.
     pub deleters: BTreeSet<UserNo>,
     /// Users whose mandates may have ended with a membership, a role or a device.

@@ -67,6 +67,7 @@ impl Source<'_> {
             statement: self.envelope.into(),
             chat: Some(chat),
             from: 0,
+            from_revision: 0,
             objects: Some(objects),
         };
         Ok(self.client.call(&DisclosePart { order: self.order, body }).await?)
@@ -136,6 +137,8 @@ pub(crate) struct ObjectFile {
     chat: ChatId,
     object: BlobId,
     at_ms: WallMs,
+    /// It was deleted or has expired, and a legal hold has preserved it.
+    preserved: bool,
     device: String,
     name: Option<String>,
     media_type: Option<String>,
@@ -204,6 +207,7 @@ fn decrypt_object(dir: &Path, object: &DisclosedObject, to: &Path) -> Result<Obj
         chat: object.chat,
         object: object.object,
         at_ms: object.at_ms,
+        preserved: object.preserved,
         device: object.device.clone(),
         name: object.name.clone(),
         media_type: object.media_type.clone(),

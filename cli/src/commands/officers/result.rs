@@ -165,29 +165,30 @@ async fn fetch(
     let text = serde_json::to_vec_pretty(envelope).map_err(wrong)?;
     private_file::create(&dir.join(ORDER), &text, "write the result to")?;
     let mut kept = ResultCounts::default();
-    let ask = async |chat: Option<ChatId>, from, n| {
-        let body = ExecuteOrder { statement: envelope.into(), chat, from, objects: None };
+    let ask = async |chat: Option<ChatId>, (from, from_revision), n| {
+        let body =
+            ExecuteOrder { statement: envelope.into(), chat, from, from_revision, objects: None };
         let part = client.call(&DisclosePart { order: *id, body }).await?;
         let text = serde_json::to_vec(&part).map_err(wrong)?;
         private_file::create(&dir.join(part_name(n)), &text, "write the result to")?;
         Ok::<_, Failure>(part.part)
     };
     kept.parts += 1;
-    let listing = ask(None, 0, kept.parts).await?;
+    let listing = ask(None, (0, 0), kept.parts).await?;
     let chats = read_listing(id, &deployment_id(context)?, &listing).map_err(wrong)?.chats;
     for chat in &chats {
-        let mut from = Some(0);
+        let mut from = Some((0, 0));
         while let Some(at) = from {
             kept.parts += 1;
             let part = ask(Some(*chat), at, kept.parts).await?;
             let manifest: Manifest = serde_json::from_str(&part.manifest).map_err(wrong)?;
-            if manifest.next.is_some_and(|next| next <= at) || kept.parts > PARTS_MAX {
+            if manifest.end().is_some_and(|end| end <= at) || kept.parts > PARTS_MAX {
                 return Err(wrong("the home's answer does not end"));
             }
             kept.records += manifest.records.len();
             kept.withheld += manifest.withheld.iter().map(|w| w.records).sum::<usize>();
             kept.is_incomplete |= manifest.is_incomplete();
-            from = manifest.next;
+            from = manifest.end();
         }
     }
     let source = Source { client: &client, order: *id, envelope };
@@ -342,12 +343,36 @@ impl<'a> Results<'a> {
     fn incomplete_chats(&self) -> BTreeSet<ChatId> {
         let records = self.manifests.iter().filter(|m| m.is_incomplete()).map(|m| m.chat);
         let files = self.object_manifests.iter().filter(|m| m.is_incomplete()).map(|m| m.chat);
-        records.chain(files).collect()
+        let changed = self.holds().into_iter().filter(|(_, since)| since.len() > 1);
+        records.chain(files).chain(changed.map(|(chat, _)| chat)).collect()
+    }
+
+    /// Returns what each chat's parts say about its legal hold. They differ if that began or ended.
+    fn holds(&self) -> BTreeMap<ChatId, BTreeSet<Option<WallMs>>> {
+        let mut holds = BTreeMap::<_, BTreeSet<_>>::new();
+        let records = self.manifests.iter().map(|m| (m.chat, m.preserved_since_ms));
+        let files = self.object_manifests.iter().map(|m| (m.chat, m.preserved_since_ms));
+        for (chat, since_ms) in records.chain(files) {
+            holds.entry(chat).or_default().insert(since_ms);
+        }
+        holds
     }
 
     /// Says what the homes did not give out, and why.
     fn remarks(&self) -> String {
         let mut text = String::new();
+        for (chat, since) in self.holds() {
+            text += &match Vec::from_iter(since)[..] {
+                [None] => continue,
+                [Some(since_ms)] => format!(
+                    "\n  chat {chat}: under a legal hold; what was deleted, edited or expired since {} is included, and marked `preserved`",
+                    time(since_ms)
+                ),
+                _ => format!(
+                    "\n  chat {chat}: a legal hold began or ended during the execution; execute the order again"
+                ),
+            };
+        }
         for m in &self.manifests {
             if !m.held {
                 text +=
@@ -483,7 +508,7 @@ impl Coverage {
             );
         }
         if self.complete {
-            text += "\ncomplete: each home has answered for all its chats, and reports nothing as withheld\n  Messages that their authors have deleted or hidden are not included, even under a legal hold.";
+            text += "\ncomplete: each home has answered for all its chats, and reports nothing as withheld\n  Messages that were deleted or hidden are not included, unless a legal hold has preserved them.";
         }
         text
     }
@@ -496,6 +521,9 @@ fn withheld((chat, made_ms): (&ChatId, WallMs), epochs: &[WithheldEpoch], what: 
             Withheld::Destroyed => "too many custodians destroyed their share",
             Withheld::EditedLater => {
                 "edited after the order's dates; an order with a later end gets the present version"
+            }
+            Withheld::NotReleasedByHolders => {
+                "a legal hold has preserved them; the custodians with that hold must approve the order, and be neither down nor frozen"
             }
             Withheld::OutsideThere => {
                 "the custodians' records place it outside the order's dates or accounts"

@@ -58,6 +58,10 @@ impl Permission for ValidOrder {
         if covered { Ok(()) } else { Err(Denial::Key(Refusal::NotAuthorised)) }
     }
 
+    fn reaches_held_keys(&self) -> bool {
+        true
+    }
+
     /// Allows the keys of an epoch that overlaps the order's dates.
     fn charge(&mut self, kv: &dyn KvRead, id: KeyId, row: &ShareRow) -> Result<(), Denial> {
         let scoped =

@@ -5,6 +5,7 @@
 
 use super::{Draft, Run};
 use crate::command::reply::{Effect, Granted, ReleaseGranted};
+use crate::state::erasure::holds::hold;
 use crate::state::erasure::pending::pending;
 use crate::state::retention::prune_some;
 use crate::state::rows::{self, RequestKey, RequestRow, ShareRow, TombstoneCause};
@@ -44,6 +45,11 @@ impl ReleaseCall<'_> {
 pub(super) trait Permission {
     /// Runs before the share is looked up, so that a home learns nothing about other chats.
     fn check_chat(&self, kv: &dyn KvRead, chat: &ChatId) -> Result<(), Denial>;
+
+    /// Whether it opens a key that is expired or due for erasure, while a legal hold keeps it.
+    fn reaches_held_keys(&self) -> bool {
+        false
+    }
 
     /// Checks one share and counts its release.
     fn charge(&mut self, kv: &dyn KvRead, id: KeyId, row: &ShareRow) -> Result<(), Denial>;
@@ -151,9 +157,15 @@ impl Run<'_> {
         let mut release = |key: &KeyRef| -> Result<Granted, Denial> {
             permission.check_chat(self.kv, &key.chat)?;
             let held = view::share(self.kv, &key.key_id)?;
-            let mut row = releasable(held, call.home, key, draft.time_ms()).map_err(Denial::Key)?;
-            let is_due = |erasure: rows::PendingRow| erasure.due_ms <= draft.time_ms();
-            if any_pending && pending(self.kv, &key.key_id)?.is_some_and(is_due) {
+            let mut row = releasable(held, call.home, key).map_err(Denial::Key)?;
+            // Such a share counts as destroyed even before the sweep removes it.
+            let now_ms = draft.time_ms();
+            let is_due = |erasure: rows::PendingRow| erasure.due_ms <= now_ms;
+            let has_ended = row.expires_ms.is_some_and(|at| at <= now_ms)
+                || any_pending && pending(self.kv, &key.key_id)?.is_some_and(is_due);
+            if has_ended
+                && !(permission.reaches_held_keys() && hold(self.kv, &key.chat, now_ms)?.is_some())
+            {
                 return Err(Denial::Key(Refusal::Tombstoned));
             }
             if frozen.contains(&key.chat) {
@@ -231,15 +243,13 @@ impl Run<'_> {
     }
 }
 
-fn releasable(held: Held, home: &HomeId, key: &KeyRef, now: WallMs) -> Result<ShareRow, Refusal> {
+fn releasable(held: Held, home: &HomeId, key: &KeyRef) -> Result<ShareRow, Refusal> {
     match held {
         Held::Nothing => Err(Refusal::NotHeld),
         Held::Tombstone(stone) if stone.cause == TombstoneCause::Moved => Err(Refusal::NotHeld),
         Held::Tombstone(_) => Err(Refusal::Tombstoned),
         Held::Share(row) if row.home != *home => Err(Refusal::NotAuthorised),
         Held::Share(row) if row.chat != key.chat => Err(Refusal::WrongChat),
-        // An expired share counts as destroyed even before the sweep removes it.
-        Held::Share(row) if row.expires_ms.is_some_and(|at| at <= now) => Err(Refusal::Tombstoned),
         Held::Share(row) => Ok(*row),
     }
 }

@@ -93,11 +93,16 @@ pub(crate) fn taken_over_ms(kv: &dyn KvRead, home: &HomeId) -> Result<WallMs, Kv
     Ok(tables::TAKEOVER_TIME.get(kv, home)?.unwrap_or(0))
 }
 
-/// Removes the freezes and changes of other homes' chats from a feed.
+/// Removes the freezes, holds and changes of other homes' chats from a feed.
 pub fn hide_foreign_chats(kv: &dyn KvRead, home: &HomeId, mut feed: Feed) -> Result<Feed, KvError> {
     for freeze in std::mem::take(&mut feed.freezes) {
         if !matches!(&freeze.0, FreezeScope::Chat(chat) if is_foreign_chat(kv, home, chat)?) {
             feed.freezes.push(freeze);
+        }
+    }
+    for chat in std::mem::take(&mut feed.holds.chats) {
+        if !is_foreign_chat(kv, home, &chat)? {
+            feed.holds.chats.push(chat);
         }
     }
     if let Some(changes) = &mut feed.changes {

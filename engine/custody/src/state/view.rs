@@ -1,5 +1,6 @@
 //! Queries about shares, key versions, freezes, officers and orders.
 
+use super::erasure::holds::holds;
 use super::rows::{EpochKey, HomeChat};
 use crate::command::{FREEZES_MAX, VOTERS_MAX};
 use crate::state::chains::chat_home;
@@ -25,7 +26,9 @@ use quorate_core::types::{
     PROFILE_EPOCH, PolicyId, WallMs,
 };
 use quorate_log::Log;
+use quorate_protocol::limits::HOLDS_MAX;
 use quorate_protocol::order_chats::{ChatHomes, ORDER_CHATS_MAX};
+use quorate_protocol::peer::Holds;
 use quorate_protocol::peer::{Feed, FreezeScope, SealingKeyStatement};
 use quorate_protocol::program::StartedRow;
 use serde::{Deserialize, Serialize};
@@ -134,17 +137,21 @@ pub fn auditor(kv: &dyn KvRead, id: &AuditorId) -> Result<Option<Auditor>, KvErr
     tables::AUDITOR.get(kv, id)
 }
 
-/// Returns the active freezes. Positions are log indices, like a receipt's `entry`.
+/// Returns the active freezes and holds. Positions are log indices, like a receipt's `entry`.
 pub fn feed(kv: &dyn KvRead) -> Result<Feed, KvError> {
     let mut all: Vec<_> = freezes(kv)?.into_iter().map(|(scope, row)| (scope, row.entry)).collect();
     // To homes, a custodian that closed after a rollback looks completely frozen.
     let frozen = all.iter().any(|(scope, _)| *scope == FreezeScope::All);
-    if let Some(entry) = lost(kv)?.and_then(|l| l.closed).filter(|_| !frozen) {
+    let closed = lost(kv)?.and_then(|l| l.closed);
+    if let Some(entry) = closed.filter(|_| !frozen) {
         all.push((FreezeScope::All, entry));
     }
+    let log = Log::load(kv)?;
+    let chats = Vec::from_iter(holds(kv, log.time_ms())?.into_iter().map(|(chat, _)| chat));
     Ok(Feed {
-        position: Log::load(kv)?.size(),
+        position: log.size(),
         freezes: all,
+        holds: Holds { is_partial: closed.is_some() || chats.len() == HOLDS_MAX, chats },
         rolled_back_ms: lost(kv)?.map_or(0, |lost| lost.noticed_ms),
         ..Feed::default()
     })

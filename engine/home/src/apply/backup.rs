@@ -4,7 +4,9 @@ use super::deletions::lost_epochs::{
     add_lost_epochs, has_key, retire_late_orphans, retire_lost_epochs,
 };
 use crate::apply::context::Context;
-use crate::apply::deletions::{Checked, carry_out, erasure, id_of, pending, rekey, remove, rounds};
+use crate::apply::deletions::{
+    Checked, carry_out, erasure, holds, id_of, pending, rekey, remove, rounds,
+};
 use crate::apply::{accounts, epochs, members, moves, objects, register, services};
 use crate::backup::compare::{is_repeated, unknown_keys};
 use crate::backup::{has_skipped_rows, restore_row};
@@ -165,6 +167,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             prepare_chat(cx, chat, &orphans)?;
             report(cx, &chat, &|loss| loss.unconfirmed_epochs = unconfirmed_epochs)?;
         }
+        RestoreStep::Hold(chat, holders) => return holds::set(cx, chat, holders),
         RestoreStep::MissedMove => cx.meta.backup.missed_move = true,
         RestoreStep::ExpectPolicy(policy) => return moves::expect_policy(cx, policy),
         RestoreStep::AdoptPolicy(policy) => return moves::adopt_policy(cx, policy),
@@ -367,7 +370,7 @@ fn remove_damaged(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
         let of = ObjectRef { chat: *chat, blob };
         // Later changes in the backup may have replaced the chunk.
         if read::tag(cx.kv, &of, index)? == Some(tag) {
-            let count = drop_object(cx, of)?;
+            let count = drop_object(cx, of)?.max(holds::drop_damaged(cx, &of)?.into());
             report(cx, chat, &|loss| loss.damaged_objects += count)?;
         }
     }

@@ -11,7 +11,7 @@ use crate::read;
 use crate::rows::table;
 use crate::rows::{ChatRow, EpochRow, KvResult, Meta};
 use quorate_core::types::machine::Position;
-use quorate_core::types::table::{AsKey, Key, RowFormat, Table};
+use quorate_core::types::table::{AsKey, Key, RowFormat, Scan, Table};
 use quorate_core::types::transaction::RowTooLarge;
 use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId, WallMs};
 use quorate_protocol::peer::KeyRef;
@@ -52,6 +52,11 @@ impl Context<'_> {
         key: impl AsKey<K>,
     ) -> KvResult<()> {
         Timer::Row(table.key(key)).start(self.kv, at_ms)
+    }
+    /// Leaves rows for later commands to drop, a bounded number at a time.
+    pub fn add_garbage<K: Key, R: RowFormat>(&mut self, rows: Scan<K, R>) -> KvResult<()> {
+        let (from, to) = rows.into_bounds();
+        table::GARBAGE.put(self.kv, from, &to)
     }
     pub fn rekey(&self, chat: &ChatId, epoch: EpochNo) -> KvResult<RekeyRow> {
         rekey(self.kv, chat, epoch)

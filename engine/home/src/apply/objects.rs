@@ -16,7 +16,7 @@ use crate::read;
 use crate::rows::{KvResult, table};
 use quorate_core::crypto::blob::WRAPPED_KEY_LEN;
 use quorate_core::crypto::message::record_keys::ListItem;
-use quorate_core::types::{ChatId, EpochNo};
+use quorate_core::types::ChatId;
 
 pub(crate) fn step(cx: &mut Context<'_>, step: UploadStep) -> KvResult<Reply> {
     match step {
@@ -109,6 +109,7 @@ fn validate(c: &BeginUpload) -> Option<&'static str> {
 fn is_used(cx: &Context<'_>, of: &ObjectRef) -> KvResult<bool> {
     Ok(read::upload(cx.kv, of)?.is_some()
         || read::object(cx.kv, of)?.is_some()
+        || table::MANIFEST.contains(cx.kv, of)?
         || !read::chunks(cx.kv, of, 0, 1)?.is_empty())
 }
 
@@ -203,12 +204,13 @@ fn end(cx: &mut Context<'_>, of: &ObjectRef, row: &UploadRow) -> KvResult<()> {
     table::UPLOAD_KEY.delete(cx.kv, name)?;
     table::UPLOAD.delete(cx.kv, of)?;
     table::UPLOAD_TIME.delete(cx.kv, (row.expires_ms, of))?;
-    discard(cx, of, row.header.epoch)
+    table::EPOCH_ITEM.delete(cx.kv, (of.chat, row.header.epoch, ListItem::Object(of.blob)))?;
+    discard(cx, of)
 }
 
-/// Takes an upload or object out of its epoch. Later sweeps delete its chunk rows.
-pub(super) fn discard(cx: &mut Context<'_>, of: &ObjectRef, epoch: EpochNo) -> KvResult<()> {
-    table::EPOCH_ITEM.delete(cx.kv, (of.chat, epoch, ListItem::Object(of.blob)))?;
+/// Deletes the manifest of an upload or object that is gone. Later sweeps delete its chunk rows.
+pub(super) fn discard(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
+    table::MANIFEST.delete(cx.kv, of)?;
     table::UPLOAD_TIME.insert(cx.kv, (0, of))
 }
 

@@ -3,7 +3,9 @@
 //! Only the undisputed time of a `Sweep` or `EndDue` ends a timer, so no single clock can.
 
 use crate::apply::context::Context;
-use crate::apply::deletions::{self, Checked, admin_list, erasure, pending, rekey, remove, rounds};
+use crate::apply::deletions::{
+    self, Checked, admin_list, erasure, holds, pending, rekey, remove, rounds,
+};
 use crate::apply::{SWEEP_PER_SWEEP, accounts, marks, objects};
 use crate::command::{RecordDeletion, Reply, TimerStep};
 use crate::deletion::plan::Plan;
@@ -113,6 +115,7 @@ pub(super) fn end_due(
             Timer::Epoch(chat, epoch) => rekey::end_epoch(cx, &chat, epoch, None)?,
             Timer::AdminKey(id) => admin_list::retire_key(cx, id, &[])?,
             Timer::Retired(id) => erasure::forget(cx, id)?,
+            Timer::Hold(chat) => holds::forget(cx, chat)?,
             Timer::Row(key) => cx.kv.delete(&key)?,
             Timer::Subscriptions(chat) => marks::end_subscriptions(cx, chat, now_ms)?,
             Timer::Orphaned(chat) => {

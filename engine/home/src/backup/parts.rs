@@ -3,6 +3,7 @@
 //! A row's own key and size decide whether a part ends after it. So a change affects only the part
 //! around it, and the next backup reuses all others. Index pages end in the same way.
 
+use crate::deletion::holds::stored_object;
 use crate::objects::ObjectRef;
 use crate::rows::rules::Backup;
 use crate::rows::{KvResult, table};
@@ -72,7 +73,8 @@ pub fn part(kv: &dyn KvRead, after: &[u8]) -> KvResult<Vec<u8>> {
 
 /// Returns the length of a sealed chunk, unless its object or upload is gone.
 fn sealed_bytes(kv: &dyn KvRead, of: ObjectRef, index: u32) -> KvResult<Option<u64>> {
-    let header = match table::OBJECT.get(kv, of)? {
+    let object = table::OBJECT.get(kv, of)?;
+    let header = match object.map_or_else(|| stored_object(kv, &of), |row| Ok(Some(row)))? {
         Some(object) => Some(object.header),
         None => table::UPLOAD.get(kv, of)?.map(|upload| upload.header),
     };

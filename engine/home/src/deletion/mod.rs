@@ -12,6 +12,7 @@
 
 pub mod admin_list;
 pub mod hand_over;
+pub mod holds;
 pub mod later_statements;
 pub mod list;
 pub mod own;

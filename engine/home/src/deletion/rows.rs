@@ -6,8 +6,8 @@ use crate::objects::ObjectRef;
 use crate::rows::{self, ClearedRow, EpochRow, OpenEpoch};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, EpochNo, KeyId, KeyTerms, MessageId, PolicyId, Round, StatementHash,
-    WallMs,
+    AccountId, BlobId, ChatId, CustodianId, EpochNo, KeyId, KeyTerms, MessageId, PolicyId, Round,
+    StatementHash, WallMs,
 };
 use quorate_protocol::erasure::EraseOutcome;
 use serde::{Deserialize, Serialize};
@@ -226,6 +226,36 @@ pub struct PendingRow {
     pub cancellation: Option<(WallMs, Envelope)>,
 }
 
+/// Counts the changes of a chat's holders. See [`holds`](super::holds).
+pub type Era = u64;
+
+/// A legal hold that is in force, or ended less than a day ago.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HoldRow {
+    /// When this row was created. It keeps the hold's rows apart from an earlier hold's garbage.
+    pub first_ms: WallMs,
+    /// Since when it has been in force without a break.
+    pub since_ms: WallMs,
+    pub era: Era,
+    /// Empty once it has ended.
+    pub holders: BTreeSet<CustodianId>,
+    /// When its rows are dropped, if it has ended.
+    pub drop_ms: Option<WallMs>,
+}
+
+impl HoldRow {
+    pub fn is_in_force(&self) -> bool {
+        self.drop_ms.is_none()
+    }
+}
+
+/// A row that was removed during a legal hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Preserved<Row> {
+    pub era: Era,
+    pub row: Row,
+}
+
 /// When a message or object is hidden, and how much longer its key may exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deadline {
@@ -258,6 +288,8 @@ pub enum Timer {
     Orphaned(ChatId),
     /// The day in which a chat gets its subscribers back by allowing them again.
     Subscriptions(ChatId),
+    /// The day after the end of a legal hold.
+    Hold(ChatId),
 }
 
 rows::encoded_key_part!(Timer);

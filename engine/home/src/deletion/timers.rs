@@ -73,6 +73,7 @@ impl Timer {
             Self::Message(chat, _) => Some(chat),
             Self::Object(of) | Self::Seen(of) => Some(&of.chat),
             Self::Epoch(..)
+            | Self::Hold(_)
             | Self::AdminKey(_)
             | Self::Retired(_)
             | Self::Row(_)

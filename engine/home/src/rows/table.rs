@@ -11,8 +11,8 @@ use super::{
 };
 use crate::command::RetiredKeyId;
 use crate::deletion::rows::{
-    Deadline, DeletionId, DeletionRow, EndingKeys, EraseQueue, ListPartRow, PendingRow, RekeyRow,
-    RemovedRow, RetiredRow, Timer,
+    Deadline, DeletionId, DeletionRow, EndingKeys, Era, EraseQueue, HoldRow, ListPartRow,
+    PendingRow, Preserved, RekeyRow, RemovedRow, RetiredRow, Timer,
 };
 use crate::limits::{METADATA_MS_MAX, SEALED_BYTES_MAX};
 use crate::moves::rows::{KeyClass, MoveRow, OldSharesRow};
@@ -609,6 +609,43 @@ quorate_core::tables! {
         owner: Owner::custom("`admin_list::clear`, which retires the key"),
         backup: Backup::included(),
         expiry: Expiry::custom("`timers::end_due`, when the timer ends"),
+    };
+
+    // ---- Legal holds
+
+    /// The chats whose removed content is [preserved](crate::deletion::holds).
+    pub HOLD: Table<ChatId, HoldRow> = Table::new(0x98, "hold").up_to(64 << 10), {
+        owner: Owner::shard("a legal hold outlasts its chat"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`holds::forget`, a day after the hold has ended"),
+    };
+    /// Deleted and replaced records. Here and below, the time is [`HoldRow::first_ms`].
+    pub PRESERVED_RECORD: Table<(ChatId, WallMs, MessageId, Revision), Preserved<RecordRow>> =
+        Table::new(0x99, "preserved-record").up_to(RECORD_BYTES_MAX + 16), {
+        owner: Owner::shard("a legal hold outlasts its chat"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`holds::forget`, a day after the hold has ended"),
+    };
+    /// Deleted objects. Their rows in [`MANIFEST`] and [`CHUNK`] stay, too.
+    pub PRESERVED_OBJECT: Table<(ChatId, WallMs, BlobId), Preserved<ObjectRow>> =
+        Table::new(0x9a, "preserved-object").up_to(17 << 10), {
+        owner: Owner::shard("a legal hold outlasts its chat"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`holds::forget`, a day after the hold has ended"),
+    };
+    /// The splits of retired keys.
+    pub PRESERVED_KEY: Table<(ChatId, WallMs, KeyId), Preserved<EpochRow>> =
+        Table::new(0x9b, "preserved-key").up_to(257 << 10), {
+        owner: Owner::shard("a legal hold outlasts its chat"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`holds::forget`, a day after the hold has ended"),
+    };
+    /// The retired keys whose rows in [`KEY_LIST`] stay.
+    pub PRESERVED_LIST: Table<(ChatId, WallMs, EpochNo, Era), KeyId> =
+        Table::new(0x9c, "preserved-list"), {
+        owner: Owner::shard("a legal hold outlasts its chat"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`holds::forget`, a day after the hold has ended"),
     };
 
     // ---- Replacing and destroying keys

@@ -51,6 +51,10 @@ pub struct ExecuteOrder {
     /// Message to begin at; 0 is the chat's profile.
     #[schema(value_type = u64)]
     pub from: MessageId,
+    /// Revision of that message to begin at. Only a legal hold preserves several.
+    #[serde(default)]
+    #[schema(value_type = u32)]
+    pub from_revision: Revision,
     /// Requests the chat's objects instead of its messages.
     #[serde(default)]
     pub objects: Option<ObjectsOf>,
@@ -135,15 +139,24 @@ pub struct Manifest {
     pub order: OrderId,
     pub chat: ChatId,
     pub records_of: RecordsOf,
-    /// Whether the home still has the chat.
+    /// Whether the home still has the chat, or what a legal hold has preserved of it.
     pub held: bool,
+    /// If set, a legal hold has preserved all that was deleted, edited or expired since then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preserved_since_ms: Option<WallMs>,
     /// If set, a deletion hides some of the chat, and an admin can still cancel it until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_until_ms: Option<WallMs>,
     /// The first message that was scanned.
     pub from: MessageId,
+    /// The first revision of that message that was scanned.
+    #[serde(default)]
+    pub from_revision: Revision,
     /// Where the next part begins; `None`: the chat ends here.
     pub next: Option<MessageId>,
+    /// The `from_revision` of the next part.
+    #[serde(default)]
+    pub next_revision: Revision,
     /// When it was made, by the home's clock.
     pub made_ms: WallMs,
     /// Hash of the encapsulation.
@@ -152,11 +165,21 @@ pub struct Manifest {
     pub opened: Vec<OpenedEpoch>,
     /// Epochs with records in the order's dates that are not disclosed.
     pub withheld: Vec<WithheldEpoch>,
-    /// Every record, in order of message.
+    /// Every record, in order of message and revision.
     pub records: Vec<Listed>,
 }
 
 impl Manifest {
+    /// Returns the message and revision at which this part begins.
+    pub fn start(&self) -> (MessageId, Revision) {
+        (self.from, self.from_revision)
+    }
+
+    /// Returns where the next part begins, unless the chat ends here.
+    pub fn end(&self) -> Option<(MessageId, Revision)> {
+        self.next.map(|message| (message, self.next_revision))
+    }
+
     /// Whether the home has records of the chat that the order may cover, and does not deliver them.
     pub fn is_incomplete(&self) -> bool {
         !self.withheld.is_empty() || self.pending_until_ms.is_some()
@@ -194,6 +217,8 @@ pub enum Withheld {
     OutsideThere,
     /// The records were sent within the order's dates, and edited after them.
     EditedLater,
+    /// Only custodians with a legal hold still have the key, and too few of them have released it.
+    NotReleasedByHolders,
 }
 
 /// One record of a part.
@@ -223,6 +248,9 @@ pub struct Disclosed {
     pub revision: Revision,
     pub sent_ms: WallMs,
     pub edited_ms: Option<WallMs>,
+    /// It was deleted, replaced by an edit, or has expired. A legal hold has preserved it.
+    #[serde(default)]
+    pub preserved: bool,
     /// The account that wrote this revision.
     pub account: AccountId,
     /// The sender for a human reader; see [`sender_label`](super::sender_label).
@@ -323,12 +351,10 @@ pub fn open_result(
         if listing.home != manifest.home {
             return Err(wrong(format!("it is from another home, {}", manifest.home)));
         }
-        let expected = match manifests.last() {
-            Some(Manifest { chat, next: Some(next), .. }) => (*chat, *next),
-            _ => (manifest.chat, 0),
-        };
+        let expected = manifests.last().and_then(|before| Some((before.chat, before.end()?)));
+        let expected = expected.unwrap_or((manifest.chat, (0, 0)));
         let fresh = chats.contains(&manifest.chat) && !ended.contains(&manifest.chat);
-        if (manifest.chat, manifest.from) != expected || !fresh {
+        if (manifest.chat, manifest.start()) != expected || !fresh {
             let (chat, from) = (manifest.chat, manifest.from);
             return Err(wrong(format!(
                 "chat {chat} from message {from} is out of order: a part is missing, repeated or from another result"
@@ -361,7 +387,7 @@ fn open_part(
     part: &Part,
     key: &RecipientKey,
 ) -> Result<Vec<Disclosed>, String> {
-    if m.next.is_some_and(|next| next <= m.from) {
+    if m.end().is_some_and(|end| end <= m.start()) {
         return Err("it ends before it begins".into());
     }
     if part.records.len() != m.records.len() || m.records.len() > PART_RECORDS_MAX {
@@ -381,10 +407,11 @@ fn open_part(
     for (listed, sealed) in m.records.iter().zip(&part.records) {
         let message = listed.message;
         let of = |why: &str| format!("message {message}: {why}");
-        let before = last.replace(message);
-        if message < m.from
-            || m.next.is_some_and(|next| message >= next)
-            || before.is_some_and(|b| b >= message)
+        let place = (message, listed.revision);
+        let before = last.replace(place);
+        if place < m.start()
+            || m.end().is_some_and(|end| place >= end)
+            || before.is_some_and(|before| before >= place)
         {
             return Err(of("is listed out of order"));
         }

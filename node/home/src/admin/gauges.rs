@@ -9,9 +9,11 @@ use crate::forward::Home;
 use metrics::gauge;
 use quorate_core::types::CustodianId;
 use quorate_deployment::pki::Descriptor;
+use quorate_home::deletion::holds;
 use quorate_home::deletion::read::retired_ids;
 use quorate_home::deletion::rows::EraseQueue;
 use quorate_protocol::api::Condition;
+use quorate_protocol::limits::HOLDS_MAX;
 
 /// Keys that one scrape counts in one queue.
 const COUNTED_KEYS_MAX: usize = 1_000;
@@ -42,6 +44,8 @@ impl Home {
         gauge!("quorate_home_epochs_under_replicated").set(totals.under_replicated as f64);
         gauge!("quorate_home_outbox").set(totals.outbox as f64);
         gauge!("quorate_home_shares_lost").set(totals.lost as f64);
+        let held = cx.shards.iter().map(|shard| shard.view(|kv| holds::count(kv, HOLDS_MAX)));
+        gauge!("quorate_home_legal_holds").set(held.sum::<Result<usize>>()? as f64);
         super::moves::set_gauges(cx);
         proofs::set_gauges(cx)
     }

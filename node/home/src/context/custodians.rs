@@ -21,6 +21,7 @@ use quorate_platform::join_few;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::api::Condition;
 use quorate_protocol::api::TrustNews;
+use quorate_protocol::peer::Holds;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest, SealingKeyStatement, to_custodian};
 use quorate_protocol::program::StartedRow;
 use quorate_protocol::request::{Request, WrongReply};
@@ -179,6 +180,8 @@ pub(crate) struct CustodianState {
     pub observed: Observations,
     /// Whether a feed has arrived, so that its freezes are known.
     pub has_feed: bool,
+    /// The legal holds in its latest feed.
+    pub holds: Option<Arc<Holds>>,
     /// The program that each node claims to run.
     pub programs: BTreeMap<NodeId, StartedRow>,
     /// All its nodes know the requests of this level.

@@ -5,6 +5,7 @@
 mod admin_keys;
 mod erase;
 mod hand_over;
+pub(crate) mod holds;
 mod planted;
 mod rekey;
 
@@ -35,6 +36,8 @@ pub fn start(led @ (cx, shard): &LedShard, data_keys: &Arc<DataKeys>, workers: &
     cx.leases.remove_if(|key| {
         cx.shard(&key.chat).number == shard.number && shard.epoch_of(key).is_err()
     });
+    let news = [cx.custodian_news.wakeup(0)];
+    workers.add("follow-holds").woken_by(news).spawn_fn(led, holds::follow);
     let signals = shard.group.signals();
     let timers = signals.tables(&[table::TIMER.id], TIMERS_MS);
     workers.add("end-timers").woken_by(timers).spawn_fn(led, end_timers);

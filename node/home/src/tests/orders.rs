@@ -78,8 +78,13 @@ async fn ask(
     signed_order: &Envelope,
     chat: impl Into<Option<ChatId>>,
 ) -> Result<Part, HomeError> {
-    let request =
-        ExecuteOrder { statement: signed_order.into(), chat: chat.into(), from: 0, objects: None };
+    let request = ExecuteOrder {
+        statement: signed_order.into(),
+        chat: chat.into(),
+        from: 0,
+        from_revision: 0,
+        objects: None,
+    };
     // Through the node that does not lead.
     Ok(w.homes[1].disclose(request).await?.value)
 }
@@ -313,6 +318,7 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
             statement: (&signed_order).into(),
             chat: Some(chat),
             from: 0,
+            from_revision: 0,
             objects: Some(objects),
         };
         Ok::<_, HomeError>(w.homes[1].disclose(request).await?.value)

@@ -254,6 +254,7 @@ pub static FEATURES: &[(&str, &[Action])] = &[
             action("freeze-everywhere", 3, officers::freeze_everywhere),
             action("thaw", 3, officers::thaw),
             action("hold", 1, officers::hold),
+            action("hold-everywhere", 1, officers::hold_everywhere),
             action("shred", 3, officers::shred),
             action("open-order", 4, officers::open_order),
             action("execute-order", 5, officers::execute_order),

@@ -56,6 +56,24 @@ pub fn thaw(w: &mut World) -> Option<()> {
 
 pub fn hold(w: &mut World) -> Option<()> {
     let (custodian, chat) = (w.pick_custodian()?, w.pick_chat()?);
+    hold_at(w, custodian, chat)
+}
+
+/// Has all custodians hold a chat, so that its home must preserve what is removed from it.
+pub fn hold_everywhere(w: &mut World) -> Option<()> {
+    let chat = w.pick_chat()?;
+    let held = Vec::from_iter(w.custodians().into_iter().map(|name| hold_at(w, name, chat)));
+    held.into_iter().collect::<Option<()>>()?;
+    // The decisions wait for cosignatures, and then for the next feed.
+    w.run_for(60 * SECOND_MS);
+    let kept = w.model.chats[chat].items.iter().filter(|item| item.is_kept_for_good());
+    let texts = kept.map(|item| item.text.clone()).collect();
+    w.model.chats[chat].preserved = Some((now_ms(), texts));
+    Some(())
+}
+
+fn hold_at(w: &mut World, custodian: &'static str, chat: ChatNo) -> Option<()> {
+    w.model.chats[chat].holders.insert(custodian);
     let reply = w.quorate(format!(
         "custodian hold {custodian} --reason simulation --chat {}",
         w.chat_id(chat)
@@ -167,7 +185,8 @@ pub fn execute_order(w: &mut World) -> Option<()> {
             w.violate(Invariant::Disclosure, None, what);
         }
         let disclosed = std::fs::read_to_string(out).ok()?;
-        w.check_deleted_is_hidden("a court", &disclosed, began_ms);
+        let live = check_preserved(w, &order, home, &disclosed);
+        w.check_deleted_is_hidden("a court", &live, began_ms);
         let all = 0..w.model.chats.len();
         for chat in all.filter(|chat| !order.chats.contains(chat) || !is_in_force) {
             w.check_shows_nothing(&format!("the court, under {},", order.file), chat, &disclosed);
@@ -188,6 +207,35 @@ pub fn execute_order(w: &mut World) -> Option<()> {
         }
     }
     Some(())
+}
+
+/// Checks the content that a result marks as preserved, and returns the result without it.
+fn check_preserved(w: &mut World, order: &Order, home: &str, disclosed: &str) -> String {
+    let mut result: serde_json::Value = serde_json::from_str(disclosed).unwrap();
+    for chat in order.chats.iter().copied() {
+        let id = w.chat_id(chat);
+        if w.model.chats[chat].holders.len() >= THRESHOLD {
+            for list in ["records", "objects"] {
+                let items = result[list].as_array_mut().unwrap();
+                items.retain(|item| item["chat"] != id || item["preserved"] != true);
+            }
+        }
+        // A complete result that dates the hold has everything that existed at a later time.
+        let Some((at_ms, texts)) = w.model.chats[chat].preserved.clone() else { continue };
+        let mut manifests = result["manifests"].as_array().into_iter().flatten();
+        let since_ms =
+            manifests.find_map(|m| m["preserved_since_ms"].as_u64().filter(|_| m["chat"] == id));
+        let is_honest = w.model.hostile.is_none() && !w.model.is_rolled_back(home);
+        let is_claimed = is_honest && w.home_of(chat) == home && result["complete"] == true;
+        if is_claimed
+            && since_ms.is_some_and(|since_ms| since_ms < at_ms && at_ms < order.to_ms)
+            && let Some(text) = texts.iter().find(|text| !disclosed.contains(*text))
+        {
+            let what = format!("the court does not get {text} of chat {chat}, despite a hold");
+            w.violate(Invariant::Disclosure, Some(chat), what);
+        }
+    }
+    result.to_string()
 }
 
 /// Whether an order is certainly in force, and nothing but faults can be in its way.

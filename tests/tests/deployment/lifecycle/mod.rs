@@ -7,6 +7,7 @@ mod drill;
 pub(crate) mod enrolment;
 mod evidence;
 pub mod guide;
+mod holds;
 mod install;
 mod join;
 mod key_files;

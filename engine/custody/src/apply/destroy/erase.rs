@@ -134,7 +134,7 @@ impl Run<'_> {
 
     /// Destroys a share and records it. The caller has checked the cause.
     ///
-    /// During a hold, the share is kept, but no longer released.
+    /// During a hold, the share is kept, and released only for an order.
     fn erase_share(
         &mut self,
         draft: &mut Draft<'_>,

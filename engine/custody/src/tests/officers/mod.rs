@@ -283,6 +283,33 @@ fn epoch(c: u8, k: u8) -> StoreItem {
 }
 
 #[test]
+fn only_an_order_opens_an_expired_key_and_only_during_a_hold() {
+    let mut b = Bench::ready();
+    b.effect(store(1, vec![StoreItem { expires_ms: Some(T0 + 1), ..epoch(1, 1) }]));
+    b.clock = T0 + DAY;
+    let envelope = order(T0, T0 + 1, &[1]);
+    let id = order_id(&envelope);
+    b.effect(submit_signed(envelope));
+    [1, 2].into_iter().for_each(|n| drop(b.effect(say(Subject::Order(id), Verdict::Approve, n))));
+    b.clock += DAY;
+    let mut request = 0;
+    let mut outcomes = |b: &mut Bench| {
+        request += 2;
+        let keys = || vec![key_ref(1, 1)];
+        [order_release(request, id, keys()), release(request + 1, keys())]
+            .map(|command| results(&b.effect(command)).remove(0).err())
+    };
+    let gone = Some(Refusal::Tombstoned);
+    assert_eq!(outcomes(&mut b), [gone, gone]);
+    b.effect(by_quorum(Action::Hold { chat: chat(1) }));
+    assert_eq!(outcomes(&mut b), [None, gone]);
+    assert_eq!(feed(&b.kv).unwrap().holds.chats, [chat(1)]);
+    b.effect(by_quorum(Action::EndHold { chat: chat(1) }));
+    assert_eq!(outcomes(&mut b), [gone, gone]);
+    assert_eq!(feed(&b.kv).unwrap().holds.chats, []);
+}
+
+#[test]
 fn an_order_opens_its_epochs_after_the_cool_off_and_nothing_else() {
     use Refusal::NotAuthorised;
     let mut b = Bench::ready();

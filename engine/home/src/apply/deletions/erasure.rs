@@ -34,10 +34,23 @@ pub fn retire(
     split: &mut EpochRow,
     causes: &[DeletionId],
 ) -> KvResult<()> {
+    drop_list(cx, id.key_id)?;
+    retire_with_list(cx, id, split, causes)
+}
+
+pub fn drop_list(cx: &mut Context<'_>, key_id: KeyId) -> KvResult<()> {
+    let parts = table::KEY_LIST.under(key_id).keys(cx.kv, LIST_PARTS_MAX)?;
+    parts.into_iter().try_for_each(|part| table::KEY_LIST.delete(cx.kv, part))
+}
+
+/// Like [`retire`], but leaves the list to the caller.
+pub fn retire_with_list(
+    cx: &mut Context<'_>,
+    id: RetiredKeyId,
+    split: &mut EpochRow,
+    causes: &[DeletionId],
+) -> KvResult<()> {
     epochs::stop_delivery(cx, &KeyRef { chat: id.chat, key_id: id.key_id }, id.epoch, split)?;
-    for part in table::KEY_LIST.under(id.key_id).keys(cx.kv, LIST_PARTS_MAX)? {
-        table::KEY_LIST.delete(cx.kv, part)?;
-    }
     moves::release(cx, split)?;
     let other_holders = state::other_holders(cx.kv, split)?;
     mark_retired(cx, id, (split.policy, other_holders, split.expires_ms), causes, false)

@@ -2,6 +2,7 @@
 
 pub(super) mod admin_list;
 pub(super) mod erasure;
+pub(super) mod holds;
 pub(super) mod lost_epochs;
 pub(super) mod pending;
 mod price;
@@ -20,6 +21,7 @@ use crate::deletion::plan::{self, Plan, PlanError, Selection};
 use crate::deletion::read::{deletion, has_key_before};
 use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, EndingKeys};
 use crate::events;
+use crate::limits::COMMAND_BYTES_MAX;
 use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::rules::LogIndex;
@@ -51,6 +53,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: DeletionStep) -> KvResult<Reply> 
         DeletionStep::NotAbandoned(keys) => erasure::not_abandoned(cx, &keys),
         DeletionStep::Retry(hash, c) => retry::retry(cx, hash, &c),
         DeletionStep::Cancel(c) => pending::cancel(cx, &c),
+        DeletionStep::Hold(chat, holders) => holds::set(cx, chat, holders),
     }
 }
 
@@ -101,6 +104,8 @@ fn edit_and_delete(
             Ok(checked) => checked,
             Err(reply) => return Ok(Some(reply)),
         };
+        let (chat, _, id) = target;
+        holds::preserve_record(cx, (&chat, id), |cx| read::record(cx.kv, &chat, id))?;
         if planted(Fault::EditKeepsFormer) {
             return Ok(None);
         }
@@ -210,6 +215,14 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     let (code, why) = match plan::plan(cx.kv, &selection)? {
         Err(PlanError::NotFound) => return Ok(Err(Reply::NotFound)),
         Err(why @ PlanError::TooLarge) => (StatementCode::TooLarge, why.to_string()),
+        // This is not part of the plan, because a restore must repeat even a larger deletion.
+        Ok(plan) if plan.bytes > COMMAND_BYTES_MAX && table::HOLD.contains(cx.kv, d.chat)? => {
+            let mebibytes = COMMAND_BYTES_MAX >> 20;
+            let why = format!(
+                "during a legal hold, one statement can delete {mebibytes} MiB of messages at most; delete fewer at a time"
+            );
+            (StatementCode::TooLarge, why)
+        }
         Ok(plan) if d.what == DeletionScope::Own && plan.foreign > 0 => {
             return Ok(Err(refused(MandateRefusal::RoleMissing)));
         }

@@ -1,7 +1,7 @@
 //! Replaces an epoch's data key, or retires it without a successor.
 
-use super::erasure::{retire, retire_orphans};
-use super::{admin_list, rounds};
+use super::erasure::{retire, retire_orphans, retire_with_list};
+use super::{admin_list, holds, rounds};
 use crate::apply::context::Context;
 use crate::apply::epochs;
 use crate::command::{RekeyIntent, Reply, RetiredKeyId};
@@ -197,6 +197,21 @@ fn retire_successor(
     retire(cx, RetiredKeyId::of_content(*chat, epoch, covers, split.key_id), &mut split, causes)
 }
 
+/// Retires the key that opens an epoch's records. A legal hold preserves what an order needs of it.
+fn retire_current(
+    cx: &mut Context<'_>,
+    (chat, epoch): (&ChatId, EpochNo),
+    covers: u64,
+    split: &mut EpochRow,
+    causes: &[DeletionId],
+) -> KvResult<()> {
+    let id = RetiredKeyId::of_content(*chat, epoch, covers, split.key_id);
+    match holds::preserve_key(cx, (chat, epoch), split)? {
+        true => retire_with_list(cx, id, split, causes),
+        false => retire(cx, id, split, causes),
+    }
+}
+
 pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<Reply> {
     let mut row = cx.rekey(chat, epoch)?;
     let (Some(mut old), Some(pending)) = (read::epoch(cx.kv, chat, epoch)?, row.pending.clone())
@@ -207,8 +222,7 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
     let Some(Successor { split, covers }) = row.successor.take().filter(|_| is_ready) else {
         return Ok(Reply::invalid("too few custodians have stored the new key"));
     };
-    let id = RetiredKeyId::of_content(*chat, epoch, row.covers, old.key_id);
-    retire(cx, id, &mut old, &pending.causes)?;
+    retire_current(cx, (chat, epoch), row.covers, &mut old, &pending.causes)?;
     retire_orphans(cx, chat, Some(epoch), &pending.causes)?;
     let EpochRow { key_id, policy, check, leaves, history, terms, .. } = split;
     let new = EpochRow { key_id, policy, check, leaves, history, terms, term: cx.at.term, ..old };
@@ -281,7 +295,7 @@ pub fn end_epoch(
         take_pending(cx, chat, epoch, &mut row)?;
         retire_successor(cx, chat, epoch, &mut row, &[])?;
         admin_list::clear(cx, chat, epoch, cause)?;
-        retire(cx, RetiredKeyId::of_content(*chat, epoch, row.covers, key_id), &mut old, &[])?;
+        retire_current(cx, (chat, epoch), row.covers, &mut old, &[])?;
         table::EPOCH.put(cx.kv, (chat, epoch), &EpochRow { ended: true, ..old })?;
         let (removals, covers) = (row.removals + 1, ALL_REMOVED);
         table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;

@@ -3,7 +3,7 @@
 //! A cleared chat may have millions of rows. One row hides them, and later commands drop them.
 //! They also retire the keys of its older epochs.
 
-use super::{admin_list, erasure, queue, rekey};
+use super::{admin_list, erasure, holds, queue, rekey};
 use crate::apply::context::Context;
 use crate::apply::{epochs, marks, moderation, objects};
 use crate::deletion::pending::WHOLE_CHAT_MAX;
@@ -18,7 +18,7 @@ use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, Removal, records,
 use quorate_authz::membership::ChatPayload;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::table::{Key, RowFormat, Scan, prefix_end};
+use quorate_core::types::table::prefix_end;
 use quorate_core::types::{
     AccountId, ChatId, EpochNo, KeyId, MessageId, PROFILE_EPOCH, StatementHash,
 };
@@ -40,6 +40,7 @@ pub fn remove_message(
     id: MessageId,
 ) -> KvResult<Option<RecordHeader>> {
     let Some(row) = records::record_header(cx.kv, chat, id)? else { return Ok(None) };
+    holds::preserve_record(cx, (chat, id), |cx| table::RECORD.get(cx.kv, (chat, id)))?;
     table::RECORD.delete(cx.kv, (chat, id))?;
     if row.bytes > SMALL_RECORD_BYTES_MAX {
         table::LARGE_RECORD.delete(cx.kv, (chat, id))?;
@@ -60,14 +61,17 @@ pub fn remove_message(
 pub fn remove_object(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
     let Some(row) = table::OBJECT.get(cx.kv, of)? else { return Ok(()) };
     table::OBJECT.delete(cx.kv, of)?;
-    table::MANIFEST.delete(cx.kv, of)?;
     let name = (of.chat, row.header.device, &row.idempotency);
     if table::UPLOAD_KEY.get(cx.kv, name)? == Some(of.blob) {
         // Until then, a repeated upload cannot bring the object back.
         cx.forget_at(cx.now.saturating_add(IDEMPOTENCY_MS_MAX), table::UPLOAD_KEY, name)?;
     }
-    objects::discard(cx, of, row.header.epoch)?;
-    cx.count_removal(&of.chat, row.header.epoch, None)
+    let epoch = row.header.epoch;
+    table::EPOCH_ITEM.delete(cx.kv, (of.chat, epoch, ListItem::Object(of.blob)))?;
+    if !holds::preserve_object(cx, of, row)? {
+        objects::discard(cx, of)?;
+    }
+    cx.count_removal(&of.chat, epoch, None)
 }
 
 /// Hides messages from one account. Ranges that touch are merged; the plan limits their number.
@@ -197,16 +201,11 @@ fn hide_until(
     let cleared = ClearedRow { next: until.next.max(before.next), last_epoch };
     table::CLEARED.put(cx.kv, chat, &cleared)?;
     let (from, to) = ((chat, 1), (chat, cleared.next));
-    add_garbage(cx, table::RECORD.between(from, to))?;
-    add_garbage(cx, table::FORMER_EPOCHS.between(from, to))?;
-    add_garbage(cx, table::VIEWS.between(from, to))?;
-    add_garbage(cx, table::REMOVED_TEXT.between(from, to))?;
-    add_garbage(cx, table::EPOCH_ITEM.under(chat).from((chat, 0)).through((chat, last_epoch)))
-}
-
-fn add_garbage<K: Key, R: RowFormat>(cx: &mut Context<'_>, rows: Scan<K, R>) -> KvResult<()> {
-    let (from, to) = rows.into_bounds();
-    table::GARBAGE.put(cx.kv, from, &to)
+    cx.add_garbage(table::RECORD.between(from, to))?;
+    cx.add_garbage(table::FORMER_EPOCHS.between(from, to))?;
+    cx.add_garbage(table::VIEWS.between(from, to))?;
+    cx.add_garbage(table::REMOVED_TEXT.between(from, to))?;
+    cx.add_garbage(table::EPOCH_ITEM.under(chat).from((chat, 0)).through((chat, last_epoch)))
 }
 
 pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
@@ -249,10 +248,11 @@ fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
     cx.kv.delete(key)?;
     if table::RECORD.holds(key) {
         cx.meta.records = cx.meta.records.saturating_sub(1);
-        if value.len() > SMALL_RECORD_BYTES_MAX
-            && let Ok(record) = table::RECORD.decode_key(key)
-        {
-            table::LARGE_RECORD.delete(cx.kv, record)?;
+        if let Ok((chat, id)) = table::RECORD.decode_key(key) {
+            holds::preserve_record(cx, (&chat, id), |_| Ok(table::RECORD.decode_row(value).ok()))?;
+            if value.len() > SMALL_RECORD_BYTES_MAX {
+                table::LARGE_RECORD.delete(cx.kv, (chat, id))?;
+            }
         }
     } else if table::EPOCH_ITEM.holds(key) {
         if let Ok((chat, _, ListItem::Object(blob))) = table::EPOCH_ITEM.decode_key(key) {
@@ -277,6 +277,7 @@ fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
         let hash = StatementHash(row.envelope.hash());
         table::SIGNED.delete(cx.kv, (s.account, s.device, s.chat, s.number, hash))?;
     }
+    holds::drop_dependents(cx, key, value)?;
     moderation::drop_counterpart(cx, key)
 }
 

@@ -5,6 +5,7 @@ mod backups;
 mod bounds;
 mod closing;
 mod hiding;
+mod holds;
 mod inbox;
 mod keys;
 mod moderation;

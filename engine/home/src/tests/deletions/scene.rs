@@ -43,7 +43,7 @@ pub struct Scene {
     lists: Vec<RekeyIntent>,
 }
 
-fn data_key(id: KeyId) -> DataKey {
+pub fn data_key(id: KeyId) -> DataKey {
     DataKey(Secret::take(&mut [id.0[0]; 32]))
 }
 

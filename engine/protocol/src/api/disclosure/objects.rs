@@ -53,6 +53,9 @@ pub struct ObjectsManifest {
     pub order: OrderId,
     pub chat: ChatId,
     pub records_of: RecordsOf,
+    /// As in [`Manifest`](super::Manifest).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preserved_since_ms: Option<WallMs>,
     /// This part starts after this object.
     pub after: Option<BlobId>,
     /// The `after` of the next part, or `None` at the end.
@@ -101,6 +104,9 @@ pub struct DisclosedObject {
     pub object: BlobId,
     /// When the upload was completed.
     pub at_ms: WallMs,
+    /// It was deleted, or has expired. A legal hold has preserved it.
+    #[serde(default)]
+    pub preserved: bool,
     /// Device that uploaded it.
     pub device: String,
     pub name: Option<String>,

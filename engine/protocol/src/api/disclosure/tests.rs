@@ -67,6 +67,7 @@ fn part(
             revision: 0,
             sent_ms: *written_ms,
             edited_ms: None,
+            preserved: false,
             device: "d".into(),
             content: Content::new(),
         };
@@ -89,7 +90,10 @@ fn part(
         chat: at.chat,
         records_of: RecordsOf::Everybody,
         held: true,
+        preserved_since_ms: None,
         pending_until_ms: None,
+        from_revision: 0,
+        next_revision: 0,
         from,
         next,
         made_ms: 5_000,

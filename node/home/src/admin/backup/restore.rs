@@ -24,12 +24,12 @@ use quorate_platform::join_few;
 use quorate_protocol::backup::{CHATS_PER_PAGE, ChunkName, HeldChats, Inventory, RestoreRequest};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::{
-    CustodianRequest, KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian,
+    CustodianRequest, Holds, KEYS_PER_REQUEST_MAX, KeyRef, reshare_step, to_custodian,
 };
 use quorate_protocol::request::Request;
 use quorate_protocol::reshare::Holding;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const ANSWER_MS_MAX: u64 = 10_000;
 /// After this time, a request asks for no further deletions, so that it ends before its timeout.
@@ -347,6 +347,7 @@ impl Restore<'_> {
             let expected = SetPolicy { canonical: policy.canonical(), margins: *margins };
             let step = BackupStep::Restore(self.backup_ms, RestoreStep::ExpectPolicy(expected));
             commit_everywhere(self.home, &step).await?;
+            self.adopt_holds().await?;
         }
         let (after, until_mono) =
             (after.max(cx.shards[0].view(compared_until)?), cx.clock.mono() + COMPARE_MS);
@@ -378,6 +379,28 @@ impl Restore<'_> {
         }
         self.commit(0, RestoreStep::Compared(until)).await?;
         Ok(Some(until))
+    }
+
+    /// Learns the legal holds that began after the backup, so that repeated deletions obey them.
+    async fn adopt_holds(&self) -> Result<()> {
+        const FEED_MS_MAX: u64 = 2_000;
+        let cx = &self.home.parts.cx;
+        let ask = |id: CustodianId| async move {
+            (id.clone(), cx.custodians.ask(&id, to_custodian::Feed { since: 0 }, FEED_MS_MAX).await)
+        };
+        let feeds = join_few(cx.transport.custodians().into_keys().map(ask)).await;
+        let answers = feeds.into_iter().filter_map(|(id, feed)| Some((id, feed.ok()?.holds)));
+        let answers = BTreeMap::from_iter(answers);
+        // A silent custodian may hold these chats, too. If not, its first feed ends that.
+        let chats = answers.values().flat_map(|holds| holds.chats.clone()).collect();
+        let assumed = Holds { chats, is_partial: true };
+        let report = |id: &CustodianId| Some(answers.get(id).unwrap_or(&assumed).clone());
+        for shard in &cx.shards {
+            for (chat, holders) in crate::deletion::holds::changes(cx, shard, report)? {
+                self.commit(shard.number, RestoreStep::Hold(chat, holders)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Continues with a chat's deletions for at least one page. Returns whether none is left.

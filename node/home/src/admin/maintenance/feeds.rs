@@ -1,4 +1,4 @@
-//! Polls custodians for their freezes, changed chains, and the health of their nodes.
+//! Polls custodians for their freezes, holds, changed chains, and the health of their nodes.
 
 use crate::context::{Context, CustodianStanding};
 use quorate_core::types::CustodianId;
@@ -96,6 +96,10 @@ impl FeedPoller {
         cx.custodians.state(custodian).rolled_back_ms =
             self.rollbacks.admit(asked, feed.rolled_back_ms);
         cx.custodians.state(custodian).has_feed = true;
+        if cx.custodians.state(custodian).holds.as_deref() != Some(&feed.holds) {
+            cx.custodians.state(custodian).holds = Some(Arc::new(feed.holds.clone()));
+            cx.custodian_news.raise();
+        }
         let mut changes = cx.changes.write();
         changes.on_feed(asked, cx.clock.mono(), custodian, &feed);
         self.seen = changes.position(custodian).unwrap_or(feed.position);

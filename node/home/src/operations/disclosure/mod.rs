@@ -7,6 +7,7 @@
 //!
 //! Data keys are neither disclosed nor leased. Each custodian checks the order's chats, dates and
 //! approval itself. An epoch is closed before its key is requested.
+//! What a legal hold has preserved is delivered among the other records, and marked.
 //! From chats that an order does not name, only its accounts' records are disclosed.
 
 mod keys;
@@ -19,13 +20,16 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::shard::{Shard, blocking};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keys::{OrderKeys, list_opened, obtain_keys, openers};
+use keys::{NeededKey, Openers, OrderKeys, list_opened, obtain_keys};
 use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
-use quorate_core::types::{ChatId, EpochNo, KeyId, MessageId, WallMs};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{ChatId, MessageId, Revision, WallMs};
+use quorate_home::deletion::holds::Hold;
 use quorate_home::deletion::list::Ciphertext;
+use quorate_home::deletion::rows::{Era, Preserved};
 use quorate_home::read;
-use quorate_home::rows::RecordRow;
+use quorate_home::rows::{KvResult, RecordRow};
 use quorate_http::home_api::HomeError;
 use quorate_log::HexBytes;
 use quorate_platform::system_rng;
@@ -34,23 +38,27 @@ use quorate_protocol::api::disclosure::{
     PART_RECORDS_MAX, Part, Withheld, WithheldEpoch,
 };
 use quorate_protocol::api::{Content, sender_label};
-use scope::{Accounts, OrderScope, in_force, resolve_accounts, resolve_scope};
+use scope::{Accounts, OrderScope, in_force, resolve_accounts, resolve_scope, view_with_hold};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Records read from the store at a time.
 const STEP: usize = 256;
 
+/// A message and one of its revisions.
+type Place = (MessageId, Revision);
+type RecordInScope = (MessageId, RecordRow, NeededKey);
+
 /// The candidate records for one part.
 struct ScannedRecords {
-    /// Whether the chat exists.
+    /// Whether the chat exists, or a legal hold has outlasted it.
     held: bool,
+    preserved_since_ms: Option<WallMs>,
     pending_until_ms: Option<WallMs>,
-    next: Option<MessageId>,
-    records: Vec<(MessageId, RecordRow)>,
-    /// For each key, the number of records whose version of the order's dates was replaced.
-    edited_later: BTreeMap<(EpochNo, KeyId), usize>,
+    next: Option<Place>,
+    records: Vec<RecordInScope>,
+    /// The records whose version of the order's dates was replaced, and not preserved.
+    edited_later: Vec<WithheldEpoch>,
 }
 
 /// Returns when the record's current content was written.
@@ -88,13 +96,11 @@ async fn part(
     chat: ChatId,
 ) -> Result<Part> {
     let scope = resolve_scope(cx, request, &chat).await?;
-    let from = request.from;
-    let scanned = scan(shard, &chat, from, &scope)?;
-    let under = scanned.records.iter().map(|(_, r)| r.epoch);
-    let (opened, mut withheld) = obtain_keys(cx, scope.id, chat, under.collect()).await?;
-    withheld.extend(scanned.edited_later.into_iter().map(|((epoch, key), records)| {
-        WithheldEpoch { epoch, key, why: Withheld::EditedLater, records }
-    }));
+    let (from, from_revision) = (request.from, request.from_revision);
+    let scanned = scan(shard, &chat, (from, from_revision), &scope)?;
+    let needed = scanned.records.iter().map(|(.., key)| *key);
+    let (opened, mut withheld) = obtain_keys(cx, scope.id, chat, needed.collect()).await?;
+    withheld.extend(scanned.edited_later);
     let place = scope.binding(cx, chat, from);
     let manifest = Manifest {
         deployment: place.deployment,
@@ -104,8 +110,11 @@ async fn part(
         records_of: scope.records_of(),
         held: scanned.held,
         pending_until_ms: scanned.pending_until_ms,
+        preserved_since_ms: scanned.preserved_since_ms,
         from,
-        next: scanned.next,
+        from_revision,
+        next: scanned.next.map(|(message, _)| message),
+        next_revision: scanned.next.map_or(0, |(_, revision)| revision),
         made_ms: scope.made_ms,
         encapsulated: HexBytes([0; 32]),
         opened: list_opened(&opened),
@@ -130,42 +139,92 @@ async fn listing(cx: &Context, request: &ExecuteOrder) -> Result<Part> {
     Ok(Part { manifest, encapsulated: String::new(), records: Vec::new() })
 }
 
+/// A chat's records in order of message and revision: those that users see, and preserved ones.
+struct Records<'a> {
+    kv: &'a dyn KvRead,
+    chat: &'a ChatId,
+    hold: Option<&'a Hold>,
+    /// Where the next record is searched.
+    at: Place,
+    /// The live records that were read ahead, the next one last. `None` if no more are left.
+    live: Option<Vec<(MessageId, RecordRow)>>,
+    /// The next preserved record, if it was read ahead.
+    preserved: Option<(MessageId, Preserved<RecordRow>)>,
+}
+
+impl Records<'_> {
+    /// Returns the next record, with its era if it is a preserved one.
+    fn next(&mut self) -> KvResult<Option<(MessageId, RecordRow, Option<Era>)>> {
+        let (kv, at) = (self.kv, self.at);
+        let mut from = at.0;
+        while let Some(live) = &mut self.live {
+            match live.last() {
+                Some((id, row)) if (*id, row.revision) >= at => break,
+                Some((id, _)) => {
+                    from = from.max(id + 1);
+                    live.pop();
+                }
+                None => {
+                    let page = read::page(kv, self.chat, from, STEP)?;
+                    self.live = (!page.is_empty()).then(|| page.into_iter().rev().collect());
+                }
+            }
+        }
+        if let Some(hold) = self.hold.filter(|_| self.preserved.is_none()) {
+            self.preserved = hold.record_from(kv, at)?;
+            self.hold.take_if(|_| self.preserved.is_none());
+        }
+        let live = self.live.as_ref().and_then(|live| live.last());
+        let live = live.map(|(id, row)| (*id, row.revision));
+        let is_first = |(id, p): &mut (MessageId, Preserved<RecordRow>)| {
+            live.is_none_or(|live| (*id, p.row.revision) <= live)
+        };
+        if let Some((id, Preserved { era, row })) = self.preserved.take_if(is_first) {
+            self.at = (id, row.revision.saturating_add(1));
+            return Ok(Some((id, row, Some(era))));
+        }
+        let Some((id, row)) = self.live.as_mut().and_then(Vec::pop) else { return Ok(None) };
+        // Only earlier revisions of a live message are preserved.
+        self.at = (id + 1, 0);
+        Ok(Some((id, row, None)))
+    }
+}
+
 /// The records in scope from `from` on, as many as one part holds.
-fn scan(
-    shard: &Shard,
-    chat: &ChatId,
-    from: MessageId,
-    scope: &OrderScope,
-) -> Result<ScannedRecords> {
-    shard.view(|kv| {
-        let row = read::chat(kv, chat)?;
-        let end = row.as_ref().map_or(0, |r| r.next);
+fn scan(shard: &Shard, chat: &ChatId, from: Place, scope: &OrderScope) -> Result<ScannedRecords> {
+    view_with_hold(shard, chat, |kv, hold| {
+        let exists = read::chat(kv, chat)?.is_some();
         let mut out = ScannedRecords {
-            held: row.is_some(),
+            // A chat that ends during a hold leaves at least its profile.
+            held: exists || hold.map_or(Ok(None), |hold| hold.record_from(kv, (0, 0)))?.is_some(),
+            preserved_since_ms: hold.map(|hold| hold.since_ms(kv)).transpose()?,
             pending_until_ms: quorate_home::deletion::pending::next_due_ms(kv, chat)?,
             next: None,
             records: Vec::new(),
-            edited_later: BTreeMap::new(),
+            edited_later: Vec::new(),
         };
-        let (mut at, mut looked_at, mut bytes) = (from, 0, 0);
-        while at < end {
-            let more = read::page(kv, chat, at, STEP)?;
-            if more.is_empty() {
-                return Ok(out);
+        let live = exists.then(Vec::new);
+        let mut all = Records { kv, chat, hold, at: from, live, preserved: None };
+        let (mut looked_at, mut bytes) = (0, 0);
+        while let Some((id, row, era)) = all.next()? {
+            let full = out.records.len() >= PART_RECORDS_MAX || bytes >= PART_BYTES_MAX;
+            if full || looked_at >= PART_LOOKED_AT_MAX {
+                out.next = Some((id, row.revision));
+                break;
             }
-            for (id, record) in more {
-                let full = out.records.len() >= PART_RECORDS_MAX || bytes >= PART_BYTES_MAX;
-                if full || looked_at >= PART_LOOKED_AT_MAX {
-                    out.next = Some(id);
-                    return Ok(out);
-                }
-                looked_at += 1;
-                at = id.saturating_add(1);
-                if scope.contains(&record.device, written_ms(&record)) {
-                    bytes += record.sealed.len();
-                    out.records.push((id, record));
-                } else if scope.contains(&record.device, record.sent_ms) {
-                    *out.edited_later.entry((record.epoch, record.key_id)).or_default() += 1;
+            looked_at += 1;
+            let key = || match hold.zip(era) {
+                Some(of) => NeededKey::of_preserved(kv, of, row.epoch, row.key_id),
+                None => NeededKey::of_live(kv, chat, row.epoch, row.key_id),
+            };
+            if scope.contains(&row.device, written_ms(&row)) {
+                let key = key()?;
+                bytes += row.sealed.len();
+                out.records.push((id, row, key));
+            } else if scope.contains(&row.device, row.sent_ms) {
+                let former = hold.zip(row.revision.checked_sub(1));
+                if !former.map_or(Ok(false), |(hold, former)| hold.has_record(kv, id, former))? {
+                    key()?.withhold(Withheld::EditedLater, &mut out.edited_later);
                 }
             }
         }
@@ -178,22 +237,22 @@ fn seal_part(
     cx: &Context,
     place: PartBinding,
     mut manifest: Manifest,
-    records: Vec<(MessageId, RecordRow)>,
+    records: Vec<RecordInScope>,
     opened: OrderKeys,
     recipient: &RecipientPublic,
 ) -> Result<Part> {
     let mut rng = system_rng();
     let (sender, encapsulated) =
         PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
-    let mut openers = openers(cx, place.chat, &opened);
+    let mut openers = Openers::new(cx, place.chat, &opened);
     let mut sealed_records = Vec::new();
-    for (id, row) in records {
-        let Some(opener) = openers.get_mut(&row.epoch) else {
+    for (id, row, needed) in records {
+        let item = (needed, Ciphertext::record(id, &row));
+        let Some(key) = openers.record_key(cx, item, &mut manifest.withheld)? else {
             continue;
         };
         let at = row.binding(place.deployment, place.chat, id);
         let corrupt = |detail| HomeError::Corrupt { chat: place.chat, message: id, detail };
-        let key = cx.record_key(opener, Ciphertext::record(id, &row)).map_err(unavailable)?;
         let plain = key.open(&at, &row.sealed).map_err(|e| corrupt(e.to_string()))?;
         let content: Content =
             serde_json::from_slice(&plain).map_err(|e| corrupt(e.to_string()))?;
@@ -204,6 +263,7 @@ fn seal_part(
             revision: row.revision,
             sent_ms: row.sent_ms,
             edited_ms: row.edited_ms,
+            preserved: needed.is_preserved,
             account: row.account,
             sender: sender_label(&row.account.to_string(), &content),
             device: row.device.to_string(),

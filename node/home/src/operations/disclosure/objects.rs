@@ -6,15 +6,18 @@ use crate::context::Context;
 use crate::error::{Result, unavailable};
 use crate::objects::description::{self, Description};
 use crate::objects::{Objects, damaged, no_object, replicas};
-use crate::operations::disclosure::keys::{OrderKeys, list_opened, obtain_keys, openers};
-use crate::operations::disclosure::scope::{OrderScope, in_force, resolve_scope};
+use crate::operations::disclosure::keys::{
+    NeededKey, Openers, OrderKeys, list_opened, obtain_keys,
+};
+use crate::operations::disclosure::scope::{OrderScope, in_force, resolve_scope, view_with_hold};
 use crate::shard::{Shard, blocking};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_core::crypto::blob::{self, Manifest};
 use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
-use quorate_core::types::{BlobId, ChatId};
+use quorate_core::types::{BlobId, ChatId, WallMs};
+use quorate_home::deletion::holds::stored_object;
 use quorate_home::deletion::list::Ciphertext;
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
 use quorate_home::read::{self, shown_object};
@@ -28,7 +31,7 @@ use quorate_protocol::api::keys::SecretText;
 use std::sync::Arc;
 
 /// An object in scope, with its encrypted manifest.
-type ObjectInScope = (BlobId, ObjectRow, Vec<u8>);
+type ObjectInScope = (BlobId, ObjectRow, Vec<u8>, NeededKey);
 
 /// Builds a part with either the keys of a chat's objects or one chunk.
 pub async fn disclose(
@@ -59,9 +62,9 @@ async fn part(
     after: Option<BlobId>,
 ) -> Result<Part> {
     let cx = &objects.cx;
-    let (found, next) = scan(shard, &scope, &chat, after)?;
-    let under = found.iter().map(|(_, r, _)| r.header.epoch);
-    let (opened, withheld) = obtain_keys(cx, scope.id, chat, under.collect()).await?;
+    let (found, next, preserved_since_ms) = scan(shard, &scope, &chat, after)?;
+    let needed = found.iter().map(|(.., key)| *key);
+    let (opened, withheld) = obtain_keys(cx, scope.id, chat, needed.collect()).await?;
     let place = scope.binding(cx, chat, 0);
     let manifest = ObjectsManifest {
         deployment: place.deployment,
@@ -69,6 +72,7 @@ async fn part(
         order: scope.id,
         chat,
         records_of: scope.records_of(),
+        preserved_since_ms,
         after,
         next,
         made_ms: scope.made_ms,
@@ -84,31 +88,43 @@ async fn part(
     Ok(part)
 }
 
-/// Returns one part's objects, and the next part's cursor.
+/// Returns one part's objects, the next part's cursor, and the start of the chat's legal hold.
 fn scan(
     shard: &Shard,
     scope: &OrderScope,
     chat: &ChatId,
     after: Option<BlobId>,
-) -> Result<(Vec<ObjectInScope>, Option<BlobId>)> {
-    shard.view(|kv| {
-        let read::ObjectPage { rows, mut next } =
-            read::objects(kv, chat, after.as_ref(), PART_OBJECTS_MAX)?;
+) -> Result<(Vec<ObjectInScope>, Option<BlobId>, Option<WallMs>)> {
+    view_with_hold(shard, chat, |kv, hold| {
+        let live = read::objects(kv, chat, after.as_ref(), PART_OBJECTS_MAX)?;
+        let preserved = hold.map_or(Ok(Vec::new()), |h| h.objects(kv, after, PART_OBJECTS_MAX))?;
+        // Beyond the end of either page, that kind of object would be missing.
+        let ends = [live.next, preserved.get(PART_OBJECTS_MAX - 1).map(|(blob, _)| *blob)];
+        let mut next = ends.into_iter().flatten().min();
+        let mut all = Vec::from_iter(live.rows.into_iter().map(|(blob, row)| (blob, row, None)));
+        all.extend(preserved.into_iter().map(|(blob, p)| (blob, p.row, Some(p.era))));
+        all.retain(|(blob, ..)| next.is_none_or(|last| *blob <= last));
+        all.sort_by_key(|(blob, ..)| *blob);
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for (blob, row) in rows {
+        for (blob, row, era) in all {
             if !scope.contains(&row.header.device, row.at_ms) {
                 continue;
             }
+            let (epoch, own) = (row.header.epoch, row.header.key_id);
+            let key = match hold.zip(era) {
+                Some(of) => NeededKey::of_preserved(kv, of, epoch, own)?,
+                None => NeededKey::of_live(kv, chat, epoch, own)?,
+            };
             let of = ObjectRef { chat: *chat, blob };
             let manifest = read::manifest(kv, &of)?.unwrap_or_default();
             bytes += manifest.len();
-            found.push((blob, row, manifest));
-            if bytes >= PART_BYTES_MAX {
+            found.push((blob, row, manifest, key));
+            if bytes >= PART_BYTES_MAX || found.len() == PART_OBJECTS_MAX {
                 next = Some(blob);
                 break;
             }
         }
-        Ok((found, next))
+        Ok((found, next, hold.map(|hold| hold.since_ms(kv)).transpose()?))
     })
 }
 
@@ -124,16 +140,16 @@ fn seal(
     let mut rng = system_rng();
     let (sender, encapsulated) =
         PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
-    let (mut records, mut openers) = (Vec::new(), openers(cx, place.chat, opened));
-    for (blob, row, chunks) in found {
+    let (mut records, mut openers) = (Vec::new(), Openers::new(cx, place.chat, opened));
+    for (blob, row, chunks, needed) in found {
         let header = &row.header;
-        let Some(opener) = openers.get_mut(&header.epoch) else {
+        let item = (needed, Ciphertext::object(blob, header));
+        let Some(key) = openers.record_key(cx, item, &mut manifest.withheld)? else {
             continue;
         };
         let of = ObjectRef { chat: place.chat, blob };
         let binding = description::binding(place.deployment, &of, header.key_id);
         let broken = |e| damaged(&of, &e);
-        let key = cx.record_key(opener, Ciphertext::object(blob, header)).map_err(unavailable)?;
         let key = key.unwrap_blob_key(&binding, &header.wrapped_key).map_err(broken)?;
         // Detect damage here, not at the recipient.
         Manifest::open(&key, &blob, &chunks).map_err(broken)?;
@@ -142,6 +158,7 @@ fn seal(
             chat: place.chat,
             object: blob,
             at_ms: row.at_ms,
+            preserved: needed.is_preserved,
             device: header.device.to_string(),
             name: about.name,
             media_type: about.media_type,
@@ -168,7 +185,7 @@ fn seal(
 
 /// Returns an encrypted chunk. No scope check is needed, since operators can read the file anyway.
 async fn chunk(objects: &Arc<Objects>, shard: &Shard, of: ObjectRef, index: u32) -> Result<Part> {
-    let tag = shard.view(|kv| match shown_object(kv, &of)? {
+    let tag = shard.view(|kv| match shown_object(kv, &of)?.or(stored_object(kv, &of)?) {
         Some(_) => read::tag(kv, &of, index),
         None => Ok(None),
     })?;

@@ -4,15 +4,19 @@
 //! those. So an extra chat in an answer opens nothing, and a missing chat is their responsibility.
 
 use crate::context::Context;
-use crate::error::{OperationError, Result, invalid, quorum_error, quorum_problem};
+use crate::error::{OperationError, Result, invalid, not_done, quorum_error, quorum_problem};
+use crate::shard::Shard;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
 use quorate_authz::orders::SCOPE_MAX;
 use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::policy::Policy;
+use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};
+use quorate_home::deletion::holds::Hold;
 use quorate_home::quorum::{NoQuorum, join_names};
+use quorate_home::rows::KvResult;
 use quorate_platform::join_few;
 use quorate_protocol::api::disclosure::{ExecuteOrder, RecordsOf, read_order};
 use quorate_protocol::order_chats::SealedChats;
@@ -171,4 +175,17 @@ pub fn in_force(cx: &Context, request: &ExecuteOrder) -> Result<OrderScope> {
         return Err(invalid(format!("order {id} has expired")));
     }
     Ok(OrderScope { id, order, recipient, made_ms, devices: None })
+}
+
+/// Reads a chat together with its legal hold. Fails while cleared rows wait to be preserved.
+pub fn view_with_hold<T>(
+    shard: &Shard,
+    chat: &ChatId,
+    read: impl Fn(&dyn KvRead, Option<&Hold>) -> KvResult<T>,
+) -> Result<T> {
+    let found = shard.view(|kv| match Hold::in_force(kv, chat)? {
+        Some(hold) if hold.has_backlog(kv)? => Ok(None),
+        hold => read(kv, hold.as_ref()).map(Some),
+    })?;
+    found.ok_or_else(|| not_done(format!("the content of chat {chat} is still being preserved")))
 }

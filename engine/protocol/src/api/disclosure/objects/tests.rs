@@ -53,6 +53,7 @@ fn part(after: Option<u8>, next: Option<u8>, objects: &[(u8, WallMs)]) -> Part {
             chat: CHAT,
             object: id(*n),
             at_ms: *at_ms,
+            preserved: false,
             device: "d".into(),
             name: Some("cat.jpg".into()),
             media_type: None,
@@ -72,6 +73,7 @@ fn part(after: Option<u8>, next: Option<u8>, objects: &[(u8, WallMs)]) -> Part {
         records.push(STANDARD.encode(sealed));
     }
     let manifest = ObjectsManifest {
+        preserved_since_ms: None,
         deployment: D,
         home: home(),
         order: ORDER,

@@ -1,0 +1,107 @@
+//! Begins and ends legal holds, and preserves what is removed meanwhile.
+//!
+//! [`crate::deletion::holds`] has the states and the invariant.
+
+use super::erasure::drop_list;
+use crate::apply::context::Context;
+use crate::apply::objects;
+use crate::command::Reply;
+use crate::deletion::holds::{Hold, Holders};
+use crate::deletion::rows::{HoldRow, Preserved, Timer};
+use crate::objects::{ObjectRef, ObjectRow};
+use crate::rows::{EpochRow, KvResult, RecordRow, table};
+use quorate_core::types::{ChatId, EpochNo, MessageId};
+
+/// How long rows outlast their hold. A late renewal, or a custodian's rollback, must not lose them.
+const GRACE_MS: u64 = 24 * 3600 * 1000;
+
+pub fn set(cx: &mut Context<'_>, chat: ChatId, holders: Holders) -> KvResult<Reply> {
+    let before = table::HOLD.get(cx.kv, chat)?;
+    if before.as_ref().map_or(holders.is_empty(), |row| row.holders == holders) {
+        return Ok(Reply::Done);
+    }
+    let new = || HoldRow { first_ms: cx.now, since_ms: cx.now, ..HoldRow::default() };
+    let mut row = before.unwrap_or_else(new);
+    if let Some(drop_ms) = row.drop_ms.take() {
+        Timer::Hold(chat).stop(cx.kv, drop_ms)?;
+        row.since_ms = cx.now;
+    }
+    if holders.is_empty() {
+        let drop_ms = *row.drop_ms.insert(cx.now.saturating_add(GRACE_MS));
+        Timer::Hold(chat).start(cx.kv, drop_ms)?;
+    }
+    table::HOLD.put(cx.kv, chat, &HoldRow { holders, era: row.era + 1, ..row })?;
+    Ok(Reply::Done)
+}
+
+/// Removes a hold that has ended, and leaves its rows to later commands.
+pub fn forget(cx: &mut Context<'_>, chat: ChatId) -> KvResult<()> {
+    let Some(HoldRow { first_ms, .. }) = table::HOLD.get(cx.kv, chat)? else { return Ok(()) };
+    table::HOLD.delete(cx.kv, chat)?;
+    cx.add_garbage(table::PRESERVED_RECORD.under((chat, first_ms)))?;
+    cx.add_garbage(table::PRESERVED_OBJECT.under((chat, first_ms)))?;
+    cx.add_garbage(table::PRESERVED_KEY.under((chat, first_ms)))?;
+    cx.add_garbage(table::PRESERVED_LIST.under((chat, first_ms)))
+}
+
+/// Deletes the rows that only this dropped one has kept. It may be of any table.
+pub fn drop_dependents(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
+    if table::PRESERVED_OBJECT.holds(key)
+        && let Ok((chat, _, blob)) = table::PRESERVED_OBJECT.decode_key(key)
+    {
+        objects::discard(cx, &ObjectRef { chat, blob })?;
+    } else if table::PRESERVED_LIST.holds(key)
+        && let Ok(key_id) = table::PRESERVED_LIST.decode_row(value)
+    {
+        drop_list(cx, key_id)?;
+    }
+    Ok(())
+}
+
+/// Drops a preserved object that can no longer be read. Returns whether there was one.
+pub fn drop_damaged(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<bool> {
+    let Some(row) = table::HOLD.get(cx.kv, of.chat)? else { return Ok(false) };
+    let key = (of.chat, row.first_ms, of.blob);
+    let is_preserved = table::PRESERVED_OBJECT.contains(cx.kv, key)?;
+    if is_preserved {
+        table::PRESERVED_OBJECT.delete(cx.kv, key)?;
+        objects::discard(cx, of)?;
+    }
+    Ok(is_preserved)
+}
+
+/// Preserves a record that is about to go, if its chat is held. Only then does it call `load`.
+pub fn preserve_record(
+    cx: &mut Context<'_>,
+    (chat, id): (&ChatId, MessageId),
+    load: impl FnOnce(&Context<'_>) -> KvResult<Option<RecordRow>>,
+) -> KvResult<()> {
+    let Some(Hold { row: hold, .. }) = Hold::in_force(cx.kv, chat)? else { return Ok(()) };
+    let Some(row) = load(cx)? else { return Ok(()) };
+    let key = (chat, hold.first_ms, id, row.revision);
+    table::PRESERVED_RECORD.put(cx.kv, key, &Preserved { era: hold.era, row })
+}
+
+/// Preserves an object if its chat is held. Returns whether its manifest and chunks must stay.
+pub fn preserve_object(cx: &mut Context<'_>, of: &ObjectRef, row: ObjectRow) -> KvResult<bool> {
+    let Some(Hold { row: hold, .. }) = Hold::in_force(cx.kv, &of.chat)? else { return Ok(false) };
+    let key = (of.chat, hold.first_ms, of.blob);
+    table::PRESERVED_OBJECT.put(cx.kv, key, &Preserved { era: hold.era, row }).map(|()| true)
+}
+
+/// Preserves the split of an epoch's key if its chat is held. Returns whether its list must stay.
+pub fn preserve_key(
+    cx: &mut Context<'_>,
+    (chat, epoch): (&ChatId, EpochNo),
+    split: &EpochRow,
+) -> KvResult<bool> {
+    let Some(Hold { row: hold, .. }) = Hold::in_force(cx.kv, chat)? else { return Ok(false) };
+    let preserved = Preserved { era: hold.era, row: split.clone() };
+    table::PRESERVED_KEY.put(cx.kv, (chat, hold.first_ms, split.key_id), &preserved)?;
+    let list = (chat, hold.first_ms, epoch, hold.era);
+    let is_first = !table::PRESERVED_LIST.contains(cx.kv, list)?;
+    if is_first {
+        table::PRESERVED_LIST.put(cx.kv, list, &split.key_id)?;
+    }
+    Ok(is_first)
+}

@@ -1,0 +1,169 @@
+//! Legal holds: while custodians who can open keys together hold a chat, the home preserves what
+//! is removed from it. Only a disclosure order reads these rows.
+//!
+//! ```text
+//!  no row ─holders satisfy a policy─▶ in force ─they no longer do─▶ ended ─a day─▶ rows dropped
+//!                                        ▲────────── they do again ───┘
+//! ```
+//!
+//! Deletions go on as usual, so a preserved item's key is soon retired. The home keeps the split of
+//! each key that is retired meanwhile. Lists of record keys are large, so it keeps only one for each
+//! epoch and *era*: a time in which the holders stay the same.
+//!
+//! Invariant: an item that was removed in an era is encrypted under a key that was in use in that
+//! era, or it is on the list of the era's first key. So it needs no key that other holders let go.
+//! See `docs/decisions/0078-preserve-held-content.md`.
+
+use super::rows::{Era, HoldRow, Preserved};
+use crate::limits::BATCH_ITEMS_MAX;
+use crate::objects::{ObjectRef, ObjectRow};
+use crate::read;
+use crate::rows::{EpochRow, KvResult, RecordRow, table};
+use quorate_core::types::kv::KvRead;
+use quorate_core::types::{
+    BlobId, ChatId, CustodianId, EpochNo, KeyId, MessageId, Revision, WallMs,
+};
+use quorate_protocol::peer::Holds;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The custodians that hold a chat. An empty set ends its hold.
+pub type Holders = BTreeSet<CustodianId>;
+
+/// Returns the chats whose rows differ from what the custodians report, with their new holders.
+///
+/// `reports` has every trusted custodian, with `None` for one that has not answered. That one keeps
+/// the holds that the rows give it. `is_own` selects the chats of this shard.
+pub fn changes(
+    kv: &dyn KvRead,
+    reports: &BTreeMap<CustodianId, Option<Holds>>,
+    is_own: impl Fn(&ChatId) -> bool,
+) -> KvResult<Vec<(ChatId, Holders)>> {
+    let reported = reports.values().flatten().flat_map(|holds| &holds.chats);
+    let mut known = BTreeMap::from_iter(reported.map(|chat| (*chat, Holders::new())));
+    let mut rows = table::HOLD.all();
+    while let page = rows.next_page(kv, BATCH_ITEMS_MAX)?
+        && !page.is_empty()
+    {
+        known.extend(page.into_iter().map(|(chat, row)| (chat, row.holders)));
+    }
+    known.retain(|chat, _| is_own(chat));
+    if known.is_empty() {
+        return Ok(Vec::new());
+    }
+    // A key may still be split under a former policy.
+    let mut policies = Vec::new();
+    for id in table::POLICY.all().keys(kv, BATCH_ITEMS_MAX)? {
+        policies.extend(read::policy(kv, &id)?.map(|(policy, _)| policy));
+    }
+    let listed = |holds: &Holds| (BTreeSet::from_iter(holds.chats.clone()), holds.is_partial);
+    let reports = reports.iter().map(|(id, holds)| (id, holds.as_ref().map(listed)));
+    let reports = Vec::from_iter(reports.map(|(id, said)| (id, said.unwrap_or(([].into(), true)))));
+    let change = |(chat, before): (ChatId, Holders)| {
+        let holding = reports.iter().filter(|(id, (chats, is_partial))| {
+            chats.contains(&chat) || *is_partial && before.contains(*id)
+        });
+        let holders = Holders::from_iter(holding.map(|(id, _)| (*id).clone()));
+        let can_open = policies.iter().any(|policy| policy.satisfied_by(&holders));
+        let holders = if can_open { holders } else { Holders::new() };
+        (holders != before).then_some((chat, holders))
+    };
+    Ok(known.into_iter().filter_map(change).collect())
+}
+
+/// Counts the holds in force, up to `limit` rows.
+pub fn count(kv: &dyn KvRead, limit: usize) -> KvResult<usize> {
+    Ok(table::HOLD.all().values(kv, limit)?.iter().filter(|row| row.is_in_force()).count())
+}
+
+/// Returns a preserved object, also during the day after its hold has ended.
+pub fn stored_object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
+    let Some(row) = table::HOLD.get(kv, of.chat)? else { return Ok(None) };
+    let found = table::PRESERVED_OBJECT.get(kv, (of.chat, row.first_ms, of.blob))?;
+    Ok(found.map(|preserved| preserved.row))
+}
+
+/// A hold in force, and what it has preserved.
+#[derive(Clone, Debug)]
+pub struct Hold {
+    pub(crate) chat: ChatId,
+    pub(crate) row: HoldRow,
+}
+
+impl Hold {
+    pub fn in_force(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<Self>> {
+        let row = table::HOLD.get(kv, chat)?.filter(HoldRow::is_in_force);
+        Ok(row.map(|row| Self { chat: *chat, row }))
+    }
+
+    /// Returns the time since which nothing is missing. A restore loses what followed its backup.
+    pub fn since_ms(&self, kv: &dyn KvRead) -> KvResult<WallMs> {
+        Ok(self.row.since_ms.max(read::meta(kv)?.backup.restored_ms))
+    }
+
+    /// Whether rows of a cleared or deleted chat still wait to be preserved.
+    pub fn has_backlog(&self, kv: &dyn KvRead) -> KvResult<bool> {
+        let chat = &self.chat;
+        let Some(cleared) = read::cleared(kv, chat)? else { return Ok(false) };
+        let items = table::EPOCH_ITEM.under(chat).through((chat, cleared.last_epoch));
+        Ok(items.any(kv)? || table::RECORD.between((chat, 1), (chat, cleared.next)).any(kv)?)
+    }
+
+    /// Returns the first preserved revision at or after this one.
+    pub fn record_from(
+        &self,
+        kv: &dyn KvRead,
+        (id, revision): (MessageId, Revision),
+    ) -> KvResult<Option<(MessageId, Preserved<RecordRow>)>> {
+        let (chat, first_ms) = (self.chat, self.row.first_ms);
+        let all = table::PRESERVED_RECORD.under((chat, first_ms));
+        let found = all.from((chat, first_ms, id, revision)).first(kv)?;
+        Ok(found.map(|((_, _, id, _), preserved)| (id, preserved)))
+    }
+
+    pub fn has_record(&self, kv: &dyn KvRead, id: MessageId, revision: Revision) -> KvResult<bool> {
+        table::PRESERVED_RECORD.contains(kv, (self.chat, self.row.first_ms, id, revision))
+    }
+
+    /// Returns up to `limit` preserved objects in order of id.
+    pub fn objects(
+        &self,
+        kv: &dyn KvRead,
+        after: Option<BlobId>,
+        limit: usize,
+    ) -> KvResult<Vec<(BlobId, Preserved<ObjectRow>)>> {
+        let (chat, first_ms) = (self.chat, self.row.first_ms);
+        let all = table::PRESERVED_OBJECT.under((chat, first_ms));
+        let found = all.resume(after.map(|blob| (chat, first_ms, blob))).rows(kv, limit)?;
+        Ok(found.into_iter().map(|((.., blob), preserved)| (blob, preserved)).collect())
+    }
+
+    /// Returns the key that opens an item of `epoch` that `own` encrypted, and `era` preserved.
+    ///
+    /// If its epoch ended before the hold began, that is a key of which no split is left.
+    pub fn key_for(
+        &self,
+        kv: &dyn KvRead,
+        era: Era,
+        epoch: EpochNo,
+        own: KeyId,
+    ) -> KvResult<KeyId> {
+        let (chat, first_ms) = (self.chat, self.row.first_ms);
+        let current = read::current_key(kv, &chat, epoch)?;
+        let lists = || table::PRESERVED_LIST.under((chat, first_ms, epoch));
+        // The rows of a cleared chat may be preserved in a later era than its last key.
+        let last = lists().reverse().first(kv)?.filter(|_| current.is_none());
+        let era = last.map_or(era, |((.., last), _)| era.min(last));
+        let retired = table::PRESERVED_KEY.get(kv, (chat, first_ms, own))?;
+        if current == Some(own) || retired.is_some_and(|key| key.era >= era) {
+            return Ok(own);
+        }
+        let first = lists().from((chat, first_ms, epoch, era)).first(kv)?;
+        Ok(first.map(|(_, key_id)| key_id).or(current).unwrap_or(own))
+    }
+
+    /// Returns the split of a key that was retired during the hold.
+    pub fn split(&self, kv: &dyn KvRead, key_id: KeyId) -> KvResult<Option<EpochRow>> {
+        let found = table::PRESERVED_KEY.get(kv, (self.chat, self.row.first_ms, key_id))?;
+        Ok(found.map(|preserved| preserved.row))
+    }
+}
