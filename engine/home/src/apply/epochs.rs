@@ -6,6 +6,7 @@
 
 use crate::apply::context::{Context, conflict};
 use crate::command::{ConflictReason, EpochAck, EpochIntent, KeySplitState, Reply, SplitLeaf};
+use crate::deletion::holds::{Holders, stored_key};
 use crate::deletion::rows::Timer;
 use crate::limits::{BATCH_ITEMS_MAX, METADATA_MS_MAX};
 use crate::moves::state;
@@ -223,11 +224,12 @@ fn record_outcomes(cx: &mut Context<'_>, row: &mut EpochRow, ack: &EpochAck) -> 
         .try_for_each(|(custodian, to)| record_outcome(cx, row, custodian, to, &ack.key.key_id))
 }
 
-/// Handles answers about a key that no epoch uses. Those about a retired key come too late.
+/// Handles answers about a key that no epoch uses. For a retired key, only a hold needs them.
 fn ack_successor(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
     if update_successor(cx, &ack.key, |cx, row| record_outcomes(cx, row, ack))? {
         return Ok(KeySplitState::Intent);
     }
+    update_preserved(cx, &ack.key, |cx, row| record_outcomes(cx, row, ack))?;
     if let Some((key, mut row)) = admin_key_of(cx, ack)? {
         record_outcomes(cx, &mut row, ack)?;
         return state::put_split(cx.kv, &key, &row).map(|()| KeySplitState::Closed);
@@ -259,6 +261,17 @@ fn update_successor(
     };
     change(cx, &mut next.split)?;
     cx.put_rekey(&key.chat, split.epoch, &row).map(|()| true)
+}
+
+/// Changes the split of a retired key, if a legal hold has preserved it.
+fn update_preserved(
+    cx: &mut Context<'_>,
+    key: &KeyRef,
+    change: impl FnOnce(&mut Context<'_>, &mut EpochRow) -> KvResult<()>,
+) -> KvResult<()> {
+    let Some((first_ms, mut preserved)) = stored_key(cx.kv, key)? else { return Ok(()) };
+    change(cx, &mut preserved.row)?;
+    table::PRESERVED_KEY.put(cx.kv, (key.chat, first_ms, key.key_id), &preserved)
 }
 
 /// Returns the id of the epoch's first message.
@@ -346,37 +359,49 @@ pub(super) fn expire_leaf(
     custodian: &CustodianId,
 ) -> KvResult<()> {
     let Some((epoch, mut row)) = read::epoch_of(cx.kv, key)? else {
-        let expired = LeafState::Expired;
-        return update_successor(cx, key, |cx, row| {
-            record_outcome(cx, row, custodian, expired, &key.key_id)
-        })
-        .map(drop);
+        let expire = |cx: &mut Context<'_>, row: &mut EpochRow| {
+            record_outcome(cx, row, custodian, LeafState::Expired, &key.key_id)
+        };
+        update_successor(cx, key, expire)?;
+        return update_preserved(cx, key, expire);
     };
     record_outcome(cx, &mut row, custodian, LeafState::Expired, &key.key_id)?;
     table::EPOCH.put(cx.kv, (key.chat, epoch), &row)
 }
 
-/// Drops the undelivered shares of a split that is no longer used.
+/// Drops the undelivered shares of a split that is no longer used, except those of `holders`.
 pub(super) fn stop_delivery(
     cx: &mut Context<'_>,
     key: &KeyRef,
     epoch: KeyEpoch,
     split: &mut EpochRow,
+    holders: &Holders,
 ) -> KvResult<()> {
-    for leaf in split.leaves.iter().filter(|leaf| leaf.state != LeafState::Acked) {
-        remove_missing(cx, &leaf.custodian, &key.key_id)?;
-    }
-    for leaf in split.leaves.iter_mut().filter(|leaf| leaf.state == LeafState::Pending) {
-        leaf.state = LeafState::Expired;
-        if let Some(session) = leaf.session {
-            table::OUTBOX.delete(cx.kv, (&leaf.custodian, session, key.key_id))?;
-            cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
-        }
-    }
+    let leaves = split.leaves.iter_mut().filter(|leaf| !holders.contains(&leaf.custodian));
+    drop_undelivered(cx, &key.key_id, leaves)?;
     if std::mem::take(&mut split.under_replicated)
         && let Some(epoch) = epoch.content()
     {
         mark_replicated(cx, key, epoch)?;
+    }
+    Ok(())
+}
+
+/// Drops the shares of these leaves that wait in the outbox or for a repair.
+pub(super) fn drop_undelivered<'a>(
+    cx: &mut Context<'_>,
+    key_id: &KeyId,
+    leaves: impl Iterator<Item = &'a mut LeafRow>,
+) -> KvResult<()> {
+    for leaf in leaves.filter(|leaf| leaf.state != LeafState::Acked) {
+        remove_missing(cx, &leaf.custodian, key_id)?;
+        if leaf.state == LeafState::Pending {
+            leaf.state = LeafState::Expired;
+            if let Some(session) = leaf.session {
+                table::OUTBOX.delete(cx.kv, (&leaf.custodian, session, key_id))?;
+                cx.meta.outbox = cx.meta.outbox.saturating_sub(1);
+            }
+        }
     }
     Ok(())
 }

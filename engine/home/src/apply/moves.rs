@@ -254,7 +254,8 @@ fn replace_split(
     new: SplitRow,
 ) -> KvResult<SplitRow> {
     release(cx, row)?;
-    epochs::stop_delivery(cx, &KeyRef { chat: key.chat, key_id: key.key_id }, key.epoch, row)?;
+    let key_ref = KeyRef { chat: key.chat, key_id: key.key_id };
+    epochs::stop_delivery(cx, &key_ref, key.epoch, row, &BTreeSet::new())?;
     // A new custodian believes no single peer, so one dealer could hide the chat from it.
     for LeafRow { custodian, .. } in &new.leaves {
         let queued = (custodian, ChainId::Chat(key.chat));

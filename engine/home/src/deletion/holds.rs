@@ -14,16 +14,19 @@
 //! era, or it is on the list of the era's first key. So it needs no key that other holders let go.
 //! See `docs/decisions/0078-preserve-held-content.md`.
 
+use super::read::{has_waited, retired};
 use super::rows::{Era, HoldRow, Preserved};
+use crate::command::RetiredKeyId;
 use crate::limits::BATCH_ITEMS_MAX;
+use crate::moves::repair::is_owed;
 use crate::objects::{ObjectRef, ObjectRow};
 use crate::read;
-use crate::rows::{EpochRow, KvResult, RecordRow, table};
+use crate::rows::{EpochRow, KvResult, LeafState, RecordRow, table};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
     BlobId, ChatId, CustodianId, EpochNo, KeyId, MessageId, Revision, WallMs,
 };
-use quorate_protocol::peer::Holds;
+use quorate_protocol::peer::{Holds, KeyRef};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The custodians that hold a chat. An empty set ends its hold.
@@ -80,6 +83,41 @@ pub fn stored_object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectR
     let Some(row) = table::HOLD.get(kv, of.chat)? else { return Ok(None) };
     let found = table::PRESERVED_OBJECT.get(kv, (of.chat, row.first_ms, of.blob))?;
     Ok(found.map(|preserved| preserved.row))
+}
+
+/// Like [`stored_object`], for the split of a retired key. Also returns [`HoldRow::first_ms`].
+pub fn stored_key(
+    kv: &dyn KvRead,
+    key: &KeyRef,
+) -> KvResult<Option<(WallMs, Preserved<EpochRow>)>> {
+    let Some(row) = table::HOLD.get(kv, key.chat)? else { return Ok(None) };
+    let found = table::PRESERVED_KEY.get(kv, (key.chat, row.first_ms, key.key_id))?;
+    Ok(found.map(|preserved| (row.first_ms, preserved)))
+}
+
+/// Whether `custodian` must not be asked to erase a key yet, because a holder lacks its share.
+///
+/// That holder would refuse the share afterwards, and the others could no longer repair it. Audits
+/// expect the request, so after a day it waits only for a holder whose share is in the outbox.
+pub fn delays_erasure(
+    kv: &dyn KvRead,
+    id: &RetiredKeyId,
+    custodian: &CustodianId,
+) -> KvResult<bool> {
+    let Some(hold) = Hold::in_force(kv, &id.chat)? else { return Ok(false) };
+    let (Some(split), Some(row)) = (hold.split(kv, id.key_id)?, retired(kv, id)?) else {
+        return Ok(false);
+    };
+    let mut is_awaited = false;
+    for leaf in split.leaves.iter().filter(|leaf| is_owed(&split, &leaf.custodian)) {
+        let is_in_outbox = leaf.state == LeafState::Pending;
+        if is_in_outbox && leaf.custodian == *custodian {
+            return Ok(true);
+        }
+        is_awaited |=
+            is_in_outbox || table::MISSING_SHARE.contains(kv, (&leaf.custodian, id.key_id))?;
+    }
+    Ok(is_awaited && !has_waited(kv, row.retired_ms)?)
 }
 
 /// A hold in force, and what it has preserved.

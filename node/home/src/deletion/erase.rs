@@ -9,6 +9,7 @@ use quorate_authz::deletion::MandateRefusal;
 use quorate_core::types::{ChatId, CustodianId, KeyId};
 use quorate_home::Command;
 use quorate_home::command::{DeletionStep, RetiredKeyId};
+use quorate_home::deletion::holds::delays_erasure;
 use quorate_home::deletion::later_statements::later_statements;
 use quorate_home::deletion::read::{answer, erase_causes, erasure, retired, retired_ids};
 use quorate_home::deletion::rows::{DeletionId, EraseQueue};
@@ -115,7 +116,13 @@ impl Queue for RetiredKeys {
         Ok(Page::up_to(Self::PAGE, ids))
     }
 
-    async fn send(&mut self, to: &Recipient, ids: Vec<RetiredKeyId>) -> Result<Sent> {
+    async fn send(&mut self, to: &Recipient, page: Vec<RetiredKeyId>) -> Result<Sent> {
+        let mut ids = Vec::new();
+        for id in &page {
+            if !to.shard.view(|kv| delays_erasure(kv, id, &to.custodian))? {
+                ids.push(*id);
+            }
+        }
         let eraser = Eraser { cx: &to.cx, shard: &to.shard, custodian: to.custodian.clone() };
         // A first refusal is normal at a custodian that lacks the chat's newest statements.
         let is_repeated = self.stage == Some(EraseQueue::Kept);
@@ -126,7 +133,8 @@ impl Queue for RetiredKeys {
             Err(e) => Some(e),
         };
         let may_stay = matches!(self.stage, Some(EraseQueue::Kept | EraseQueue::Unpurged));
-        Ok(Sent { left: if may_stay || error.is_some() { ids.len() } else { 0 }, error })
+        let done = if may_stay || error.is_some() { 0 } else { ids.len() };
+        Ok(Sent { left: page.len() - done, error })
     }
 
     fn rolled_back(&mut self) {

@@ -3,11 +3,12 @@
 use crate::apply::context::Context;
 use crate::apply::{epochs, moves};
 use crate::command::{Reply, RetiredKeyId};
+use crate::deletion::holds::Hold;
 use crate::deletion::later_statements::later_statements;
 use crate::deletion::read::{
     answer, backed_up, deletion, ended_by, has_waited, retired, successor, unreplicated,
 };
-use crate::deletion::rows::{DeletionId, EraseQueue, RekeyRow, RetiredRow, Timer};
+use crate::deletion::rows::{DeletionId, EraseQueue, Preserved, RekeyRow, RetiredRow, Timer};
 use crate::limits::{BATCH_ITEMS_MAX, LIST_PARTS_MAX, METADATA_MS_MAX};
 use crate::moves::rows::Holders;
 use crate::moves::state;
@@ -28,6 +29,8 @@ const REVOKED: EraseOutcome =
     EraseOutcome::Kept(KeptReason::Statement(MandateRefusal::DeviceRevoked));
 
 /// Drops a key's list and undelivered shares, and marks it for destruction.
+///
+/// A legal hold preserves the split of a content key, and its holders still get their shares.
 pub fn retire(
     cx: &mut Context<'_>,
     id: RetiredKeyId,
@@ -50,7 +53,14 @@ pub fn retire_with_list(
     split: &mut EpochRow,
     causes: &[DeletionId],
 ) -> KvResult<()> {
-    epochs::stop_delivery(cx, &KeyRef { chat: id.chat, key_id: id.key_id }, id.epoch, split)?;
+    let hold = Hold::in_force(cx.kv, &id.chat)?.filter(|_| id.epoch.content().is_some());
+    let holders = hold.as_ref().map(|hold| hold.row.holders.clone()).unwrap_or_default();
+    let key = KeyRef { chat: id.chat, key_id: id.key_id };
+    epochs::stop_delivery(cx, &key, id.epoch, split, &holders)?;
+    if let Some(Hold { chat, row: hold }) = hold {
+        let preserved = Preserved { era: hold.era, row: split.clone() };
+        table::PRESERVED_KEY.put(cx.kv, (chat, hold.first_ms, id.key_id), &preserved)?;
+    }
     moves::release(cx, split)?;
     let other_holders = state::other_holders(cx.kv, split)?;
     mark_retired(cx, id, (split.policy, other_holders, split.expires_ms), causes, false)

@@ -4,13 +4,13 @@
 
 use super::erasure::drop_list;
 use crate::apply::context::Context;
-use crate::apply::objects;
+use crate::apply::{epochs, objects};
 use crate::command::Reply;
 use crate::deletion::holds::{Hold, Holders};
 use crate::deletion::rows::{HoldRow, Preserved, Timer};
 use crate::objects::{ObjectRef, ObjectRow};
-use crate::rows::{EpochRow, KvResult, RecordRow, table};
-use quorate_core::types::{ChatId, EpochNo, MessageId};
+use crate::rows::{KvResult, RecordRow, table};
+use quorate_core::types::{ChatId, EpochNo, KeyId, MessageId};
 
 /// How long rows outlast their hold. A late renewal, or a custodian's rollback, must not lose them.
 const GRACE_MS: u64 = 24 * 3600 * 1000;
@@ -50,6 +50,10 @@ pub fn drop_dependents(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResu
         && let Ok((chat, _, blob)) = table::PRESERVED_OBJECT.decode_key(key)
     {
         objects::discard(cx, &ObjectRef { chat, blob })?;
+    } else if table::PRESERVED_KEY.holds(key)
+        && let Ok(Preserved { mut row, .. }) = table::PRESERVED_KEY.decode_row(value)
+    {
+        epochs::drop_undelivered(cx, &row.key_id, row.leaves.iter_mut())?;
     } else if table::PRESERVED_LIST.holds(key)
         && let Ok(key_id) = table::PRESERVED_LIST.decode_row(value)
     {
@@ -89,19 +93,17 @@ pub fn preserve_object(cx: &mut Context<'_>, of: &ObjectRef, row: ObjectRow) -> 
     table::PRESERVED_OBJECT.put(cx.kv, key, &Preserved { era: hold.era, row }).map(|()| true)
 }
 
-/// Preserves the split of an epoch's key if its chat is held. Returns whether its list must stay.
-pub fn preserve_key(
+/// Preserves the list of an epoch's key if a hold needs it. Returns whether it must stay.
+pub fn preserve_list(
     cx: &mut Context<'_>,
     (chat, epoch): (&ChatId, EpochNo),
-    split: &EpochRow,
+    key_id: KeyId,
 ) -> KvResult<bool> {
     let Some(Hold { row: hold, .. }) = Hold::in_force(cx.kv, chat)? else { return Ok(false) };
-    let preserved = Preserved { era: hold.era, row: split.clone() };
-    table::PRESERVED_KEY.put(cx.kv, (chat, hold.first_ms, split.key_id), &preserved)?;
     let list = (chat, hold.first_ms, epoch, hold.era);
     let is_first = !table::PRESERVED_LIST.contains(cx.kv, list)?;
     if is_first {
-        table::PRESERVED_LIST.put(cx.kv, list, &split.key_id)?;
+        table::PRESERVED_LIST.put(cx.kv, list, &key_id)?;
     }
     Ok(is_first)
 }

@@ -206,7 +206,7 @@ fn retire_current(
     causes: &[DeletionId],
 ) -> KvResult<()> {
     let id = RetiredKeyId::of_content(*chat, epoch, covers, split.key_id);
-    match holds::preserve_key(cx, (chat, epoch), split)? {
+    match holds::preserve_list(cx, (chat, epoch), split.key_id)? {
         true => retire_with_list(cx, id, split, causes),
         false => retire(cx, id, split, causes),
     }

@@ -7,10 +7,10 @@ use crate::deletion::holds::{Hold, Holders, changes};
 use crate::deletion::list::Ciphertext;
 use crate::read;
 use crate::rows::table;
-use crate::tests::fixtures::{DEPLOYMENT, policy, write};
+use crate::tests::fixtures::{DEPLOYMENT, SESSION_EXPIRES_MS, id, policy, set, write};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
-use quorate_core::types::CustodianId;
+use quorate_core::types::{CustodianId, KeyId};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{Holds, KeyRef};
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,6 +118,53 @@ fn held_chat() -> Scene {
 #[test]
 fn whatever_is_removed_during_a_hold_opens_with_a_key_of_its_holders() {
     explore(&held_chat(), &BTreeSet::new(), 4);
+}
+
+/// Clears a chat whose key reached neither `is`, one of just enough holders, nor `nl`.
+fn cleared_while_a_holder_is_down() -> (Scene, KeyId) {
+    let mut s = Scene::with_profile_only(ChatKind::Own);
+    s.step(DeletionStep::Hold(s.chat, set(&["br", "ch", "is"])));
+    s.up = set(&["br", "ch", "de", "sg"]);
+    let key_id = s.next_epoch().key_id;
+    s.write(1, "evidence");
+    s.delete(1, DeletionScope::Clear, &[]);
+    s.finish();
+    (s, key_id)
+}
+
+fn undelivered(s: &Scene) -> (u64, u64) {
+    let meta = read::meta(&s.shard.kv).unwrap();
+    (meta.outbox, meta.lost)
+}
+
+#[test]
+fn a_holder_gets_its_share_of_a_retired_key_before_it_is_asked_to_erase_it() {
+    let (mut s, key_id) = cleared_while_a_holder_is_down();
+    let is_asked = |s: &Scene, name: &str| {
+        table::ERASE_ANSWER.contains(&s.shard.kv, (key_id, &id(name))).unwrap()
+    };
+    s.up.insert(id("is"));
+    s.finish();
+    assert_eq!((undelivered(&s), is_asked(&s, "is"), is_asked(&s, "sg")), ((1, 0), false, false));
+    let mut late = s.clone();
+    sweep_after(&mut late, DAY_MS);
+    assert_eq!((is_asked(&late, "is"), is_asked(&late, "sg")), (false, true));
+
+    s.deliver(key_id);
+    s.finish();
+    assert_eq!((undelivered(&s), is_asked(&s, "is"), is_asked(&s, "sg")), ((0, 0), true, true));
+}
+
+#[test]
+fn an_undelivered_share_of_a_preserved_key_awaits_a_repair_and_goes_with_the_hold() {
+    for (wait_ms, expected) in [(0, (1, 0)), (SESSION_EXPIRES_MS, (0, 1))] {
+        let (mut s, _) = cleared_while_a_holder_is_down();
+        sweep_after(&mut s, wait_ms);
+        assert_eq!(undelivered(&s), expected);
+        end_hold(&mut s);
+        sweep_after(&mut s, DAY_MS);
+        assert_eq!(undelivered(&s), (0, 0));
+    }
 }
 
 #[test]

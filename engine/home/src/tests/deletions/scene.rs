@@ -4,7 +4,7 @@ use crate::command::*;
 use crate::deletion::list::{Ciphertext, Opener, Survivors};
 use crate::deletion::read as deleted;
 use crate::deletion::rows::{DeletionId, EraseQueue, RekeyRow};
-use crate::deletion::{pending, plan, status};
+use crate::deletion::{holds, pending, plan, status};
 use crate::tests::fixtures::*;
 use crate::{apply, read, rows};
 use quorate_authz::deletion::pending::PENDING_MS;
@@ -284,9 +284,12 @@ impl Scene {
     /// Has one custodian destroy one share. Returns whether there was one.
     pub fn erase_one(&mut self) -> bool {
         let first = |c: &CustodianId| {
-            let ids =
-                deleted::retired_ids(&self.shard.kv, Some((EraseQueue::Unanswered, c)), None, 1);
-            Some((c.clone(), ids.unwrap().pop()?))
+            let (kv, queue) = (&self.shard.kv, Some((EraseQueue::Unanswered, c)));
+            let next = |after: Option<&RetiredKeyId>| {
+                deleted::retired_ids(kv, queue, after, 1).unwrap().pop()
+            };
+            let mut ids = std::iter::successors(next(None), |id| next(Some(id)));
+            Some((c.clone(), ids.find(|id| !holds::delays_erasure(kv, id, c).unwrap())?))
         };
         let Some((custodian, id)) = self.up.iter().find_map(first) else { return false };
         let RetiredKeyId { chat, epoch, key_id, .. } = id;

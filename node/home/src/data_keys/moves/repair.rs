@@ -11,6 +11,7 @@ use quorate_core::sharing::reshare::can_repair;
 use quorate_core::types::{CustodianId, KeyId, PolicyId};
 use quorate_home::Command;
 use quorate_home::command::EpochAck;
+use quorate_home::deletion::holds::stored_key;
 use quorate_home::moves::repair::{is_owed, missing_shares, outcome_of};
 use quorate_home::moves::state::live_split;
 use quorate_home::rows::EpochRow;
@@ -84,8 +85,11 @@ impl Repairer<'_> {
         let Self { cx, openings, shard, absent } = *self;
         let (mut sent, mut owed) = (Sent::default(), Vec::new());
         for key in keys {
-            let row = shard.view(|kv| live_split(kv, key))?.filter(|row| row.opened_ms.is_some());
-            match row.filter(|_| !openings.is_running(&key.key_id)) {
+            let row = shard.view(|kv| match live_split(kv, key)? {
+                None => Ok(stored_key(kv, &key_ref(key))?.map(|(_, preserved)| preserved.row)),
+                live => Ok(live),
+            })?;
+            match row.filter(|row| row.opened_ms.is_some() && !openings.is_running(&key.key_id)) {
                 Some(row) => owed.extend(is_owed(&row, absent).then_some((*key, row))),
                 None => sent.left += 1,
             }
