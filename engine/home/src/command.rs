@@ -379,7 +379,7 @@ pub enum DeletionStep {
     Retry(quorate_core::types::StatementHash, RecordDeletion),
     /// Cancels a pending deletion. The statement is a cancellation.
     Cancel(RecordDeletion),
-    /// Sets the custodians that have a chat under a legal hold. Without any, the hold ends.
+    /// Sets the custodians that have a chat under a legal hold. With too few, the hold ends.
     Hold(ChatId, BTreeSet<CustodianId>),
 }
 

@@ -19,18 +19,48 @@ use super::rows::{Era, HoldRow, Preserved};
 use crate::command::RetiredKeyId;
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::moves::repair::is_owed;
+use crate::moves::state;
 use crate::objects::{ObjectRef, ObjectRow};
 use crate::read;
 use crate::rows::{EpochRow, KvResult, LeafState, RecordRow, table};
+use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
-    BlobId, ChatId, CustodianId, EpochNo, KeyId, MessageId, Revision, WallMs,
+    BlobId, ChatId, CustodianId, EpochNo, KeyId, MessageId, PolicyId, Revision, WallMs,
 };
 use quorate_protocol::peer::{Holds, KeyRef};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The custodians that hold a chat. An empty set ends its hold.
+/// The custodians that hold a chat.
 pub type Holders = BTreeSet<CustodianId>;
+
+/// The policies of a shard's present and future keys.
+pub(crate) struct PoliciesInUse(Vec<Policy>);
+
+impl PoliciesInUse {
+    pub(crate) fn read(kv: &dyn KvRead) -> KvResult<Self> {
+        let mut ids = state::recent_policies(kv)?;
+        ids.extend(state::key_counts(kv)?.into_iter().map(|(class, _)| class.policy));
+        load_policies(kv, &ids).map(Self)
+    }
+
+    /// Whether `holders` can open a key in use, or one that the chat's `row` has preserved.
+    pub(crate) fn can_open(
+        &self,
+        kv: &dyn KvRead,
+        row: Option<&HoldRow>,
+        holders: &Holders,
+    ) -> KvResult<bool> {
+        let suffice = |all: &[Policy]| all.iter().any(|policy| policy.satisfied_by(holders));
+        let preserved = || row.map_or(Ok(Vec::new()), |row| load_policies(kv, &row.policies));
+        Ok(suffice(&self.0) || suffice(&preserved()?))
+    }
+}
+
+fn load_policies(kv: &dyn KvRead, ids: &BTreeSet<PolicyId>) -> KvResult<Vec<Policy>> {
+    let found = ids.iter().filter_map(|id| read::policy(kv, id).transpose());
+    found.map(|found| Ok(found?.0)).collect()
+}
 
 /// Returns the chats whose rows differ from what the custodians report, with their new holders.
 ///
@@ -43,39 +73,41 @@ pub fn changes(
 ) -> KvResult<Vec<(ChatId, Holders)>> {
     let reported = reports.values().flatten().flat_map(|holds| &holds.chats);
     let mut known = BTreeMap::from_iter(reported.map(|chat| (*chat, Holders::new())));
-    let mut rows = table::HOLD.all();
+    let mut rows = table::HOLDERS.all();
     while let page = rows.next_page(kv, BATCH_ITEMS_MAX)?
         && !page.is_empty()
     {
-        known.extend(page.into_iter().map(|(chat, row)| (chat, row.holders)));
+        known.extend(page);
     }
     known.retain(|chat, _| is_own(chat));
     if known.is_empty() {
         return Ok(Vec::new());
     }
-    // A key may still be split under a former policy.
-    let mut policies = Vec::new();
-    for id in table::POLICY.all().keys(kv, BATCH_ITEMS_MAX)? {
-        policies.extend(read::policy(kv, &id)?.map(|(policy, _)| policy));
-    }
     let listed = |holds: &Holds| (BTreeSet::from_iter(holds.chats.clone()), holds.is_partial);
     let reports = reports.iter().map(|(id, holds)| (id, holds.as_ref().map(listed)));
     let reports = Vec::from_iter(reports.map(|(id, said)| (id, said.unwrap_or(([].into(), true)))));
-    let change = |(chat, before): (ChatId, Holders)| {
+    let (policies, mut changes) = (PoliciesInUse::read(kv)?, Vec::new());
+    for (chat, before) in known {
         let holding = reports.iter().filter(|(id, (chats, is_partial))| {
             chats.contains(&chat) || *is_partial && before.contains(*id)
         });
         let holders = Holders::from_iter(holding.map(|(id, _)| (*id).clone()));
-        let can_open = policies.iter().any(|policy| policy.satisfied_by(&holders));
-        let holders = if can_open { holders } else { Holders::new() };
-        (holders != before).then_some((chat, holders))
-    };
-    Ok(known.into_iter().filter_map(change).collect())
+        let row = table::HOLD.get(kv, chat)?;
+        let can_open = policies.can_open(kv, row.as_ref(), &holders)?;
+        // Otherwise one custodian could fill the table with ids that it makes up.
+        let is_stored = can_open || !before.is_empty() || table::CHAT.contains(kv, chat)?;
+        if is_stored && holders != before || can_open != row.is_some_and(|row| row.is_in_force()) {
+            changes.push((chat, holders));
+        }
+    }
+    Ok(changes)
 }
 
-/// Counts the holds in force, up to `limit` rows.
+/// Counts the holds whose holders can open a new key, up to `limit` rows.
 pub fn count(kv: &dyn KvRead, limit: usize) -> KvResult<usize> {
-    Ok(table::HOLD.all().values(kv, limit)?.iter().filter(|row| row.is_in_force()).count())
+    let Some((policy, _)) = read::current_policy(kv)? else { return Ok(0) };
+    let rows = table::HOLD.all().values(kv, limit)?;
+    Ok(rows.iter().filter(|row| policy.satisfied_by(&row.holders)).count())
 }
 
 /// Returns a preserved object, also during the day after its hold has ended.

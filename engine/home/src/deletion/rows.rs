@@ -239,6 +239,8 @@ pub struct HoldRow {
     pub era: Era,
     /// Empty once it has ended.
     pub holders: BTreeSet<CustodianId>,
+    /// The policies of the preserved keys. No move takes these keys along.
+    pub policies: BTreeSet<PolicyId>,
     /// When its rows are dropped, if it has ended.
     pub drop_ms: Option<WallMs>,
 }

@@ -647,6 +647,13 @@ quorate_core::tables! {
         backup: Backup::included(),
         expiry: Expiry::custom("`holds::forget`, a day after the hold has ended"),
     };
+    /// The custodians that hold a chat, also if they are too few for a row in [`HOLD`].
+    pub HOLDERS: Table<ChatId, BTreeSet<CustodianId>> =
+        Table::new(0x9d, "holders").up_to(64 << 10), {
+        owner: Owner::shard("a legal hold outlasts its chat"),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`holds::set`, when the last custodian has ended its hold"),
+    };
 
     // ---- Replacing and destroying keys
 

@@ -37,8 +37,9 @@ pub fn start(led @ (cx, shard): &LedShard, data_keys: &Arc<DataKeys>, workers: &
         cx.shard(&key.chat).number == shard.number && shard.epoch_of(key).is_err()
     });
     let news = [cx.custodian_news.wakeup(0)];
-    workers.add("follow-holds").woken_by(news).spawn_fn(led, holds::follow);
     let signals = shard.group.signals();
+    let moves = signals.tables(&[table::MOVE.id], TIMERS_MS);
+    workers.add("follow-holds").woken_by(news).woken_by(moves).spawn_fn(led, holds::follow);
     let timers = signals.tables(&[table::TIMER.id], TIMERS_MS);
     workers.add("end-timers").woken_by(timers).spawn_fn(led, end_timers);
     let garbage =

@@ -57,9 +57,12 @@ pub fn retire_with_list(
     let holders = hold.as_ref().map(|hold| hold.row.holders.clone()).unwrap_or_default();
     let key = KeyRef { chat: id.chat, key_id: id.key_id };
     epochs::stop_delivery(cx, &key, id.epoch, split, &holders)?;
-    if let Some(Hold { chat, row: hold }) = hold {
+    if let Some(Hold { chat, row: mut hold }) = hold {
         let preserved = Preserved { era: hold.era, row: split.clone() };
         table::PRESERVED_KEY.put(cx.kv, (chat, hold.first_ms, id.key_id), &preserved)?;
+        if hold.policies.insert(split.policy) {
+            table::HOLD.put(cx.kv, chat, &hold)?;
+        }
     }
     moves::release(cx, split)?;
     let other_holders = state::other_holders(cx.kv, split)?;

@@ -6,7 +6,7 @@ use super::erasure::drop_list;
 use crate::apply::context::Context;
 use crate::apply::{epochs, objects};
 use crate::command::Reply;
-use crate::deletion::holds::{Hold, Holders};
+use crate::deletion::holds::{Hold, Holders, PoliciesInUse};
 use crate::deletion::rows::{HoldRow, Preserved, Timer};
 use crate::objects::{ObjectRef, ObjectRow};
 use crate::rows::{KvResult, RecordRow, table};
@@ -15,8 +15,15 @@ use quorate_core::types::{ChatId, EpochNo, KeyId, MessageId};
 /// How long rows outlast their hold. A late renewal, or a custodian's rollback, must not lose them.
 const GRACE_MS: u64 = 24 * 3600 * 1000;
 
+/// Stores a chat's holders. Its hold is in force if they can open a key together.
 pub fn set(cx: &mut Context<'_>, chat: ChatId, holders: Holders) -> KvResult<Reply> {
+    match holders.is_empty() {
+        true => table::HOLDERS.delete(cx.kv, chat)?,
+        false => table::HOLDERS.put(cx.kv, chat, &holders)?,
+    }
     let before = table::HOLD.get(cx.kv, chat)?;
+    let can_open = PoliciesInUse::read(cx.kv)?.can_open(cx.kv, before.as_ref(), &holders)?;
+    let holders = if can_open { holders } else { Holders::new() };
     if before.as_ref().map_or(holders.is_empty(), |row| row.holders == holders) {
         return Ok(Reply::Done);
     }

@@ -10,7 +10,7 @@ use crate::rows::table;
 use crate::tests::fixtures::{DEPLOYMENT, SESSION_EXPIRES_MS, id, policy, set, write};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
-use quorate_core::types::{CustodianId, KeyId};
+use quorate_core::types::{ChatId, CustodianId, KeyId};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::peer::{Holds, KeyRef};
 use std::collections::{BTreeMap, BTreeSet};
@@ -226,13 +226,13 @@ fn many_deletions_preserve_one_list_and_nothing_outlasts_the_hold_by_over_a_day(
     assert_eq!(Vec::from_iter(preserved(&s)), ["b"]);
     end_hold(&mut s);
     sweep_after(&mut s, DAY_MS);
-    let numbers = table::HOLD.id.number..=table::PRESERVED_LIST.id.number;
+    let numbers = table::HOLD.id.number..=table::HOLDERS.id.number;
     assert!(!s.shard.kv.0.keys().any(|key| numbers.contains(&key[0])));
     assert_eq!(lists(&s), 0);
 }
 
 #[test]
-fn only_custodians_who_can_open_a_key_begin_a_hold_and_silence_does_not_end_it() {
+fn a_custodian_holds_what_it_lists_and_silence_does_not_end_that() {
     let mut s = Scene::new(ChatKind::Own);
     let (all, chat) = (custodians(), s.chat);
     let lists = Some(Holds { chats: vec![chat], is_partial: false });
@@ -247,11 +247,31 @@ fn only_custodians_who_can_open_a_key_begin_a_hold_and_silence_does_not_end_it()
             let reports = each.clone().map(|(n, id)| (id, answers[answer(n)].clone()));
             let holding = each.filter(|(n, _)| answer(*n) == 3 || is_held && answer(*n) < 2);
             let holding = Holders::from_iter(holding.map(|(_, id)| id));
-            let expected = if policy().satisfied_by(&holding) { holding } else { Holders::new() };
             let reports = BTreeMap::from_iter(reports);
             let found = changes(&s.shard.kv, &reports, |_| true).unwrap();
-            assert_eq!(found, Vec::from_iter((expected != before).then_some((chat, expected))));
+            assert_eq!(found, Vec::from_iter((holding != before).then_some((chat, holding))));
             assert!(changes(&s.shard.kv, &reports, |_| false).unwrap().is_empty());
         }
     }
+}
+
+/// Applies the reports of these custodians that they hold `chat`. The others are silent.
+pub(super) fn report(s: &mut Scene, chat: ChatId, names: &[&str]) -> bool {
+    let mut reports = BTreeMap::from_iter(custodians().into_iter().map(|id| (id, None)));
+    let holds = Holds { chats: vec![chat], is_partial: false };
+    reports.extend(names.iter().map(|name| (id(name), Some(holds.clone()))));
+    for (chat, holders) in changes(&s.shard.kv, &reports, |_| true).unwrap() {
+        s.step(DeletionStep::Hold(chat, holders));
+    }
+    assert!(changes(&s.shard.kv, &reports, |_| true).unwrap().is_empty());
+    Hold::in_force(&s.shard.kv, &chat).unwrap().is_some()
+}
+
+#[test]
+fn holds_add_up_although_their_custodians_never_answer_at_the_same_time() {
+    let mut s = Scene::new(ChatKind::Own);
+    let chat = s.chat;
+    assert_eq!(["br", "ch", "is"].map(|name| report(&mut s, chat, &[name])), [false, false, true]);
+    report(&mut s, ChatId([9; 32]), &["br"]);
+    assert_eq!(table::HOLDERS.all().keys(&s.shard.kv, 9).unwrap(), [chat]);
 }

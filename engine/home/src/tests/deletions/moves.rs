@@ -1,15 +1,17 @@
 //! Moves of shares, alone and together with deletions.
 
+use super::holds::report;
 use super::scene::Scene;
 use crate::command::{
     Command, EpochIntent, MoveStep, Reply, SetPolicy, StartMove, SwitchBatch, TimerStep,
 };
+use crate::deletion::holds;
 use crate::moves::decide::{KeyVerdict, judge_key, may_leave_out, newer_split, plan};
 use crate::moves::state;
 use crate::read;
 use crate::rows::table;
 use crate::tests::fixtures::*;
-use quorate_authz::deletion::DeletionScope::{Anyone, Chat};
+use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear};
 use quorate_authz::membership::ChatKind;
 use quorate_core::policy::Policy;
 use quorate_core::types::{HomeId, KeyEpoch, PROFILE_EPOCH};
@@ -138,6 +140,26 @@ fn a_batch_switches_only_with_all_confirmations_and_the_move_ends_with_all_attes
     assert_eq!(read::meta(&s.shard.kv).unwrap().policy, Some(new_policy().id()));
     s.next_epoch();
     assert_eq!(s.progress().remaining, 1, "a key that was split just before the start");
+}
+
+#[test]
+fn after_a_move_the_former_custodians_hold_only_keys_that_are_already_preserved() {
+    for has_preserved_key in [false, true] {
+        let mut s = Scene::new(ChatKind::Own);
+        let chat = s.chat;
+        assert!(report(&mut s, chat, &OLD));
+        if has_preserved_key {
+            s.write(1, "evidence");
+            s.delete(1, Clear, &[]);
+        }
+        s.start(1);
+        assert!(report(&mut s, chat, &OLD));
+        assert!(s.switch(s.batch(5, &OLD)));
+        assert_eq!(report(&mut s, chat, &OLD), has_preserved_key);
+        assert_eq!(holds::count(&s.shard.kv, 9).unwrap(), 0);
+        assert!(report(&mut s, chat, &NEW));
+        assert_eq!(holds::count(&s.shard.kv, 9).unwrap(), 1);
+    }
 }
 
 #[test]
