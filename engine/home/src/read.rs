@@ -590,6 +590,17 @@ pub fn objects(
     after: Option<&BlobId>,
     limit: usize,
 ) -> KvResult<ObjectPage> {
+    objects_by(kv, chat, after, limit, shown_object)
+}
+
+/// Like [`objects`], for those that `read` finds.
+pub fn objects_by(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    after: Option<&BlobId>,
+    limit: usize,
+    read: fn(&dyn KvRead, &ObjectRef) -> KvResult<Option<ObjectRow>>,
+) -> KvResult<ObjectPage> {
     const PASSED_MAX: usize = 4096;
     let after = after.map(|&blob| ObjectRef { chat: *chat, blob });
     let (mut all, mut page) =
@@ -597,8 +608,7 @@ pub fn objects(
     for _ in 0..PASSED_MAX {
         page.next = all.next_page(kv, 1)?.pop().map(|(of, _)| of.blob);
         let Some(blob) = page.next else { break };
-        page.rows
-            .extend(shown_object(kv, &ObjectRef { chat: *chat, blob })?.map(|row| (blob, row)));
+        page.rows.extend(read(kv, &ObjectRef { chat: *chat, blob })?.map(|row| (blob, row)));
         if page.rows.len() >= limit {
             break;
         }

@@ -16,6 +16,7 @@
 
 use super::read::{has_waited, retired};
 use super::rows::{Era, HoldRow, Preserved};
+use super::withheld::is_withheld;
 use crate::command::RetiredKeyId;
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::moves::repair::is_owed;
@@ -33,6 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The custodians that hold a chat.
 pub type Holders = BTreeSet<CustodianId>;
+
+/// A record, with an era unless users see it.
+pub type EraRecord = (MessageId, RecordRow, Option<Era>);
 
 /// The policies of a shard's present and future keys.
 pub(crate) struct PoliciesInUse(Vec<Policy>);
@@ -176,6 +180,25 @@ impl Hold {
         let Some(cleared) = read::cleared(kv, chat)? else { return Ok(false) };
         let items = table::EPOCH_ITEM.under(chat).through((chat, cleared.last_epoch));
         Ok(items.any(kv)? || table::RECORD.between((chat, 1), (chat, cleared.next)).any(kv)?)
+    }
+
+    /// Returns the next records that are not removed, also those that a pending deletion hides.
+    ///
+    /// These come with the present era, as if they had just been preserved.
+    pub fn live_records(&self, kv: &dyn KvRead, from: MessageId) -> KvResult<Vec<EraRecord>> {
+        /// Each record can have a mebibyte.
+        const STEP: usize = 16;
+        let with_era = |(id, row): (MessageId, RecordRow)| {
+            Ok((id, row, is_withheld(kv, &self.chat, id)?.then_some(self.row.era)))
+        };
+        let found = read::records(kv, &self.chat, from..MessageId::MAX, STEP)?;
+        found.into_iter().map(with_era).collect()
+    }
+
+    /// Returns the present era if a pending deletion hides this live object.
+    pub fn era_of_hidden(&self, kv: &dyn KvRead, blob: BlobId) -> KvResult<Option<Era>> {
+        let shown = read::shown_object(kv, &ObjectRef { chat: self.chat, blob })?;
+        Ok(shown.is_none().then_some(self.row.era))
     }
 
     /// Returns the first preserved revision at or after this one.

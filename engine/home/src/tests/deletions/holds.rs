@@ -8,6 +8,7 @@ use crate::deletion::list::Ciphertext;
 use crate::read;
 use crate::rows::table;
 use crate::tests::fixtures::{DEPLOYMENT, SESSION_EXPIRES_MS, id, policy, set, write};
+use crate::tests::objects::upload;
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::{ChatId, CustodianId, KeyId};
@@ -164,6 +165,26 @@ fn an_undelivered_share_of_a_preserved_key_awaits_a_repair_and_goes_with_the_hol
         end_hold(&mut s);
         sweep_after(&mut s, DAY_MS);
         assert_eq!(undelivered(&s), (0, 0));
+    }
+}
+
+#[test]
+fn an_order_reads_what_a_pending_deletion_hides_during_a_hold() {
+    for (what, hidden) in [(DeletionScope::Clear, [false, true]), (DeletionScope::Chat, [true; 2])]
+    {
+        let mut s = Scene::dialogue();
+        s.write(1, "evidence");
+        let key = s.open_key();
+        let blob = upload(&mut s.shard, s.now, key, 1);
+        hold(&mut s, 0);
+        s.submit(&s.statement(1, what, &[]), true).unwrap();
+        let kv = &s.shard.kv;
+        let hold = Hold::in_force(kv, &s.chat).unwrap().unwrap();
+        let found = hold.live_records(kv, 0).unwrap();
+        assert_eq!(Vec::from_iter(found.iter().map(|(.., era)| era.is_some())), hidden);
+        assert_eq!(read::objects_by(kv, &s.chat, None, 9, read::object).unwrap().rows.len(), 1);
+        let era = hold.era_of_hidden(kv, blob).unwrap().unwrap();
+        assert_eq!(hold.key_for(kv, era, 0, key.key_id).unwrap(), key.key_id);
     }
 }
 

@@ -8,6 +8,7 @@
 //! Data keys are neither disclosed nor leased. Each custodian checks the order's chats, dates and
 //! approval itself. An epoch is closed before its key is requested.
 //! What a legal hold has preserved is delivered among the other records, and marked.
+//! So is what a pending deletion hides during a hold, or repeating one would hide it for ever.
 //! From chats that an order does not name, only its accounts' records are disclosed.
 
 mod keys;
@@ -25,9 +26,10 @@ use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, MessageId, Revision, WallMs};
-use quorate_home::deletion::holds::Hold;
+use quorate_home::deletion::holds::{EraRecord, Hold};
 use quorate_home::deletion::list::Ciphertext;
-use quorate_home::deletion::rows::{Era, Preserved};
+use quorate_home::deletion::pending::next_due_ms;
+use quorate_home::deletion::rows::Preserved;
 use quorate_home::read;
 use quorate_home::rows::{KvResult, RecordRow};
 use quorate_http::home_api::HomeError;
@@ -147,35 +149,43 @@ struct Records<'a> {
     /// Where the next record is searched.
     at: Place,
     /// The live records that were read ahead, the next one last. `None` if no more are left.
-    live: Option<Vec<(MessageId, RecordRow)>>,
+    live: Option<Vec<EraRecord>>,
     /// The next preserved record, if it was read ahead.
     preserved: Option<(MessageId, Preserved<RecordRow>)>,
+    has_more_preserved: bool,
 }
 
 impl Records<'_> {
-    /// Returns the next record, with its era if it is a preserved one.
-    fn next(&mut self) -> KvResult<Option<(MessageId, RecordRow, Option<Era>)>> {
+    fn next(&mut self) -> KvResult<Option<EraRecord>> {
         let (kv, at) = (self.kv, self.at);
         let mut from = at.0;
         while let Some(live) = &mut self.live {
             match live.last() {
-                Some((id, row)) if (*id, row.revision) >= at => break,
-                Some((id, _)) => {
+                Some((id, row, _)) if (*id, row.revision) >= at => break,
+                Some((id, ..)) => {
                     from = from.max(id + 1);
                     live.pop();
                 }
                 None => {
-                    let page = read::page(kv, self.chat, from, STEP)?;
+                    let page = match self.hold {
+                        Some(hold) => hold.live_records(kv, from)?,
+                        None => {
+                            let shown = read::page(kv, self.chat, from, STEP)?;
+                            shown.into_iter().map(|(id, row)| (id, row, None)).collect()
+                        }
+                    };
                     self.live = (!page.is_empty()).then(|| page.into_iter().rev().collect());
                 }
             }
         }
-        if let Some(hold) = self.hold.filter(|_| self.preserved.is_none()) {
+        if let Some(hold) =
+            self.hold.filter(|_| self.has_more_preserved && self.preserved.is_none())
+        {
             self.preserved = hold.record_from(kv, at)?;
-            self.hold.take_if(|_| self.preserved.is_none());
+            self.has_more_preserved = self.preserved.is_some();
         }
         let live = self.live.as_ref().and_then(|live| live.last());
-        let live = live.map(|(id, row)| (*id, row.revision));
+        let live = live.map(|(id, row, _)| (*id, row.revision));
         let is_first = |(id, p): &mut (MessageId, Preserved<RecordRow>)| {
             live.is_none_or(|live| (*id, p.row.revision) <= live)
         };
@@ -183,10 +193,10 @@ impl Records<'_> {
             self.at = (id, row.revision.saturating_add(1));
             return Ok(Some((id, row, Some(era))));
         }
-        let Some((id, row)) = self.live.as_mut().and_then(Vec::pop) else { return Ok(None) };
+        let Some((id, row, era)) = self.live.as_mut().and_then(Vec::pop) else { return Ok(None) };
         // Only earlier revisions of a live message are preserved.
         self.at = (id + 1, 0);
-        Ok(Some((id, row, None)))
+        Ok(Some((id, row, era)))
     }
 }
 
@@ -198,13 +208,14 @@ fn scan(shard: &Shard, chat: &ChatId, from: Place, scope: &OrderScope) -> Result
             // A chat that ends during a hold leaves at least its profile.
             held: exists || hold.map_or(Ok(None), |hold| hold.record_from(kv, (0, 0)))?.is_some(),
             preserved_since_ms: hold.map(|hold| hold.since_ms(kv)).transpose()?,
-            pending_until_ms: quorate_home::deletion::pending::next_due_ms(kv, chat)?,
+            pending_until_ms: next_due_ms(kv, chat)?.filter(|_| hold.is_none()),
             next: None,
             records: Vec::new(),
             edited_later: Vec::new(),
         };
         let live = exists.then(Vec::new);
-        let mut all = Records { kv, chat, hold, at: from, live, preserved: None };
+        let mut all =
+            Records { kv, chat, hold, at: from, live, preserved: None, has_more_preserved: true };
         let (mut looked_at, mut bytes) = (0, 0);
         while let Some((id, row, era)) = all.next()? {
             let full = out.records.len() >= PART_RECORDS_MAX || bytes >= PART_BYTES_MAX;

@@ -96,12 +96,16 @@ fn scan(
     after: Option<BlobId>,
 ) -> Result<(Vec<ObjectInScope>, Option<BlobId>, Option<WallMs>)> {
     view_with_hold(shard, chat, |kv, hold| {
-        let live = read::objects(kv, chat, after.as_ref(), PART_OBJECTS_MAX)?;
+        let find = if hold.is_some() { read::object } else { shown_object };
+        let live = read::objects_by(kv, chat, after.as_ref(), PART_OBJECTS_MAX, find)?;
         let preserved = hold.map_or(Ok(Vec::new()), |h| h.objects(kv, after, PART_OBJECTS_MAX))?;
         // Beyond the end of either page, that kind of object would be missing.
         let ends = [live.next, preserved.get(PART_OBJECTS_MAX - 1).map(|(blob, _)| *blob)];
         let mut next = ends.into_iter().flatten().min();
-        let mut all = Vec::from_iter(live.rows.into_iter().map(|(blob, row)| (blob, row, None)));
+        let mut all = Vec::new();
+        for (blob, row) in live.rows {
+            all.push((blob, row, hold.map_or(Ok(None), |hold| hold.era_of_hidden(kv, blob))?));
+        }
         all.extend(preserved.into_iter().map(|(blob, p)| (blob, p.row, Some(p.era))));
         all.retain(|(blob, ..)| next.is_none_or(|last| *blob <= last));
         all.sort_by_key(|(blob, ..)| *blob);
@@ -185,7 +189,7 @@ fn seal(
 
 /// Returns an encrypted chunk. No scope check is needed, since operators can read the file anyway.
 async fn chunk(objects: &Arc<Objects>, shard: &Shard, of: ObjectRef, index: u32) -> Result<Part> {
-    let tag = shard.view(|kv| match shown_object(kv, &of)?.or(stored_object(kv, &of)?) {
+    let tag = shard.view(|kv| match read::object(kv, &of)?.or(stored_object(kv, &of)?) {
         Some(_) => read::tag(kv, &of, index),
         None => Ok(None),
     })?;
