@@ -522,6 +522,7 @@ fn withheld((chat, made_ms): (&ChatId, WallMs), epochs: &[WithheldEpoch], what: 
             Withheld::EditedLater => {
                 "edited after the order's dates; an order with a later end gets the present version"
             }
+            Withheld::Lost => "the home was restored from a backup in which they are damaged",
             Withheld::NotReleasedByHolders => {
                 "a legal hold has preserved them; the custodians with that hold must approve the order, and be neither down nor frozen"
             }

@@ -195,6 +195,19 @@ pub(crate) fn is_repeated(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvR
     Ok(rekey(kv, chat, epoch)?.pending.is_some() || names_epoch(kv, chat, epoch)?)
 }
 
+/// Returns a page of the chats that a restore must compare, in order, after `after`.
+///
+/// A deleted chat is among them if a legal hold has kept its content.
+pub fn restored_chats(kv: &dyn KvRead, after: Option<&ChatId>) -> KvResult<Vec<ChatId>> {
+    let mut chats = BTreeSet::from_iter(table::CHAT.all().resume(after).keys(kv, CHATS_PER_PAGE)?);
+    chats.extend(
+        table::HOLD.all().resume(after).filter_map(kv, CHATS_PER_PAGE, |chat, _| {
+            Ok(read::cleared(kv, &chat)?.map(|_| chat))
+        })?,
+    );
+    Ok(page_of_chats(chats).0)
+}
+
 /// Returns at least a page of a shard's chats after `after`, with those that were deleted.
 pub fn known_chats(kv: &dyn KvRead, after: Option<&ChatId>) -> KvResult<Vec<ChatId>> {
     let mut chats = table::CHAT.all().resume(after).keys(kv, CHATS_PER_PAGE)?;

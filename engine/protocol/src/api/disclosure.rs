@@ -219,6 +219,8 @@ pub enum Withheld {
     EditedLater,
     /// Only custodians with a legal hold still have the key, and too few of them have released it.
     NotReleasedByHolders,
+    /// A legal hold had preserved the objects, but the restored backup lacked a part of each.
+    Lost,
 }
 
 /// One record of a part.

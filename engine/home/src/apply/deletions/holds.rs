@@ -6,7 +6,7 @@ use super::erasure::drop_list;
 use crate::apply::context::Context;
 use crate::apply::{epochs, objects};
 use crate::command::Reply;
-use crate::deletion::holds::{Hold, Holders, PoliciesInUse};
+use crate::deletion::holds::{Hold, Holders, PoliciesInUse, stored_object};
 use crate::deletion::rows::{HoldRow, Preserved, Timer};
 use crate::objects::{ObjectRef, ObjectRow};
 use crate::rows::{KvResult, RecordRow, table};
@@ -69,16 +69,15 @@ pub fn drop_dependents(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResu
     Ok(())
 }
 
-/// Drops a preserved object that can no longer be read. Returns whether there was one.
+/// Drops the content of a preserved object that can no longer be read. Returns whether it had any.
+///
+/// Its row stays, so that an order lists it as lost.
 pub fn drop_damaged(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<bool> {
-    let Some(row) = table::HOLD.get(cx.kv, of.chat)? else { return Ok(false) };
-    let key = (of.chat, row.first_ms, of.blob);
-    let is_preserved = table::PRESERVED_OBJECT.contains(cx.kv, key)?;
-    if is_preserved {
-        table::PRESERVED_OBJECT.delete(cx.kv, key)?;
+    let has_content = stored_object(cx.kv, of)?.is_some() && table::MANIFEST.contains(cx.kv, of)?;
+    if has_content {
         objects::discard(cx, of)?;
     }
-    Ok(is_preserved)
+    Ok(has_content)
 }
 
 /// Preserves a record that is about to go, if its chat is held. Only then does it call `load`.

@@ -4,13 +4,15 @@ use super::scene::Scene;
 use crate::REKEY_WAIT_MS_MAX;
 use crate::backup::compare::{
     Answers, Comparison, ForeignKeys, first_deletion, known_chats, next_chats, next_deletions,
-    page_of_chats,
+    page_of_chats, restored_chats,
 };
 use crate::backup::{compared_until, losses, parts, restore_row};
 use crate::command::{BackupStep, Command, DeletionStep, Reply, RestoreStep};
 use crate::deletion::hand_over::recent_deletions;
+use crate::deletion::holds::stored_object;
 use crate::deletion::read::retired_ids;
 use crate::deletion::rows::DeletionId;
+use crate::objects::ObjectRef;
 use crate::rows::{ClearedRow, Incarnation, table};
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
@@ -21,7 +23,7 @@ use quorate_core::types::kv::{KvRead, MemKv};
 use quorate_core::types::table::Progress;
 use quorate_core::types::{ChatId, EpochNo, KeyId, PROFILE_EPOCH};
 use quorate_protocol::api::{DeletionLevel, KeyStage};
-use quorate_protocol::backup::{ChatLoss, HeldChats, IndexPage, Inventory, ShareState};
+use quorate_protocol::backup::{ChatLoss, ChunkName, HeldChats, IndexPage, Inventory, ShareState};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::erasure::{EraseOutcome, KeptReason};
 use std::collections::BTreeSet;
@@ -722,4 +724,21 @@ fn the_headers_of_a_skipped_part_are_dropped_in_steps_before_the_chat_is_prepare
     }
     assert_eq!((restore(&mut s, prepare), s.row().deleted), (Reply::Done, 1));
     assert_eq!(table::LARGE_RECORD.all().keys(&s.shard.kv, 9).unwrap(), [(chat, 1), (chat, 2)]);
+}
+
+#[test]
+fn a_restore_compares_a_deleted_held_chat_and_remembers_its_lost_object() {
+    let mut s = backed_up();
+    let (chat, key) = (s.chat, s.open_key());
+    let blob = crate::tests::objects::upload(&mut s.shard, s.now, key, 1);
+    s.step(DeletionStep::Hold(chat, policy().custodians()));
+    s.delete(1, Chat, &[]);
+    s.finish();
+    reload(&mut s);
+    assert_eq!(restored_chats(&s.shard.kv, None).unwrap(), [chat]);
+    restore(&mut s, RestoreStep::Damaged(ChunkName { chat, blob, index: 0, tag: [1; 16] }));
+    restore(&mut s, RestoreStep::DropSkipped(chat));
+    let (kv, of) = (&s.shard.kv, ObjectRef { chat, blob });
+    assert!(stored_object(kv, &of).unwrap().is_some());
+    assert_eq!((crate::read::manifest(kv, &of).unwrap(), loss_of(&s).damaged_objects), (None, 1));
 }

@@ -355,8 +355,7 @@ impl Restore<'_> {
         if after == Some(HeldChats::END) {
             return Ok(None);
         }
-        let own = self.read_all(|kv| read::chats(kv, after.as_ref(), CHATS_PER_PAGE))?;
-        let own: Vec<_> = own.into_iter().flatten().map(|(id, _)| id).collect();
+        let own = self.read_all(|kv| compare::restored_chats(kv, after.as_ref()))?.concat();
 
         let answers = ask_enough(self.home, policy, to_custodian::HeldChats { after }).await?;
         let HeldChats { chats, until } = compare::next_chats(policy, &own, &answers);

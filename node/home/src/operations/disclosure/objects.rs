@@ -26,11 +26,11 @@ use quorate_platform::system_rng;
 use quorate_protocol::api::disclosure::objects::{
     DisclosedObject, ListedObject, ObjectsManifest, ObjectsOf, PART_OBJECTS_MAX,
 };
-use quorate_protocol::api::disclosure::{ExecuteOrder, PART_BYTES_MAX, Part};
+use quorate_protocol::api::disclosure::{ExecuteOrder, PART_BYTES_MAX, Part, Withheld};
 use quorate_protocol::api::keys::SecretText;
 use std::sync::Arc;
 
-/// An object in scope, with its encrypted manifest.
+/// An object in scope, with its encrypted manifest. That is empty if a restore has lost the object.
 type ObjectInScope = (BlobId, ObjectRow, Vec<u8>, NeededKey);
 
 /// Builds a part with either the keys of a chat's objects or one chunk.
@@ -63,7 +63,7 @@ async fn part(
 ) -> Result<Part> {
     let cx = &objects.cx;
     let (found, next, preserved_since_ms) = scan(shard, &scope, &chat, after)?;
-    let needed = found.iter().map(|(.., key)| *key);
+    let needed = found.iter().filter(|(_, _, chunks, _)| !chunks.is_empty()).map(|(.., key)| *key);
     let (opened, withheld) = obtain_keys(cx, scope.id, chat, needed.collect()).await?;
     let place = scope.binding(cx, chat, 0);
     let manifest = ObjectsManifest {
@@ -146,6 +146,10 @@ fn seal(
         PartSender::new(recipient, place.clone(), &mut rng).map_err(unavailable)?;
     let (mut records, mut openers) = (Vec::new(), Openers::new(cx, place.chat, opened));
     for (blob, row, chunks, needed) in found {
+        if chunks.is_empty() {
+            needed.withhold(Withheld::Lost, &mut manifest.withheld);
+            continue;
+        }
         let header = &row.header;
         let item = (needed, Ciphertext::object(blob, header));
         let Some(key) = openers.record_key(cx, item, &mut manifest.withheld)? else {
