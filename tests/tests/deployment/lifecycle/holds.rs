@@ -153,6 +153,21 @@ fn a_court_gets_what_was_deleted_or_edited_during_a_hold_until_that_ends() {
 }
 
 #[test]
+fn a_holder_that_was_down_still_gets_the_key_of_a_cleared_chat() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = own_chat(&world);
+    decide(&world, &["ch", "is"], &chat, 1.0);
+    world.d.kill(&node("is", 1));
+    world.send(&chat, &["cleared".into()]);
+    ok(&world, &format!("chat clear {chat} --yes"));
+    sleep(Duration::from_secs(30));
+    start(&mut world);
+    sleep(Duration::from_secs(60));
+    order(&world, "order", &format!("--chat {chat}"), &["ch", "is"]);
+    assert_eq!(result(&world, ("order", "result"), 0).1, json!(["cleared*"]));
+}
+
+#[test]
 fn a_hold_outlasts_timers_and_the_closing_of_the_account() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = own_chat(&world);

@@ -87,9 +87,9 @@ impl Repairer<'_> {
         for key in keys {
             let row = shard.view(|kv| match live_split(kv, key)? {
                 None => Ok(stored_key(kv, &key_ref(key))?.map(|(_, preserved)| preserved.row)),
-                live => Ok(live),
+                live => Ok(live.filter(|row| row.opened_ms.is_some())),
             })?;
-            match row.filter(|row| row.opened_ms.is_some() && !openings.is_running(&key.key_id)) {
+            match row.filter(|_| !openings.is_running(&key.key_id)) {
                 Some(row) => owed.extend(is_owed(&row, absent).then_some((*key, row))),
                 None => sent.left += 1,
             }
