@@ -22,7 +22,6 @@ use quorate_deployment::pki::files;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Present only between a clean stop and the next start.
 const CLEAN_MARKER: &str = "clean";
@@ -34,9 +33,6 @@ const PIECE_BYTES: usize = 4 << 10;
 /// A rebuild, or the removal of a large value, flushes after this many bytes. Both must free space,
 /// but sled reuses it only after its threads have written, and on a busy machine these lag behind.
 const FLUSH_BYTES: usize = 256 << 10;
-/// The pause after a removal has made the file longer. sled reuses no segment while any thread is
-/// within one of its operations, and that thread may be waiting for a processor.
-const GROWTH_PAUSE: Duration = Duration::from_millis(100);
 
 pub struct SledStore {
     path: PathBuf,
@@ -64,8 +60,6 @@ enum Place {
 #[derive(Clone)]
 struct Database {
     db: sled::Db,
-    /// The file with sled's segments.
-    file: PathBuf,
     /// The first piece of each value. A value ends with its first piece that is not full.
     rows: sled::Tree,
     /// The other pieces, under [`piece_key`].
@@ -91,7 +85,7 @@ fn wait_until_unlocked(path: &Path) -> Result<(), StoreError> {
         if file.try_lock().is_ok() {
             return Ok(());
         }
-        std::thread::sleep(Duration::from_millis(10));
+        std::thread::sleep(std::time::Duration::from_millis(10));
     }
     Err(backend(path, "locking")("it is still in use"))
 }
@@ -117,7 +111,7 @@ impl Database {
             .map_err(backend(path, "opening"))?;
         let rows = db.open_tree("rows").map_err(backend(path, "opening"))?;
         let pieces = db.open_tree("pieces").map_err(backend(path, "opening"))?;
-        Ok(Self { db, file: path.join("db"), rows, pieces, is_torn: false, is_filling: false })
+        Ok(Self { db, rows, pieces, is_torn: false, is_filling: false })
     }
 
     /// Replaces or removes the value under `key`, with all its pieces.
@@ -135,21 +129,10 @@ impl Database {
             }
         }
         if old.is_some_and(|first| first.len() == PIECE_BYTES) {
-            self.remove_pieces(key, number)?;
-        }
-        Ok(())
-    }
-
-    /// Removes a value's pieces from `number` on, no faster than sled reuses their space.
-    fn remove_pieces(&self, key: &[u8], mut number: usize) -> sled::Result<()> {
-        let mut bytes = self.file.metadata()?.len();
-        while self.pieces.remove(piece_key(key, number))?.is_some() {
-            number += 1;
-            if (number * PIECE_BYTES).is_multiple_of(FLUSH_BYTES) {
-                self.db.flush()?;
-                let before = std::mem::replace(&mut bytes, self.file.metadata()?.len());
-                if bytes > before {
-                    std::thread::sleep(GROWTH_PAUSE);
+            while self.pieces.remove(piece_key(key, number))?.is_some() {
+                number += 1;
+                if (number * PIECE_BYTES).is_multiple_of(FLUSH_BYTES) {
+                    self.db.flush()?;
                 }
             }
         }
