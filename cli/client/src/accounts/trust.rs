@@ -370,9 +370,11 @@ impl TrustedCustodians {
         })
     }
 
-    /// Returns the trust with the highest `score` among the revisions since `date_ms`.
+    /// Chooses the revision of the charter under which a saved proof shows the most.
     ///
-    /// Of equal ones, the newest wins. The second value is its revision, unless that is this value's.
+    /// Calls `score` with `self`, and with the keys and policies of each older revision that was in
+    /// effect at `date_ms` or later. The highest score wins, and the newer revision wins a tie.
+    /// Returns the winner's keys and policies, and its revision if the winner is not `self`.
     pub fn best_since<'a, S: Ord>(
         &self,
         date_ms: WallMs,

@@ -105,7 +105,9 @@ impl Stream {
 /// One connection.
 struct Sender {
     requests: SendRequest<Full<Bytes>>,
-    /// Drives the connection. It ends with the error that no request was there to receive.
+    /// The task that reads and writes the socket.
+    ///
+    /// If the connection fails while no request is in flight, only this task's result has the cause.
     driver: JoinHandle<hyper::Result<()>>,
 }
 
