@@ -5,7 +5,7 @@ use crate::output::{remark, time};
 use quorate_authz::periods::KeyStanding;
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::accounts::registry::RegistryClient;
-use quorate_client::accounts::trust::TRUST_NEXT;
+use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
 use quorate_core::policy::Policy;
@@ -105,7 +105,16 @@ pub(super) fn verify(file: &Path, context: &Context) -> CommandResult {
     let next =
         format!("get a new proof with `quorate account erasure {} --proof FILE`", proof.account);
     let states = judge(&proof, &trusted);
-    conclude(proof.account, (is_proven(&states, &trusted), &states), &next, context)
+    let is_erased = is_proven(&states, &trusted);
+    if !is_erased
+        && revisions.has_gap_since(date_ms)
+        && let Some(unknown) =
+            proof.attestations.iter().find(|a| !states.contains_key(&a.custodian))
+    {
+        let name = &unknown.custodian;
+        return Err(unknown_signer(format!("the proof needs {name}, which may have left since")));
+    }
+    conclude(proof.account, (is_erased, &states), &next, context)
 }
 
 /// Returns what the proof shows about each custodian of the charter.

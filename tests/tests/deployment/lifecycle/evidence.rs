@@ -116,7 +116,7 @@ fn the_proof_of_an_erasure_outlasts_a_custodian_that_it_needs() {
 
     replace(&mut world, "nz", &["ch", "is", "sg"], &["--replace", "sg=nz"]);
     accept(&world, &[HOME, "ch", "is", "nz"], &["--remove", "sg"]);
-    for (trust, code) in [(world.dir().join(HOME).join("trust"), 0), (without_revisions(&world), 3)]
+    for (trust, code) in [(world.dir().join(HOME).join("trust"), 0), (without_revisions(&world), 2)]
     {
         let ran =
             run(&world, &format!("--trust {} account verify-erasure @/erasure", text(&trust)));
