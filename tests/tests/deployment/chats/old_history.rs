@@ -70,7 +70,8 @@ fn commands_open_old_history_only_for_the_dates_that_they_name() {
     // The exports have left nothing open, and a range is not cut short silently.
     run(w, TESTER, 7, &format!("message delete {chat} 1-3"));
     paste(w, &format!("message delete {chat} 1 --now --wait unreadable"));
-    assert!(ok(w, &format!("message delete {chat} 1-2 --hide-only")).contains("\nHid message"));
+    let hidden = ok(w, &format!("message delete {chat} 1-2 --hide-only"));
+    assert!(hidden.contains("\nHid message 2 for everyone\n"), "{hidden}");
     let left = ok(w, &format!("message history {chat} --since 2000-01-01"));
     assert_eq!(shown(&left), [false, false, true]);
     let retried = paste(w, &format!("deletion retry {chat} --yes --wait unreadable"));
