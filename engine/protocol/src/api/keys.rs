@@ -178,6 +178,8 @@ pub struct PeriodRequest {
 pub struct PeriodOffer {
     /// Signed by the founding key.
     pub period: Statement,
+    /// Whether officers have ended the period that this one replaces.
+    pub follows_end: bool,
     /// The node's certificate and its issuing certificate.
     #[schema(value_type = String)]
     pub certificate: Binary,

@@ -142,7 +142,10 @@ impl Custodian {
     }
 
     /// Makes keys for the next period. They come into use once the descriptor names them.
-    pub async fn offer_period(&self, until_ms: WallMs) -> Result<Envelope, OperatorProblem> {
+    pub async fn offer_period(
+        &self,
+        until_ms: WallMs,
+    ) -> Result<(Envelope, bool), OperatorProblem> {
         self.rotation.offer_period(until_ms).await
     }
 

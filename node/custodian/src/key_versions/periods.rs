@@ -20,7 +20,12 @@ impl Rotation {
     }
 
     /// Has a majority store a new seed, and signs its period with the founding key.
-    pub(crate) async fn offer_period(&self, until_ms: WallMs) -> Result<Envelope, OperatorProblem> {
+    ///
+    /// Also returns whether officers have ended the period that it replaces.
+    pub(crate) async fn offer_period(
+        &self,
+        until_ms: WallMs,
+    ) -> Result<(Envelope, bool), OperatorProblem> {
         self.replica.require_leader()?;
         self.keys.require_usable().map_err(busy)?;
         self.replica.consensus.read_index().await?;
@@ -51,7 +56,8 @@ impl Rotation {
             descriptor_revision: own.revision,
             charter_revision: charter.map_or(0, |charter| charter.number),
         };
-        Ok(Envelope::sign(SIGN_KEY_PERIOD, &own.deployment, &period, &[&founding.log]))
+        let signed = Envelope::sign(SIGN_KEY_PERIOD, &own.deployment, &period, &[&founding.log]);
+        Ok((signed, own.newest_period().is_some_and(|last| row.has_ended(last))))
     }
 
     /// Loads the keys of the log's period, and signs an end that officers have decided.

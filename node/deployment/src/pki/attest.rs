@@ -85,23 +85,25 @@ impl CertSource {
     }
 
     /// Vouches for a key period whose keys this node has made.
-    pub fn offer(&self, period: &Envelope) -> Result<PeriodOffer, AttestError> {
-        let Attestation { certificate, signature } = self.attest(&offer_bytes(period))?;
+    pub fn offer(&self, period: &Envelope, follows_end: bool) -> Result<PeriodOffer, AttestError> {
+        let Attestation { certificate, signature } =
+            self.attest(&offer_bytes(period, follows_end))?;
         Ok(PeriodOffer {
             period: period.into(),
+            follows_end,
             certificate: Binary(certificate),
             signature: Binary(signature),
         })
     }
 }
 
-fn offer_bytes(period: &Envelope) -> Vec<u8> {
-    [SIGN_KEY_PERIOD.as_bytes(), &[0], period.payload.as_bytes()].concat()
+fn offer_bytes(period: &Envelope, follows_end: bool) -> Vec<u8> {
+    [SIGN_KEY_PERIOD.as_bytes(), &[0, u8::from(follows_end)], period.payload.as_bytes()].concat()
 }
 
 /// Checks that a node of `custodian` has made `offer` with its present issuing key.
 pub(super) fn check_offer(custodian: &Descriptor, offer: PeriodOffer) -> Result<(), AttestError> {
-    let bytes = offer_bytes(&Envelope::from(&offer.period));
+    let bytes = offer_bytes(&Envelope::from(&offer.period), offer.follows_end);
     let by = Attestation { certificate: offer.certificate.0, signature: offer.signature.0 };
     match attested_by(custodian, quorate_platform::now_ms(), &bytes, &by)? {
         (_, KeyStanding::Present) => Ok(()),
@@ -112,13 +114,15 @@ pub(super) fn check_offer(custodian: &Descriptor, offer: PeriodOffer) -> Result<
 /// Verifies a signature made at `made_ms` and returns the node of `cluster` that made it.
 ///
 /// The signer chooses that time, so a key that is revoked, replaced or expired by now is retired.
+/// For a descriptor from [`Descriptor::as_of`], "now" is that date.
 pub fn attested_by(
     cluster: &Descriptor,
     made_ms: u64,
     bytes: &[u8],
     attestation: &Attestation,
 ) -> Result<(CertIdentity, KeyStanding), AttestError> {
-    attested_as_of(SystemTime::now(), cluster, made_ms, bytes, attestation)
+    let then = cluster.as_of_ms.map(|ms| SystemTime::UNIX_EPOCH + Duration::from_millis(ms));
+    attested_as_of(then.unwrap_or_else(SystemTime::now), cluster, made_ms, bytes, attestation)
 }
 
 /// Verifies that a node of `cluster` signed, according to a certificate that anybody could issue.

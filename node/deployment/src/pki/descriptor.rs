@@ -33,6 +33,8 @@ const ENDPOINTS_MAX: usize = 32;
 pub(super) const REVOKED_FLOOR: u64 = u64::MAX;
 /// A descriptor lists this many recent periods. The custodian's log has all.
 const PERIODS_LISTED: u32 = 8;
+/// A home's descriptor lists this many retired issuing keys.
+const ISSUERS_LISTED: usize = 64;
 /// Limits the dates and revisions in a period, so that JavaScript reads them exactly.
 const PERIOD_VALUE_MAX: u64 = 1 << 47;
 /// Keeps one company from filling the charter, or the trust bundles of the others.
@@ -72,6 +74,16 @@ pub struct PublicPorts {
     pub audit: Option<u16>,
 }
 
+/// When a home replaced or revoked a node's issuing key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RetiredIssuer {
+    pub node: NodeId,
+    /// The node's [floor](Body::issuer_floor) until then.
+    pub floor: u64,
+    pub until_ms: WallMs,
+}
+
 /// The signed part of a descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -92,6 +104,9 @@ pub struct Body {
     pub provider: String,
     pub network: String,
     pub ca_pem: String,
+    /// When each former CA was replaced, by its [hash](Self::ca_hash) in hex.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retired_cas: BTreeMap<String, WallMs>,
     pub identity_key: PublicKey,
     /// The identity keys that it has replaced, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -107,6 +122,9 @@ pub struct Body {
     /// The lowest valid generation of each node's issuing key; 1 for a node that is absent.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub issuers_from: BTreeMap<NodeId, u64>,
+    /// The last few, oldest first. Only homes list them, because only their nodes sign evidence.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retired_issuers: Vec<RetiredIssuer>,
     /// Peer addresses, `host:port`, by node id; an authority has none.
     pub endpoints: BTreeMap<NodeId, String>,
     pub ports: BTreeMap<NodeId, PublicPorts>,
@@ -135,6 +153,8 @@ pub struct Descriptor {
     body: Body,
     signature: [u8; 64],
     newest_period: Option<KeyPeriod>,
+    /// Set by [`Self::as_of`].
+    pub(super) as_of_ms: Option<WallMs>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -166,7 +186,7 @@ impl TryFrom<FileForm> for Descriptor {
         let key = verifying(&body.identity_key).ok_or_else(forged)?;
         key.verify_strict(&body.signed_bytes(), &Signature::from_bytes(&signature))
             .map_err(|_| forged())?;
-        Ok(Self { newest_period: verify_periods(&body)?, body, signature })
+        Ok(Self { newest_period: verify_periods(&body)?, body, signature, as_of_ms: None })
     }
 }
 
@@ -228,6 +248,17 @@ impl Body {
         nodes.map(|node| (*node, self.issuer_floor(*node)))
     }
 
+    /// Records that the issuing keys which count in `old`, but not here, were retired at `now_ms`.
+    pub(super) fn date_retired_issuers(&mut self, old: &Self, now_ms: WallMs) {
+        for &node in old.endpoints.keys().filter(|_| old.role == ClusterRole::Home) {
+            let floor = old.issuer_floor(node);
+            if floor < self.issuer_floor(node) {
+                self.retired_issuers.push(RetiredIssuer { node, floor, until_ms: now_ms });
+            }
+        }
+        self.retired_issuers.drain(..self.retired_issuers.len().saturating_sub(ISSUERS_LISTED));
+    }
+
     /// Returns whether a stolen disk of one of its nodes may be enough to unlock that node.
     pub fn allows_key_file(&self) -> bool {
         self.role != ClusterRole::Authority && self.key_slots.allows(SlotKind::KeyFile)
@@ -240,6 +271,7 @@ impl Body {
             period: None,
             retired_periods: Vec::new(),
             issuers_from: BTreeMap::new(),
+            retired_issuers: Vec::new(),
             endpoints: BTreeMap::new(),
             ports: BTreeMap::new(),
             removed_nodes: BTreeSet::new(),
@@ -278,7 +310,7 @@ impl Descriptor {
             return Err(invalid(&body, "the signing key is not its identity key"));
         }
         let signature = identity.sign(&body.signed_bytes()).to_bytes();
-        Ok(Self { newest_period: verify_periods(&body)?, body, signature })
+        Ok(Self { newest_period: verify_periods(&body)?, body, signature, as_of_ms: None })
     }
 
     /// Reads and verifies JSON; `path` is for messages.
@@ -360,6 +392,36 @@ impl Descriptor {
         body.retired_periods.extend(self.newest_period().map(cut));
         body.retired_periods.retain(|period| last - period.number < PERIODS_LISTED);
         body
+    }
+
+    /// Returns a copy in which the keys that were retired after `date_ms` still count.
+    ///
+    /// Certificates expire by that date, too. A key without a date of retirement stays retired.
+    /// The copy serves only to verify evidence: its signature no longer fits.
+    #[must_use]
+    pub fn as_of(&self, date_ms: WallMs) -> Self {
+        let mut then = Self { as_of_ms: Some(date_ms), ..self.clone() };
+        for old in self.retired_issuers.iter().filter(|old| date_ms < old.until_ms) {
+            let floor = then.issuer_floor(old.node).min(old.floor);
+            then.body.removed_nodes.remove(&old.node);
+            then.body.issuers_from.insert(old.node, floor);
+        }
+        if let Some(at) = self.retired_periods.iter().position(|old| date_ms < old.until_ms) {
+            let period = then.body.retired_periods.remove(at);
+            then.body.retired_periods.extend(then.newest_period.replace(period));
+        }
+        then
+    }
+
+    /// Like [`Self::as_of`], with the CA and identity key of `older` if they still counted then.
+    pub(super) fn as_of_with_roots(&self, date_ms: WallMs, older: &Self) -> Self {
+        let mut then = self.as_of(date_ms);
+        if self.retired_cas.get(&hex::encode(older.ca_hash())).is_some_and(|ms| date_ms < *ms) {
+            then.body.ca_pem.clone_from(&older.ca_pem);
+            then.body.identity_key = older.identity_key;
+            then.body.former_identities.clone_from(&older.former_identities);
+        }
+        then
     }
 
     /// Returns whether every node, person and key that `older` revokes stays revoked.

@@ -356,6 +356,8 @@ fn descriptor(id: &CustodianId, log_key: PublicKey) -> Descriptor {
         period: None,
         retired_periods: Vec::new(),
         issuers_from: Default::default(),
+        retired_issuers: Vec::new(),
+        retired_cas: Default::default(),
         ports: Default::default(),
         first_officers: None,
         removed_nodes: Default::default(),

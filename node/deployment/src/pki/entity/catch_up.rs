@@ -15,6 +15,12 @@ fn merge(newer: &Descriptor, older: &Descriptor) -> Body {
             newer.issuers_from.insert(*node, *floor);
         }
     }
+    // If both copies have retired a key, the earlier date counts.
+    for own in &mut newer.retired_issuers {
+        let same =
+            older.retired_issuers.iter().find(|o| (o.node, o.floor) == (own.node, own.floor));
+        own.until_ms = same.map_or(own.until_ms, |other| other.until_ms.min(own.until_ms));
+    }
     newer.removed_nodes.extend(&older.removed_nodes);
     newer.revoked_people.extend(&older.revoked_people);
     newer.endpoints = older.endpoints.clone().into_iter().chain(newer.endpoints).collect();

@@ -283,12 +283,14 @@ pub fn init_protected(
         provider: spec.provider.clone(),
         network: spec.network.clone(),
         ca_pem: authority.cert_pem().to_owned(),
+        retired_cas: Default::default(),
         identity_key: public_key(&identity),
         former_identities: Vec::new(),
         first_period,
         period: None,
         retired_periods: Vec::new(),
         issuers_from: Default::default(),
+        retired_issuers: Vec::new(),
         endpoints: spec.nodes.iter().map(|n| (n.id, n.peer.clone())).collect(),
         ports: spec.nodes.iter().map(|n| (n.id, n.public_ports())).collect(),
         first_officers: spec.first_officers.clone(),
@@ -459,6 +461,7 @@ impl Entity {
     /// Signs `body` as the next revision and writes it here and to every node's directory.
     pub fn publish(&mut self, mut body: Body) -> Result<Skipped, EntityError> {
         body.revision = self.descriptor.revision + 1;
+        body.date_retired_issuers(&self.descriptor, quorate_platform::now_ms());
         self.sign_and_store(body)
     }
 

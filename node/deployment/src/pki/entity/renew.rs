@@ -37,6 +37,8 @@ fn new_ca(
     body.revision = old.revision + 1;
     body.ca_pem = authority.cert_pem().to_owned();
     body.issuers_from = old.endpoints.keys().map(|node| (*node, body.revision)).collect();
+    body.retired_cas.insert(hex::encode(old.ca_hash()), now_ms());
+    body.date_retired_issuers(old, now_ms());
     Ok((authority, key))
 }
 
@@ -68,9 +70,11 @@ impl Entity {
             && own.periods().all(|old| old.log_key != new.log_key);
         let why = "it was made for another descriptor; run `quorate setup push`, or `quorate custodian catch-up` in an old copy of the directory, and get a new offer";
         require(is_next, refused(why))?;
+        // An early end has no signed date, so the keys that it ended count at no date.
+        let until_ms = if offered.follows_end { 0 } else { now_ms() };
         check_offer(own, offered).map_err(|e| refused(&format!("{e}; get a new offer")))?;
         require(now_ms() < new.until_ms, refused("it is already over; check the clocks"))?;
-        self.publish(Body { period: Some(offer), ..own.with_period_retired(now_ms()) })
+        self.publish(Body { period: Some(offer), ..own.with_period_retired(until_ms) })
     }
 
     /// Replaces the CA, which invalidates all certificates. Nodes must enrol with new keys.

@@ -54,7 +54,20 @@ fn offer(ch: &Entity, file: &str) -> PeriodOffer {
         &period,
         &[&crypto::SigningKey::from_seed(&seed)],
     );
-    certs(ch, 1).offer(&signed).unwrap()
+    certs(ch, 1).offer(&signed, false).unwrap()
+}
+
+#[test]
+fn a_replaced_period_counts_before_its_renewal_unless_officers_ended_it() {
+    for (follows_end, number_before) in [(false, 1), (true, 2)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut ch, before_ms) = (entity(dir.path(), Custodian, "ch", 1), now_ms() - 1);
+        ch.rekey_local_node(1).unwrap();
+        let period = Envelope::from(&offer(&ch, "log.key").period);
+        ch.publish_period(certs(&ch, 1).offer(&period, follows_end).unwrap()).unwrap();
+        let number_at = |ms| ch.descriptor.as_of(ms).newest_period().unwrap().number;
+        assert_eq!([before_ms, now_ms()].map(number_at), [number_before, 2]);
+    }
 }
 
 #[test]
@@ -117,7 +130,7 @@ fn an_offer_needs_a_node_whose_issuing_key_is_present_and_young() {
     ch.rekey_local_node(1).unwrap();
     let (good, period) = (offer(&ch, "log.key"), offer(&ch, "log.key").period);
     assert_refused(
-        ch.publish_period(stolen.offer(&Envelope::from(&period)).unwrap()),
+        ch.publish_period(stolen.offer(&Envelope::from(&period), false).unwrap()),
         "retired key",
     );
     assert_refused(ch.publish_period(PeriodOffer { period, ..good.clone() }), "is not by");

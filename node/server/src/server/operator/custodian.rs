@@ -76,8 +76,11 @@ impl Handle<RotateKey> for NodeState {
 
 impl Handle<OfferKeyPeriod> for NodeState {
     async fn handle(&self, _: Caller, offer: OfferKeyPeriod) -> Reply<PeriodOffer> {
-        let offer = custodian(self)?.offer_period(offer.body.until_ms).await.map_err(to_failure)?;
-        self.certs.offer(&offer).map_err(|e| to_failure(OperatorProblem::Refused(e.0)))
+        let (period, follows_end) =
+            custodian(self)?.offer_period(offer.body.until_ms).await.map_err(to_failure)?;
+        self.certs
+            .offer(&period, follows_end)
+            .map_err(|e| to_failure(OperatorProblem::Refused(e.0)))
     }
 }
 
