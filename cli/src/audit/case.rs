@@ -1,8 +1,9 @@
 //! Opens an audit's files, verifies the descriptors in them, and runs the audit.
 
-use super::logs::{Logs, keys_today};
+use super::logs::{Logs, keys_at};
 use super::{files, journal, results};
 use crate::output::remark;
+use quorate_client::accounts::trust::RECEIVED_NEXT;
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, HomeId, WallMs};
@@ -45,7 +46,9 @@ impl Doubt {
                 let what = format!(
                     "the keys of {name} in these files are retired, so their thief could have forged the files"
                 );
-                let next = "check this machine's clock, and run `quorate audit run` with a new journal once the company has new keys; for a bundle, ask its author for a new one";
+                let next = format!(
+                    "check this machine's clock, and run `quorate audit run` with a new journal once the company has new keys; for a bundle, ask its author for a new one; {RECEIVED_NEXT}"
+                );
                 Inconclusive::new(Check::Date, name, what, next)
             }
         }
@@ -208,23 +211,27 @@ impl Case {
         // Only a newer trust directory can tell a new identity key from an impostor's.
         let trusted =
             store.and_then(|store| store.get(name)).filter(|own| !d.claims_to_succeed(own));
+        let received_ms = known.and_then(|known| known.received_ms);
         let mut is_retired = match d.role {
             ClusterRole::Home => {
                 let id = HomeId::new(name).map_err(unusable)?;
-                let mut both = trusted.as_deref().into_iter().chain([&d]);
+                let then = received_ms.map(|ms| d.as_of(ms));
+                let mut both = trusted.as_deref().into_iter().chain([then.as_ref().unwrap_or(&d)]);
                 both.any(|home| {
                     let has_new_ca = home.revision > d.revision && home.ca_pem != d.ca_pem;
                     has_new_ca || journal::is_kept_retired(&*self.files, &id, home)
                 })
             }
-            _ => keys_today(&d, store).present.is_none(),
+            _ => keys_at(&d, store, received_ms.unwrap_or_else(quorate_client::now_ms))
+                .present
+                .is_none(),
         };
+        is_retired |= !has_ended && revision.is_some_and(|trusted| trusted.retired.contains(name));
         if let Some(former) = revision.filter(|_| !has_ended)
             && let Some(until_ms) = former.until_ms
         {
             former.caveat().into_iter().for_each(remark);
             self.departed.insert(name.to_owned(), until_ms);
-            is_retired |= former.retired.contains(name);
             // Its root keys could otherwise give it new keys for ever.
             is_retired |= trusted.as_ref().is_some_and(|last| {
                 d.revision > last.revision || d.ca_pem != last.ca_pem || d.period != last.period

@@ -1,11 +1,11 @@
 //! The addresses and verification keys of the custodians' logs, and log policies.
 
-use quorate_authz::periods::CustodianKeys;
+use quorate_authz::periods::{CustodianKeys, KeyPeriod};
 use quorate_client::accounts::trust;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
 use quorate_client::small_file::read_limited;
-use quorate_core::types::{CustodianId, DeploymentId};
+use quorate_core::types::{CustodianId, DeploymentId, WallMs};
 use quorate_deployment::pki::charter::Charter;
 use quorate_deployment::pki::trust::updates::check_update;
 use quorate_deployment::pki::{Descriptor, TrustStore};
@@ -41,11 +41,15 @@ pub fn newest<'a>(known: &'a Descriptor, later: &'a [Descriptor]) -> &'a Descrip
     later.iter().fold(known, |last, new| if check_update(last, new).is_ok() { new } else { last })
 }
 
-/// Returns a descriptor's keys. Its period is retired if the clock or `known` says so.
-pub fn keys_today(d: &Descriptor, known: Option<&TrustStore>) -> CustodianKeys {
-    d.keys().at(quorate_client::now_ms()).retire_if(|period| {
+/// Returns a descriptor's keys. Its period is retired if `now_ms` or `known` says so.
+pub fn keys_at(d: &Descriptor, known: Option<&TrustStore>, now_ms: WallMs) -> CustodianKeys {
+    d.keys().at(now_ms).retire_if(|period| {
         let known = known.and_then(|store| store.keys_of(&period.custodian)).unwrap_or_default();
-        known.present.as_ref() != Some(period) && known.all().any(|p| p.number >= period.number)
+        // A descriptor as of a past date has the end that a later renewal gave the period.
+        let is_present = known.present.as_ref().is_some_and(|own| {
+            now_ms < own.until_ms && *own == KeyPeriod { until_ms: own.until_ms, ..period.clone() }
+        });
+        !is_present && known.all().any(|p| p.number >= period.number)
     })
 }
 
@@ -90,7 +94,7 @@ impl Logs {
         })?;
         let custodians: Vec<_> = store.custodians().into_values().collect();
         let all = custodians.iter().map(|known| newest(known, later));
-        let all = all.map(|d| (d, keys_today(d, Some(&*store))));
+        let all = all.map(|d| (d, keys_at(d, Some(&*store), quorate_client::now_ms())));
         let mut out = Self::described(store.own().deployment, all);
         for (custodian, place) in &mut out.places {
             place.endpoints =

@@ -4,8 +4,9 @@ use super::Context;
 use super::names::ChatArg;
 use crate::output::moment;
 use quorate_authz::unlock::SlotKind;
-use quorate_client::{Client, Dates, Failure, dates_between};
+use quorate_client::{Client, Dates, Failure, dates_between, now_ms};
 use quorate_core::types::ChatId;
+use quorate_review::DAY_MS;
 use std::path::PathBuf;
 
 /// A custodian, and the reason for a request to it.
@@ -27,6 +28,33 @@ pub struct Signer {
     /// Sign the statement; without this flag, only show it
     #[arg(long)]
     pub(crate) yes: bool,
+}
+
+/// The date at which saved evidence is verified.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct ReceivedArgs {
+    /// Trust the keys of this date, if your own records show that the evidence has existed unchanged since then; never take the date from the evidence or its sender
+    #[arg(long, value_name = "DATE", value_parser = past_moment)]
+    received: Option<u64>,
+}
+
+impl ReceivedArgs {
+    /// Returns a context that verifies at this date, and says so in its output.
+    pub(crate) fn apply(self, context: &Context) -> Context {
+        Context { received_ms: self.received, ..context.clone() }
+    }
+}
+
+/// Reads a date that is not in the future.
+///
+/// A day means its end, because a key may have been retired earlier on that day.
+fn past_moment(text: &str) -> Result<u64, String> {
+    let (ms, now_ms) = (moment(text)?, now_ms());
+    if ms > now_ms {
+        return Err("this date is in the future; check it, and this machine's clock".into());
+    }
+    let is_day = text.len() == "2026-11-21".len();
+    Ok(if is_day { now_ms.min(ms + DAY_MS - 1) } else { ms })
 }
 
 /// The old history that the user opens for one command.

@@ -27,7 +27,7 @@ use crate::output::Output;
 pub use officers::statements::{decide_locally, local_keyring};
 use quorate_client::accounts::location::{self, KeystoreChoice};
 use quorate_client::accounts::signer::GRANT_LIFE_S;
-use quorate_client::accounts::trust::revisions_of_dir;
+use quorate_client::accounts::trust::{revisions_of_dir, unusable};
 use quorate_client::accounts::{Keystore, TrustedCustodians};
 use quorate_client::client::Client;
 use quorate_client::deployment::Deployment;
@@ -35,7 +35,7 @@ use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 use quorate_client::homes::Homes;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::HomeId;
-use quorate_deployment::pki::trust::revisions::Revisions;
+use quorate_deployment::pki::trust::revisions::{Revisions, caveat};
 
 use accounts::{account, device, login, recover, secrets};
 use admin::{cluster, identity, moves, person, policy, status, support, trust};
@@ -392,6 +392,8 @@ pub struct Context {
     warned: Arc<OnceLock<()>>,
     /// Kept, so that one command waits only once for a home that is down.
     homes: Arc<OnceLock<Homes>>,
+    /// The date of `--received`.
+    received_ms: Option<u64>,
 }
 
 impl Context {
@@ -402,6 +404,7 @@ impl Context {
             opened_key: Arc::default(),
             warned: Arc::default(),
             homes: Arc::default(),
+            received_ms: None,
         }
     }
 
@@ -427,6 +430,21 @@ impl Context {
 
     /// The revisions of the charter that saved evidence is verified against.
     fn revisions(&self) -> Result<Option<Revisions>, Failure> {
+        self.revisions_today()?.map(|today| self.as_received(today)).transpose()
+    }
+
+    /// Goes back to the date of `--received`, if there is one.
+    fn as_received(&self, today: Revisions) -> Result<Revisions, Failure> {
+        let Some(received_ms) = self.received_ms else { return Ok(today) };
+        let then = today.as_of(received_ms).map_err(unusable)?;
+        let newest = today.today().charter.as_ref().map(|charter| charter.revision);
+        if let Some(former) = then.today().charter.as_ref().filter(|c| Some(c.revision) != newest) {
+            crate::output::remark(caveat(former));
+        }
+        Ok(then)
+    }
+
+    fn revisions_today(&self) -> Result<Option<Revisions>, Failure> {
         match (&self.global.trust, self.deployment()) {
             (Some(dir), _) => revisions_of_dir(dir).map(Some),
             (None, Ok(deployment)) => deployment.revisions(None),
@@ -460,7 +478,13 @@ impl Context {
     }
 
     fn show<T: Serialize>(&self, value: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
-        self.output.show(value, text)
+        let Some(received_ms) = self.received_ms else { return self.output.show(value, text) };
+        let mut value = serde_json::to_value(value).map_err(Failure::internal)?;
+        value["received_ms"] = received_ms.into();
+        let date = crate::output::time(received_ms);
+        self.output.show(&value, || {
+            format!("{}\nThis verdict holds only if the evidence has existed unchanged since {date}, as you stated with --received.", text())
+        })
     }
 
     /// Prints the result of a command that succeeded.

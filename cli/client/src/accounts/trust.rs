@@ -82,6 +82,9 @@ pub struct Acceptance {
 /// The next step where descriptors are missing or wrong.
 pub const TRUST_NEXT: &str = "name a directory with deployment.charter and its members' descriptors, such as a copy of a company's trust/, as --trust DIR";
 
+/// The next step where evidence has retired keys.
+pub const RECEIVED_NEXT: &str = "if your own records show that you had this file before the keys were retired, verify it with --received DATE";
+
 /// Makes the error for evidence whose signers the trust directory lacks. It accuses nobody.
 pub fn unknown_signer(why: impl std::fmt::Display) -> Failure {
     let next = "get the newest copy of trust/ from a company that was a member at that time, with its files revision-N.former.json, and name it with --trust. If that does not help, do not rely on this evidence";
@@ -93,7 +96,8 @@ fn invalid_proof(why: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, "proof_invalid", format!("the proof is invalid: {why}"), next)
 }
 
-pub(crate) fn unusable(what: impl std::fmt::Display) -> Failure {
+/// Makes the error for a trust directory that cannot be used.
+pub fn unusable(what: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Usage, "trust", what.to_string(), TRUST_NEXT)
 }
 
@@ -375,17 +379,24 @@ impl TrustedCustodians {
     /// Calls `score` with `self`, and with the keys and policies of each older revision that was in
     /// effect at `date_ms` or later. The highest score wins, and the newer revision wins a tie.
     /// Returns the winner's keys and policies, and its revision if the winner is not `self`.
+    ///
+    /// Revisions [as of a date](Revisions::as_of) replace `self`, which has today's keys.
     pub fn best_since<'a, S: Ord>(
         &self,
         date_ms: WallMs,
         revisions: &'a Revisions,
         score: impl Fn(&Self) -> S,
     ) -> (Self, Option<&'a Trusted>) {
-        let (mut best, mut most) = ((self.clone(), None), score(self));
-        let followed = self.updater.as_ref().map(|updater| updater.known().charter.revision);
+        let then = revisions.received_ms.map(|now_ms| {
+            let empty = Self { deployment: self.deployment, now_ms, ..Self::default() };
+            empty.under(revisions.today(), false)
+        });
+        let newest = then.as_ref().unwrap_or(self);
+        let (mut best, mut most) = ((newest.clone(), None), score(newest));
+        let followed = newest.updater.as_ref().map(|updater| updater.known().charter.revision);
         let is_outdated = followed > revisions.today().charter.as_ref().map(|c| c.revision);
         for revision in revisions.since(date_ms).skip(usize::from(!is_outdated)) {
-            let trust = self.under(revision, is_outdated);
+            let trust = newest.under(revision, is_outdated);
             let shown = score(&trust);
             if shown > most {
                 (best, most) = ((trust, Some(revision)), shown);
@@ -422,7 +433,9 @@ impl TrustedCustodians {
     pub fn verify_deletion(&self, proof: &DeletionProof) -> Result<Deletion, Failure> {
         if self.verify_report(proof)? == KeyStanding::Retired {
             let what = "could not tell: the home signed the proof with a key that is retired";
-            let next = "check this machine's clock, and get a new proof: `quorate deletion show CHAT ID --proof FILE`";
+            let next = format!(
+                "{RECEIVED_NEXT}; otherwise check this machine's clock, and get a new proof: `quorate deletion show CHAT ID --proof FILE`"
+            );
             return Err(Failure::usage(what, next));
         }
         proof.verify(&self.deployment, &self.keys, &self.policies).map_err(invalid_proof)

@@ -6,6 +6,7 @@ use super::online::logins::{self, LoginsCommand};
 use super::session::Session;
 use super::{erasure, estimate, export};
 use crate::commands::Context;
+use crate::commands::args::ReceivedArgs;
 use quorate_authz::identity::{AccountChange, INACTIVITY_MONTHS, IdentityRefusal, Intent};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::homes::HomeLimits;
@@ -72,6 +73,8 @@ pub enum AccountCommand {
     VerifyErasure {
         /// The file that `account erasure --proof` wrote
         file: PathBuf,
+        #[command(flatten)]
+        received: ReceivedArgs,
     },
 }
 
@@ -95,7 +98,9 @@ pub async fn run(command: AccountCommand, context: &Context) -> CommandResult {
         AccountCommand::Erasure { account, proof } => {
             return Box::pin(erasure::fetch(account, proof.as_deref(), context)).await;
         }
-        AccountCommand::VerifyErasure { file } => return erasure::verify(&file, context),
+        AccountCommand::VerifyErasure { file, received } => {
+            return erasure::verify(&file, &received.apply(context));
+        }
         AccountCommand::Restrict { lift } => {
             let text = if lift { "Lifted the restriction" } else { "Restricted the account" };
             let change = AccountChange::SetRestricted { restricted: !lift };

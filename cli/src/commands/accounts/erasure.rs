@@ -5,7 +5,7 @@ use crate::output::{remark, time};
 use quorate_authz::periods::KeyStanding;
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::accounts::registry::RegistryClient;
-use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
+use quorate_client::accounts::trust::{RECEIVED_NEXT, TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
 use quorate_core::policy::Policy;
@@ -99,13 +99,25 @@ pub(super) fn verify(file: &Path, context: &Context) -> CommandResult {
     let revisions = context.revisions()?.ok_or_else(no_trust)?;
     // The latest attestation dates the proof, so no signer can choose an older revision alone.
     let date_ms = proof.attestations.iter().map(|a| a.time_ms).max().unwrap_or(WallMs::MAX);
-    let holds = |trusted: &TrustedCustodians| is_proven(&judge(&proof, trusted), trusted);
+    // Whether it holds, and whether it would if retired keys counted.
+    let holds = |trusted: &TrustedCustodians| {
+        let mut states = judge(&proof, trusted);
+        let is_erased = is_proven(&states, trusted);
+        for state in states.values_mut().filter(|state| **state == CustodianErasure::RetiredKey) {
+            *state = CustodianErasure::Attested { time_ms: date_ms };
+        }
+        (is_erased, is_proven(&states, trusted))
+    };
     let (trusted, former) = trusted.best_since(date_ms, &revisions, holds);
     former.and_then(Trusted::caveat).into_iter().for_each(remark);
     let next =
         format!("get a new proof with `quorate account erasure {} --proof FILE`", proof.account);
     let states = judge(&proof, &trusted);
-    let is_erased = is_proven(&states, &trusted);
+    let (is_erased, holds_with_retired) = holds(&trusted);
+    if !is_erased && holds_with_retired {
+        let what = "could not tell: the proof needs retired keys, whose thief could have forged it";
+        return Err(Failure::usage(what, format!("{RECEIVED_NEXT}; otherwise {next}")));
+    }
     if !is_erased
         && revisions.has_gap_since(date_ms)
         && let Some(unknown) =

@@ -4,8 +4,9 @@ use crate::audit::LogClient;
 use crate::audit::journal::Journal;
 use crate::audit::logs::{Logs, RENEWED_NEXT, clock, read_policy, undecided};
 use crate::commands::Context;
+use crate::commands::args::ReceivedArgs;
 use crate::output::{remark, time};
-use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
+use quorate_client::accounts::trust::{RECEIVED_NEXT, TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_client::small_file::read_limited;
@@ -38,8 +39,10 @@ pub enum ReceiptCommand {
         /// The file
         file: PathBuf,
         /// Log policy, as `quorate log policy` prints it [default: more than half of the other custodians of its time]
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", conflicts_with = "received")]
         policy: Option<PathBuf>,
+        #[command(flatten)]
+        received: ReceivedArgs,
     },
 }
 
@@ -55,7 +58,9 @@ pub async fn run(command: ReceiptCommand, context: &Context) -> CommandResult {
                 format!("Wrote {out}: entry {} of {}, {at}", receipt.entry, receipt.custodian)
             })
         }
-        ReceiptCommand::Verify { file, policy } => verify(&file, policy.as_deref(), context),
+        ReceiptCommand::Verify { file, policy, received } => {
+            verify(&file, policy.as_deref(), &received.apply(context))
+        }
     }
 }
 
@@ -146,7 +151,7 @@ fn verify_by_revisions(proof: &ReceiptProof, context: &Context) -> Result<Proven
     let mut failure = None;
     for trusted in revisions.since(proof.receipt.time_ms) {
         let custodians = trusted.store.custodians();
-        let keys = custodians.iter().map(|(id, d)| (&**d, trusted.keys_of(id, now_ms())));
+        let keys = custodians.iter().map(|(id, d)| (&**d, trusted.keys_of(id, revisions.now_ms())));
         let logs = Logs::described(trusted.store.own().deployment, keys);
         let logs = logs.working_under(trusted.charter.as_ref());
         match proof.verify(&logs.policy(None, logs.majority())?, clock()) {
@@ -166,7 +171,11 @@ fn refusal(error: &ReceiptProofError) -> Failure {
         let failure = unknown_signer(error);
         return Failure { next: format!("leave out --policy; {}", failure.next), ..failure };
     }
-    distrust(error).and_then(undecided).unwrap_or_else(|| wrong(error))
+    let mut failure = distrust(error).and_then(undecided).unwrap_or_else(|| wrong(error));
+    if distrust(error) == Some(&TrustError::Retired) {
+        failure.next = format!("{RECEIVED_NEXT}; otherwise {}", failure.next);
+    }
+    failure
 }
 
 fn verify(file: &Path, policy: Option<&Path>, context: &Context) -> CommandResult {

@@ -7,6 +7,7 @@ use crate::audit::files::write_private;
 use crate::audit::html::{self, PageInputs, SignedStatement};
 use crate::audit::text;
 use crate::commands::Context;
+use crate::commands::args::ReceivedArgs;
 use crate::output::{moment, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::PublicKey;
@@ -56,12 +57,15 @@ enum VerifyCommand {
         /// Require that the HTML page has the signature of this auditor's public key
         #[arg(long, value_name = "KEY")]
         auditor: Option<PublicKey>,
+        #[command(flatten)]
+        received: ReceivedArgs,
     },
 }
 
 pub(crate) fn run(args: &ReportArgs, context: &Context) -> CommandResult {
-    if let Some(VerifyCommand::Verify { report, bundle, policy, auditor }) = &args.verify {
-        return verify(report, bundle, policy.as_deref(), *auditor, context);
+    if let Some(VerifyCommand::Verify { report, bundle, policy, auditor, received }) = &args.verify
+    {
+        return verify(report, bundle, policy.as_deref(), *auditor, &received.apply(context));
     }
     let (Some(bundle), Some(from_ms), Some(to_ms)) = (&args.bundle, args.from, args.to) else {
         return Err(Failure::usage("a period and a bundle are needed", "see --help"));

@@ -6,6 +6,7 @@ use super::statement::StatementArgs;
 use super::{conclusion, drill, examine, possession};
 use crate::audit::{Case, Dir, collect, files, text};
 use crate::commands::Context;
+use crate::commands::args::ReceivedArgs;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
@@ -57,6 +58,8 @@ pub struct Verify {
     releases: ReleasesArgs,
     #[command(flatten)]
     signed: StatementArgs,
+    #[command(flatten)]
+    received: ReceivedArgs,
 }
 
 /// Collects every input that can be reached, including a drill and a possession check each day.
@@ -168,6 +171,7 @@ pub(crate) async fn export(args: &Export, context: &Context) -> CommandResult {
 }
 
 pub(crate) fn verify(args: &Verify, context: &Context) -> CommandResult {
+    let context = &args.received.apply(context);
     let policy = args.policy.as_deref();
     let (mut case, mut audit) = examine(&args.bundle, policy, Period::ALL, context)?;
     // The auditor signed the conclusion without the manifests that are given here.

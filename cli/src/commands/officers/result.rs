@@ -10,6 +10,7 @@ use super::statements::{deployment_id, load, wrong};
 use crate::audit::results::home_of;
 use crate::audit::text::AUTHORSHIP;
 use crate::commands::Context;
+use crate::commands::args::ReceivedArgs;
 use crate::key_file;
 use crate::output::{remark, time};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
@@ -17,7 +18,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
 use quorate_authz::orders::ORDER_LIFE_MS_MAX;
 use quorate_authz::periods::KeyStanding;
-use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
+use quorate_client::accounts::trust::{RECEIVED_NEXT, TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic};
@@ -61,6 +62,8 @@ pub struct OpenResult {
     /// New file for the decrypted records [default: records.json in the first DIR]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    #[command(flatten)]
+    received: ReceivedArgs,
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -295,7 +298,7 @@ impl<'a> Results<'a> {
     fn duties(
         &mut self,
         of: OrderRef<'_>,
-        revisions: &[&Trusted],
+        (revisions, now_ms): (&[&Trusted], WallMs),
         key: &RecipientKey,
     ) -> Result<Duties, Failure> {
         let mut why = String::new();
@@ -304,7 +307,7 @@ impl<'a> Results<'a> {
             let (mut log_keys, mut retired) = (BTreeMap::new(), Vec::new());
             for id in trusted.store.custodians().into_keys() {
                 let lists = Vec::from_iter(self.lists.iter().filter(|list| list.custodian == id));
-                let keys = trusted.keys_of(&id, quorate_client::now_ms());
+                let keys = trusted.keys_of(&id, now_ms);
                 let signer = keys.signer(|p| lists.iter().any(|list| list.is_by(of, &p.log_key.0)));
                 let Some((period, standing)) = signer else { continue };
                 if standing == KeyStanding::Present || takes_retired {
@@ -397,15 +400,16 @@ fn trusted(context: &Context) -> Result<(Charter, Revisions), Failure> {
     let none = || {
         Failure::usage("a result is verified against the charter, which is not here", TRUST_NEXT)
     };
-    let trust = context.revisions()?.ok_or_else(none)?;
+    let trust = context.revisions_today()?.ok_or_else(none)?;
     let charter = trust.today().charter.clone().ok_or_else(none)?;
     let all = trust.today().store.all();
     all.iter().try_for_each(|known| charter.check_agrees_with(known)).map_err(wrong)?;
-    Ok((charter, trust))
+    Ok((charter, context.as_received(trust)?))
 }
 
 /// Decrypts the homes' results with the recipient's key, all of them or nothing.
 pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult {
+    let context = &args.received.apply(context);
     let key = key_file::read(&args.key, "recipient", |seed| {
         let key = RecipientKey::from_seed(seed);
         let public = key.public().0;
@@ -423,7 +427,7 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
     let mut results = Results::default();
     args.dirs.iter().try_for_each(|dir| results.add(dir, (&id, &order), &trust, &key))?;
     let revisions = Vec::from_iter(trust.since(earliest_ms(&order)));
-    let duties = results.duties((&deployment, &id), &revisions, &key)?;
+    let duties = results.duties((&deployment, &id), (&revisions, trust.now_ms()), &key)?;
     results.check_homes(&duties)?;
 
     let missing = duties.missing(&results.delivered);
@@ -504,7 +508,7 @@ impl Coverage {
         }
         for name in &self.retired {
             text += &format!(
-                "\nUNPROVEN: {name} signed with a key that is retired, so its thief could have forged this result\n  next: if you did not verify the result when you got it, have the order executed again"
+                "\nUNPROVEN: {name} signed with a key that is retired, so its thief could have forged this result\n  next: {RECEIVED_NEXT}; otherwise have the order executed again"
             );
         }
         if self.complete {

@@ -20,6 +20,12 @@ fn run(world: &World, line: &str) -> Ran {
 /// Returns the exit codes for the report, the bundle, the result, the proof and the receipt.
 #[track_caller]
 fn verdicts(world: &World, trust: &Path) -> [i32; 5] {
+    verdicts_with(world, trust, "")
+}
+
+/// Like [`verdicts`], with `options` at the end of each command.
+#[track_caller]
+fn verdicts_with(world: &World, trust: &Path, options: &str) -> [i32; 5] {
     let key = AuditorKey::load(&world.scratch().join("auditor.key")).unwrap().public();
     let _ = std::fs::remove_file(world.scratch().join("records"));
     let lines = [
@@ -30,7 +36,7 @@ fn verdicts(world: &World, trust: &Path) -> [i32; 5] {
         "receipt verify @/receipt".into(),
     ];
     lines.map(|line| {
-        let ran = run(world, &format!("--trust {} {line}", text(trust)));
+        let ran = run(world, &format!("--trust {} {line}{options}", text(trust)));
         assert!(matches!(ran.code, Some(0 | 2 | 6)), "{line}: {ran:?}");
         ran.code.unwrap()
     })
@@ -95,20 +101,74 @@ fn without_revisions(world: &World) -> PathBuf {
     partial
 }
 
-#[test]
-#[ignore = "slow"]
-fn the_proof_of_an_erasure_outlasts_a_custodian_that_it_needs() {
-    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
-    auditor(&world);
+/// Closes an account, and saves the proof of its erasure.
+fn save_erasure(world: &World) {
+    auditor(world);
     world.send(&world.chat("stays"), &["moved".into()]);
-    let account = Person::log_in(&world, "anna").account;
+    let account = Person::log_in(world, "anna").account;
     assert_eq!(world.quorate_as("anna", &["account", "close", "--yes"]).code, Some(0));
     for hours in [25, 25, 2] {
         simulated::sleep(Duration::from_secs(30));
         simulated::skip(Duration::from_secs(hours * 3_600));
     }
     simulated::sleep(Duration::from_secs(60));
-    succeeds(|| run(&world, &format!("account erasure {account} --proof @/erasure")));
+    succeeds(|| run(world, &format!("account erasure {account} --proof @/erasure")));
+}
+
+/// Renews every company's keys.
+///
+/// Returns a trust directory that knows of it, and options for a date before it and after it.
+fn renew_all(world: &mut World) -> (PathBuf, [String; 2]) {
+    let received = || format!(" --received {}", quorate_client::now_ms());
+    let before = received();
+    simulated::sleep(Duration::from_secs(10));
+    world.renew_issuing_keys(HOME);
+    for custodian in ["ch", "is", "sg"] {
+        world.renew_keys(custodian);
+    }
+    (world.dir().join(HOME).join("node-1/trust"), [before, received()])
+}
+
+#[test]
+#[ignore = "slow"]
+fn evidence_that_was_received_before_a_renewal_stays_valid() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    save_evidence(&mut world);
+    let (trust, [before, after]) = renew_all(&mut world);
+    assert_eq!(verdicts(&world, &trust), [2, 2, 6, 6, 2]);
+    assert_eq!(verdicts_with(&world, &trust, &before), [0; 5]);
+    assert_eq!(verdicts_with(&world, &trust, &after), [2, 2, 6, 6, 2]);
+
+    let verify = |options: &str| {
+        run(&world, &format!("--trust {} receipt verify @/receipt{options}", text(&trust)))
+    };
+    assert!(verify("").err.contains("--received DATE"));
+    assert!(verify(&before).out.contains("holds only if the evidence has existed unchanged"));
+    assert!(
+        before.ends_with(&value(verify(&format!("{before} --json")), 0)["received_ms"].to_string())
+    );
+    let future = verify(" --received 2999-01-01");
+    assert!(future.code == Some(2) && future.err.contains("in the future"), "{future:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_proof_of_an_erasure_that_was_received_before_a_renewal_stays_valid() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    save_erasure(&world);
+    let (trust, [before, after]) = renew_all(&mut world);
+    for (options, code) in [(String::new(), 2), (before, 0), (after, 2)] {
+        let line = format!("--trust {} account verify-erasure @/erasure{options}", text(&trust));
+        let ran = run(&world, &line);
+        assert_eq!(ran.code, Some(code), "{line}: {ran:?}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_proof_of_an_erasure_outlasts_a_custodian_that_it_needs() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    save_erasure(&world);
     let file = world.scratch().join("erasure");
     let mut proof: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     proof["attestations"].as_array_mut().unwrap().retain(|a| a["custodian"] != "is");
@@ -132,11 +192,14 @@ fn evidence_is_not_called_false_after_a_home_has_replaced_its_ca() {
     let trust = world.dir().join(HOME).join("trust");
 
     // A thief of the former CA could have signed for the home, but not for the custodians.
+    let before = format!(" --received {}", quorate_client::now_ms());
+    simulated::sleep(Duration::from_secs(10));
     world.d.stop(&node(HOME, 1)).unwrap();
     world.quorate_ok(&["home", "replace-ca", text(&world.dir().join(HOME)), "--yes"]);
     world.d.start_node(&node(HOME, 1)).unwrap();
     accept(&world, &[HOME], &[text(&world.dir().join(HOME).join("descriptor.json"))]);
     assert_eq!(verdicts(&world, &trust), [2, 2, 6, 6, 0]);
+    assert_eq!(verdicts_with(&world, &trust, &before), [0; 5]);
 
     // The next audit stores the new descriptor beside the manifests that the former CA signed.
     let kept = world.scratch().join("kept/descriptors/ae.json");

@@ -7,13 +7,13 @@ mod text;
 pub(crate) use pending::explain_missing;
 
 use crate::commands::Context;
-use crate::commands::args::DatesArgs;
+use crate::commands::args::{DatesArgs, ReceivedArgs};
 use crate::commands::names::{ChatArg, forget_title};
 use crate::output::{remark, time};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_client::accounts::TrustedCustodians;
-use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
+use quorate_client::accounts::trust::{RECEIVED_NEXT, TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, now_ms, small_file};
 use quorate_core::types::{ChatId, CustodianId, StatementHash};
@@ -127,6 +127,8 @@ pub enum DeletionCommand {
         /// Exit with 3 unless the file proves this level
         #[arg(long, default_value = "unreadable", value_parser = level_parser())]
         level: DeletionLevel,
+        #[command(flatten)]
+        received: ReceivedArgs,
     },
 }
 
@@ -158,7 +160,9 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
             let client = dates.client(chat, context).await?;
             retry(&Tracker::new(&client, chat, until, context)?, id, yes).await
         }
-        DeletionCommand::Verify { file, level } => verify(&file, level, context),
+        DeletionCommand::Verify { file, level, received } => {
+            verify(&file, level, &received.apply(context))
+        }
     }
 }
 
@@ -314,7 +318,7 @@ fn verify(file: &Path, level: DeletionLevel, context: &Context) -> CommandResult
     })?;
     if is_unproven {
         remark(format!(
-            "next: if you did not verify the proof when you got it, its signer writes a new one with `quorate deletion show {chat} {} --proof FILE`",
+            "next: {RECEIVED_NEXT}; otherwise its signer writes a new one with `quorate deletion show {chat} {} --proof FILE`",
             deletion.id
         ));
     }

@@ -14,7 +14,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const FORMER_SUFFIX: &str = ".former.json";
@@ -98,11 +98,12 @@ pub struct Trusted {
 }
 
 impl Trusted {
-    /// Judges the members of a former revision by what has become of them.
-    fn former(
-        (charter, until_ms): (Charter, WallMs),
+    /// Judges the members of a revision by what has become of them, until `received_ms` or today.
+    fn of(
+        (charter, until_ms): (Charter, Option<WallMs>),
         present: &[Descriptor],
         departed: &[Departed],
+        received_ms: Option<WallMs>,
     ) -> Result<Option<Self>, TrustError> {
         let (mut members, mut retired, mut gone) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for listed in charter.members.values() {
@@ -117,16 +118,18 @@ impl Trusted {
                     last
                 }
             };
+            let last =
+                received_ms.map_or_else(|| last.clone(), |ms| last.as_of_with_roots(ms, listed));
             if listed.role == ClusterRole::Home && last.ca_pem != listed.ca_pem {
                 retired.insert(listed.id.clone());
                 members.push(listed.clone());
             } else {
-                members.push(last.clone());
+                members.push(last);
             }
         }
         let Some(any) = members.pop() else { return Ok(None) };
         let store = TrustStore::of(any, members)?;
-        let mut out = Self { charter: Some(charter), store, retired, until_ms: Some(until_ms) };
+        let mut out = Self { charter: Some(charter), store, retired, until_ms };
         // Nobody reports the theft of a departed custodian's keys, so they must never suffice.
         let suffice =
             |p: &Policy| p.satisfied_by(&gone) || !p.satisfied_by(&(&p.custodians() - &gone));
@@ -150,32 +153,82 @@ impl Trusted {
 
     /// Names a former revision for a person who relies on it. Returns `None` for today's.
     pub fn caveat(&self) -> Option<String> {
-        let charter = self.charter.as_ref().filter(|_| self.until_ms.is_some())?;
-        Some(format!(
-            "Former revision {} of the charter has the hash {}. Ask a custodian whether it accepted that revision.",
-            charter.revision,
-            charter.hash()
-        ))
+        self.charter.as_ref().filter(|_| self.until_ms.is_some()).map(caveat)
     }
+}
+
+/// Names a former revision for a person who relies on it.
+pub fn caveat(charter: &Charter) -> String {
+    format!(
+        "Former revision {} of the charter has the hash {}. Ask a custodian whether it accepted that revision.",
+        charter.revision,
+        charter.hash()
+    )
 }
 
 /// Today's trust, followed by the former revisions of a trust directory, newest first.
 #[derive(Clone, Debug)]
-pub struct Revisions(Vec<Trusted>);
+pub struct Revisions {
+    all: Vec<Trusted>,
+    dir: PathBuf,
+    /// The date that [`Self::as_of`] has put in the place of today.
+    pub received_ms: Option<WallMs>,
+}
 
 impl Revisions {
     /// Reads the revisions in `dir`, whose descriptors are in `store`.
     ///
     /// Skips a revision that is no ancestor of the next one.
     pub fn load(dir: &Path, store: Arc<TrustStore>) -> Result<Self, TrustError> {
+        Self::read(dir, store, None)
+    }
+
+    /// Returns who was trusted with which keys at `received_ms`, which then counts as today.
+    ///
+    /// The verifier must know that the evidence existed at that date. Never take the date from the
+    /// evidence: a thief of retired keys would choose it.
+    pub fn as_of(&self, received_ms: WallMs) -> Result<Self, TrustError> {
+        Self::read(&self.dir, self.today().store.clone(), Some(received_ms))
+    }
+
+    fn read(
+        dir: &Path,
+        store: Arc<TrustStore>,
+        received_ms: Option<WallMs>,
+    ) -> Result<Self, TrustError> {
+        let done = |all: Vec<Trusted>| {
+            all.iter().for_each(|trusted| trusted.store.load_ends(dir));
+            Ok(Self { all, dir: dir.to_owned(), received_ms })
+        };
         let mut present = Vec::from_iter(store.all().into_iter().map(Arc::unwrap_or_clone));
         let charter = Charter::in_dir(dir).ok();
         let today =
             Trusted { charter: charter.clone(), store, retired: BTreeSet::new(), until_ms: None };
         let (mut all, mut gone) = (vec![today], Vec::new());
-        let Some(mut next) = charter else { return Ok(Self(all)) };
+        let Some(mut next) = charter else {
+            if let Some(ms) = received_ms {
+                let others = present.iter().map(|d| d.as_of(ms)).collect();
+                all[0].store = TrustStore::of(all[0].store.own().as_of(ms), others)?;
+            }
+            return done(all);
+        };
         present.retain(|d| next.members.contains_key(&d.id));
-        for FormerFile { charter, departed } in read_former(dir)? {
+        let mut files = read_former(dir)?.into_iter().peekable();
+        if let Some(ms) = received_ms {
+            // Stop at a missing revision: it may have removed a member before that date.
+            while let Some(FormerFile { charter, departed }) = files.next_if(|file| {
+                let (number, hash) = (file.charter.revision, file.charter.hash());
+                ms < next.issued_ms && next.includes(number, hash) && number + 1 == next.revision
+            }) {
+                present.extend(departed);
+                next = charter;
+            }
+            present.retain(|d| next.members.get(&d.id).is_some_and(|own| is_same_company(d, own)));
+            if let Some(then) = Trusted::of((next.clone(), None), &present, &[], received_ms)? {
+                all[0] = then;
+            }
+        }
+        for FormerFile { charter, departed } in files {
             if charter.revision >= next.revision || !next.includes(charter.revision, charter.hash())
             {
                 continue;
@@ -185,14 +238,18 @@ impl Revisions {
                 last,
             }));
             let until_ms = std::mem::replace(&mut next, charter.clone()).issued_ms;
-            let former = Trusted::former((charter, until_ms), &present, &gone)?;
-            all.extend(former.inspect(|former| former.store.load_ends(dir)));
+            all.extend(Trusted::of((charter, Some(until_ms)), &present, &gone, received_ms)?);
         }
-        Ok(Self(all))
+        done(all)
+    }
+
+    /// Returns the time by which keys are overdue.
+    pub fn now_ms(&self) -> WallMs {
+        self.received_ms.unwrap_or_else(quorate_platform::now_ms)
     }
 
     pub fn today(&self) -> &Trusted {
-        &self.0[0]
+        &self.all[0]
     }
 
     /// Lists who was trusted at `date_ms` or later, newest first.
@@ -200,12 +257,12 @@ impl Revisions {
     /// Evidence is valid if it holds under one of these. So a company that has left counts only for
     /// matters from its time, and only together with the policies of that time.
     pub fn since(&self, date_ms: WallMs) -> impl Iterator<Item = &Trusted> {
-        self.0.iter().take_while(move |trusted| trusted.until_ms.is_none_or(|ms| date_ms < ms))
+        self.all.iter().take_while(move |trusted| trusted.until_ms.is_none_or(|ms| date_ms < ms))
     }
 
     /// Whether a revision may have been in effect at `date_ms` or later, and is not here.
     pub fn has_gap_since(&self, date_ms: WallMs) -> bool {
-        let charters = Vec::from_iter(self.0.iter().flat_map(|trusted| &trusted.charter));
+        let charters = Vec::from_iter(self.all.iter().flat_map(|trusted| &trusted.charter));
         let mut later = charters.iter().enumerate().take_while(|(_, c)| date_ms < c.issued_ms);
         later.any(|(at, charter)| {
             charters.get(at + 1).map_or(0, |before| before.revision) + 1 != charter.revision
@@ -218,9 +275,12 @@ mod tests {
     use super::*;
     use crate::config::ClusterRole::{Custodian, Home};
     use crate::pki::Entity;
+    use crate::pki::attest::attested_by;
     use crate::pki::charter::Terms;
     use crate::pki::files::encrypted::Protection;
-    use crate::pki::testkit::entity;
+    use crate::pki::testkit::{certs, entity};
+    use quorate_authz::periods::KeyStanding::{Present, Retired};
+    use quorate_platform::now_ms;
 
     const WITH_SG: &str = "[policy.default]\nthreshold = 2\nmembers = ['ch', 'is', 'sg']";
 
@@ -323,6 +383,78 @@ mod tests {
         let keys = former.keys_of(&"is".parse().unwrap(), 0);
         assert!(keys.present.is_none());
         assert_eq!(Some(keys.retired[0].log_key), first.members["is"].founding_key());
+    }
+
+    #[test]
+    fn companies_that_left_after_the_date_of_receipt_count_as_members() {
+        let dir = tempfile::tempdir().unwrap();
+        let ([ch, ..], first) = founded(dir.path());
+        let second = revise(&first, |terms| {
+            terms.policy_file = WITH_SG.replace("sg", "nz").replace("'is'", "'br'");
+        });
+        let third = revise(&second, |terms| {
+            terms.members.retain(|name, _| !["us", "is", "sg"].contains(&name.as_str()));
+        });
+        for charter in [&second, &third] {
+            ch.accept_charter(charter, &[]).unwrap();
+        }
+        for (received_ms, revisions, counts) in
+            [(199, &[1][..], true), (299, &[2, 1][..], true), (300, &[3, 2, 1][..], false)]
+        {
+            let then = load(&ch).as_of(received_ms).unwrap();
+            assert_eq!(numbers(&then, 0), revisions);
+            assert_eq!(then.today().store.get("us").is_some(), counts);
+            let keys = then.since(0).last().unwrap().keys_of(&"sg".parse().unwrap(), then.now_ms());
+            assert_eq!(keys.present.is_some(), counts);
+        }
+        std::fs::remove_file(ch.dir.join("trust/revision-2.former.json")).unwrap();
+        assert_eq!(numbers(&load(&ch).as_of(199).unwrap(), 0), [3, 1]);
+    }
+
+    #[test]
+    fn a_key_counts_until_the_date_that_its_company_signed_however_late_that_is_learned() {
+        let dir = tempfile::tempdir().unwrap();
+        let ([ch, mut ae, _], _) = founded(dir.path());
+        let said = [1, 2].map(|node| certs(&ae, node).attest(b"x").unwrap());
+        let before_ms = now_ms() - 1;
+        ae.rekey_local_node(1).unwrap();
+        let between_ms = now_ms();
+        std::thread::sleep(std::time::Duration::from_millis(2));
+        ae.revoke_node(2).unwrap();
+        let after_ms = now_ms();
+        ch.trust(&ae.descriptor).unwrap();
+        let standings = |received_ms| {
+            let home = load(&ch).as_of(received_ms).unwrap().today().store.get("ae").unwrap();
+            said.each_ref().map(|said| attested_by(&home, now_ms(), b"x", said).unwrap().1)
+        };
+        assert_eq!(
+            [before_ms, between_ms, after_ms].map(standings),
+            [[Present, Present], [Retired, Present], [Retired, Retired]]
+        );
+    }
+
+    #[test]
+    fn a_ca_or_identity_key_counts_until_its_replacement_and_not_until_the_next_revision() {
+        let dir = tempfile::tempdir().unwrap();
+        let ([ch, mut ae, _], first) = founded(dir.path());
+        let before_ms = now_ms() - 1;
+        ae.replace_ca().unwrap();
+        let is = Entity::replace_identity(&dir.path().join("is"), &Protection::NONE).unwrap().0;
+        let after_ms = now_ms();
+        let second = revise(&first, |terms| {
+            terms.issued_ms = after_ms + 1;
+            [&ae, &is].into_iter().for_each(|new| terms.insert(new.descriptor.clone()));
+        });
+        ch.accept_charter(&second, &[]).unwrap();
+        for (received_ms, counts) in [(before_ms, true), (after_ms, false)] {
+            let revisions = load(&ch).as_of(received_ms).unwrap();
+            let then = revisions.today();
+            assert_eq!(then.store.get("ae").unwrap().ca_pem, first.members["ae"].ca_pem);
+            assert_eq!(then.retired.is_empty(), counts);
+            let identity_key = then.store.get("is").unwrap().identity_key;
+            assert_eq!(identity_key == first.members["is"].identity_key, counts);
+            assert_eq!(then.keys_of(&"is".parse().unwrap(), received_ms).present.is_some(), counts);
+        }
     }
 
     #[test]
