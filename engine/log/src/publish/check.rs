@@ -6,7 +6,9 @@
 //! it with an earlier copy of the tiles.
 
 use super::checkpoint::Checkpoint;
-use super::tile::{Tile, TileError, TileKind, TileSource, WIDTH, decode_bundle, hashes, tiles_of};
+use super::tile::{
+    Tile, TileError, TileKind, TileSource, WIDTH, decode_bundle, hashes, locate, tiles_from,
+};
 use crate::entry::Entry;
 use crate::event::EntryKind;
 use crate::merkle::{Hash, leaf_hash, perfect_root};
@@ -77,12 +79,21 @@ fn read(log: &dyn PublishedLog, tile: &Tile) -> Result<Vec<Hash>, Fault> {
 
 /// Checks all hash tiles. No faults means that the leaf hashes match the checkpoint's root.
 pub fn check_log(checkpoint: &Checkpoint, log: &dyn PublishedLog) -> Vec<LocatedFault> {
+    check_log_from(checkpoint, log, 0)
+}
+
+/// Like [`check_log`], but skips the full tiles that cover only entries before `from`.
+pub fn check_log_from(
+    checkpoint: &Checkpoint,
+    log: &dyn PublishedLog,
+    from: u64,
+) -> Vec<LocatedFault> {
     let size = checkpoint.size;
     let mut found = Findings::default();
     let mut edge = TileSource::new(size);
     let mut parent: Option<(Tile, Vec<Hash>)> = None;
     let mut whole = true;
-    for tile in tiles_of(size) {
+    for tile in tiles_from(from, size) {
         let TileKind::Hashes(level) = tile.kind else {
             continue;
         };
@@ -129,6 +140,13 @@ pub struct LogRange<'a> {
     pub previous_ms: WallMs,
 }
 
+impl LogRange<'_> {
+    /// Returns the numbers of the bundles that have its entries.
+    pub fn bundles(&self) -> Range<u64> {
+        self.from / u64::from(WIDTH)..self.size.div_ceil(WIDTH.into())
+    }
+}
+
 /// Checks entries against their hashes and each other. Passes readable ones to `each`.
 pub fn check_entries(
     log: &LogRange<'_>,
@@ -137,68 +155,96 @@ pub fn check_entries(
 ) -> Vec<LocatedFault> {
     let mut found = Findings::default();
     let mut previous_ms = log.previous_ms;
-    let leaves = tiles_of(log.size).take_while(|t| t.kind == TileKind::Hashes(0));
-    for tile in leaves {
-        let (start, width) = (tile.start(), u64::from(tile.width));
-        if start + width <= log.from {
-            continue;
+    for bundle in log.bundles() {
+        let (entries, mut faults) = check_bundle(log, published, bundle);
+        for checked in &entries {
+            faults.extend(checked.check_time(&mut previous_ms));
+            each(checked.index, &checked.entry, &checked.leaf);
         }
-        let all = start.max(log.from)..start + width;
-        let bundle = Tile { kind: TileKind::Entries, ..tile };
-        let got = read(published, &tile).and_then(|row| {
-            let why = |why| Fault::Missing { tile: bundle, why };
-            Ok((row, published.tile(&bundle).map_err(why)?))
-        });
-        let (row, bytes) = match got {
-            Ok(got) => got,
-            Err(fault) => {
-                found.add(all, fault);
-                continue;
-            }
-        };
-        let entries = match decode_bundle(&bundle, &bytes) {
-            Ok(entries) => entries,
-            Err(fault) => {
-                found.add(all, fault);
-                continue;
-            }
-        };
-        for (n, (entry, leaf)) in entries.iter().zip(&row).enumerate() {
-            let index = start + n as u64;
-            if index < log.from {
-                continue;
-            }
-            let one = index..index + 1;
-            let own = leaf_hash(entry);
-            if own != *leaf {
-                found.add(one.clone(), Fault::Leaf);
-            }
-            let entry = match Entry::from_json(entry) {
-                Ok(entry) => entry,
-                Err(e) => {
-                    found.add(one, Fault::Unreadable(e.to_string()));
-                    continue;
-                }
-            };
-            if entry.index != index {
-                found.add(one.clone(), Fault::Index(entry.index));
-            }
-            if entry.custodian != *log.custodian {
-                found.add(one.clone(), Fault::Custodian(entry.custodian.clone()));
-            }
-            // An audit checks who allowed it.
-            if entry.kind() == EntryKind::TimeSetBack && entry.is_done() {
-                previous_ms = entry.time_ms;
-            }
-            if entry.time_ms < previous_ms {
-                let time_ms = entry.time_ms;
-                found.add(one, Fault::Backdated { time_ms, previous_ms });
-            }
-            previous_ms = previous_ms.max(entry.time_ms);
-            each(index, &entry, &own);
-        }
+        faults.sort_by_key(|located| located.entries.start);
+        faults.into_iter().for_each(|located| found.add(located.entries, located.fault));
     }
     found.0
+}
+
+/// A readable entry, with its position and the hash of its bytes.
+pub struct CheckedEntry {
+    pub index: u64,
+    pub entry: Entry,
+    pub leaf: Hash,
+}
+
+impl CheckedEntry {
+    /// Compares the entry's time with that of the entries before it, and advances `previous_ms`.
+    pub fn check_time(&self, previous_ms: &mut WallMs) -> Option<LocatedFault> {
+        let time_ms = self.entry.time_ms;
+        // An audit checks who allowed it.
+        if self.entry.kind() == EntryKind::TimeSetBack && self.entry.is_done() {
+            *previous_ms = time_ms;
+        }
+        *previous_ms = time_ms.max(*previous_ms);
+        (time_ms < *previous_ms).then(|| LocatedFault {
+            entries: self.index..self.index + 1,
+            fault: Fault::Backdated { time_ms, previous_ms: *previous_ms },
+        })
+    }
+}
+
+/// Checks the entries that `log` has in one bundle, except for their times.
+pub fn check_bundle(
+    log: &LogRange<'_>,
+    published: &dyn PublishedLog,
+    bundle: u64,
+) -> (Vec<CheckedEntry>, Vec<LocatedFault>) {
+    let (mut out, mut found) = (Vec::new(), Findings::default());
+    let Some(tile) = Tile::at(TileKind::Entries, bundle, log.size) else { return (out, found.0) };
+    let mut check = || -> Result<(), Fault> {
+        let row = read(published, &Tile { kind: TileKind::Hashes(0), ..tile })?;
+        let bytes = published.tile(&tile).map_err(|why| Fault::Missing { tile, why })?;
+        let all = (tile.start()..).zip(decode_bundle(&tile, &bytes)?).zip(row);
+        for ((index, bytes), stated) in all.filter(|((index, _), _)| *index >= log.from) {
+            let mut add = |fault| found.add(index..index + 1, fault);
+            let leaf = leaf_hash(bytes);
+            if leaf != stated {
+                add(Fault::Leaf);
+            }
+            match Entry::from_json(bytes) {
+                Ok(entry) => {
+                    if entry.index != index {
+                        add(Fault::Index(entry.index));
+                    }
+                    if entry.custodian != *log.custodian {
+                        add(Fault::Custodian(entry.custodian.clone()));
+                    }
+                    out.push(CheckedEntry { index, entry, leaf });
+                }
+                Err(e) => add(Fault::Unreadable(e.to_string())),
+            }
+        }
+        Ok(())
+    };
+    if let Err(fault) = check() {
+        found.add(tile.start().max(log.from)..tile.start() + u64::from(tile.width), fault);
+    }
+    (out, found.0)
+}
+
+/// Reads each hash of a tree of `size` leaves from its tile when a proof needs it.
+///
+/// A wrong tile yields an invalid proof.
+pub struct TileReader<'a> {
+    pub log: &'a dyn PublishedLog,
+    pub size: u64,
+}
+
+impl NodeSource for TileReader<'_> {
+    fn node(&self, level: u8, index: u64) -> Result<Hash, ProofError> {
+        let missing = |reason: String| ProofError::Source { level, index, reason };
+        let (tile, range) =
+            locate(level, index, self.size).ok_or_else(|| missing("outside the tree".into()))?;
+        let row = read(self.log, &tile).map_err(|fault| missing(fault.to_string()))?;
+        Ok(perfect_root(&row[range]))
+    }
 }
 
 /// Checks that the log at `was` is a prefix of the log at `is`, whose hashes are in `source`.

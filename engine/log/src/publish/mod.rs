@@ -21,8 +21,8 @@ mod tile;
 mod witness;
 
 pub use check::{
-    Fault, LocatedFault, LogRange, PublishedLog, check_entries, check_growth, check_log,
-    first_difference,
+    CheckedEntry, Fault, LocatedFault, LogRange, PublishedLog, TileReader, check_bundle,
+    check_entries, check_growth, check_log, check_log_from, first_difference,
 };
 pub use checkpoint::{
     CHECKPOINT_BYTES_MAX, Checkpoint, auditor_name, auditor_vkey, log_name, log_vkey, witness_name,
@@ -40,7 +40,7 @@ pub use policy::{
 pub use proof::{TLOG_PROOF_BYTES_MAX, TlogProof, TlogProofError};
 pub use tile::{
     Tile, TileError, TileKind, TileRecorder, TileSource, WIDTH, decode_bundle, encode_bundle,
-    tile_hashes, tiles_of,
+    tile_hashes, tiles_from, tiles_of,
 };
 pub use witness::{
     PROOF_HASHES_MAX, SUBMISSION_BYTES_MAX, SeenCheckpoint, Submission, WitnessRefusal,

@@ -71,7 +71,8 @@ impl Tile {
         Self::at(self.kind, self.index, size).is_some_and(|t| t.width >= self.width)
     }
 
-    pub(super) fn at(kind: TileKind, index: u64, size: u64) -> Option<Self> {
+    /// Returns tile `index` of a tree of `size` leaves, if the tree has it.
+    pub fn at(kind: TileKind, index: u64, size: u64) -> Option<Self> {
         let hashes = size.checked_shr(u32::from(kind.level()) * u32::from(HEIGHT))?;
         let start = index.checked_mul(u64::from(WIDTH))?;
         let left = hashes.checked_sub(start).filter(|n| *n > 0)?;
@@ -133,8 +134,14 @@ fn parse_path(text: &str) -> Option<Tile> {
 
 /// Lists a tree's hash tiles, lowest level first. Entry bundles mirror level 0.
 pub fn tiles_of(size: u64) -> impl Iterator<Item = Tile> {
+    tiles_from(0, size)
+}
+
+/// Like [`tiles_of`], without the full tiles that cover only entries before `from`.
+pub fn tiles_from(from: u64, size: u64) -> impl Iterator<Item = Tile> {
     (0..HEIGHT).flat_map(move |level| {
-        (0..).map_while(move |index| Tile::at(TileKind::Hashes(level), index, size))
+        let first = (from.min(size) >> (level * HEIGHT)) / u64::from(WIDTH);
+        (first..).map_while(move |index| Tile::at(TileKind::Hashes(level), index, size))
     })
 }
 
@@ -188,7 +195,7 @@ pub(super) fn hashes(tile: &Tile, bytes: &[u8]) -> Result<Vec<Hash>, TileError> 
 }
 
 /// Finds the tile, and the range of hashes in it, that make up a perfect subtree.
-fn locate(level: u8, index: u64, size: u64) -> Option<(Tile, std::ops::Range<usize>)> {
+pub(super) fn locate(level: u8, index: u64, size: u64) -> Option<(Tile, std::ops::Range<usize>)> {
     let (tile_level, up) = (level / HEIGHT, level % HEIGHT);
     let first = index.checked_mul(1 << up)?;
     let number = first / u64::from(WIDTH);

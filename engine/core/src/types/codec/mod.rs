@@ -1,7 +1,7 @@
 //! Binary encoding: a version byte, then the value (little-endian, varint) with a size limit.
 //!
-//! `docs/format.md` describes the bytes. Only this module calls bincode, so nothing is decoded
-//! without the limit.
+//! `docs/format.md` describes the bytes. Only this module calls bincode, so nothing that another
+//! party wrote is decoded without the limit.
 
 #[cfg(test)]
 mod tests;
@@ -59,6 +59,21 @@ pub fn decode<T: DeserializeOwned>(
         Ok((_, used)) => Err(malformed(what, format!("{} bytes left over", body.len() - used))),
         Err(error) => Err(malformed(what, explain(error))),
     }
+}
+
+/// Like [`decode`], but for any size.
+///
+/// A false length can exhaust the memory. So the caller must have written `bytes` itself, and have
+/// verified its own signature of them.
+pub fn decode_own<T: DeserializeOwned>(
+    what: &'static str,
+    version: u8,
+    bytes: &[u8],
+) -> Result<T, CodecError> {
+    let (head, body) = bytes.split_at(bytes.len().min(1));
+    self::body(what, version, head)?;
+    let decoded = bincode::serde::borrow_decode_from_slice(body, config::standard());
+    decoded.map(|(value, _)| value).map_err(|error| malformed(what, explain(error)))
 }
 
 /// Checks the version and the size, and returns the bytes after the version.
