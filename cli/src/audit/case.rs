@@ -1,6 +1,7 @@
 //! Opens an audit's files, verifies the descriptors in them, and runs the audit.
 
 use super::logs::{Logs, keys_at};
+use super::saved::SavedStates;
 use super::{files, journal, results};
 use crate::output::remark;
 use quorate_client::accounts::trust::RECEIVED_NEXT;
@@ -15,8 +16,8 @@ use quorate_protocol::api::register::RegisterEntry;
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{
     ABOUT, Audit, AuditInfo, AuditRequest, Check, CheckState, Code, DESCRIPTOR_NEXT, Files,
-    Finding, HOME_POLICIES, HeldKey, HomePolicies, Inconclusive, Party, Period, descriptor_file,
-    examine, held_keys, home_file, read_json,
+    Finding, HOME_POLICIES, HeldKey, HomePolicies, Inconclusive, Party, Period, SavedLogs,
+    descriptor_file, examine_after, held_keys, home_file, read_json,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -82,7 +83,7 @@ fn revision_of<'a>(d: &Descriptor, about: &AuditInfo, known: &'a Revisions) -> O
 }
 
 pub struct Case {
-    files: Box<dyn Files + Send + Sync>,
+    files: Box<dyn Files + Send>,
     /// The bundle's hash. A directory has none.
     pub id: Option<String>,
     pub about: AuditInfo,
@@ -100,6 +101,8 @@ pub struct Case {
     pub custodians: Vec<Descriptor>,
     /// In-memory files that take precedence over `files`.
     pub overrides: BTreeMap<String, Vec<u8>>,
+    /// With these, an audit continues the last one and saves its own state. The caller has the lock.
+    pub saved: Option<SavedStates>,
 }
 
 impl Files for Case {
@@ -108,6 +111,10 @@ impl Files for Case {
             Some(bytes) => Ok(Some(bytes.clone())),
             None => self.files.read(name),
         }
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.overrides.contains_key(name) || self.files.has(name)
     }
 }
 
@@ -162,6 +169,7 @@ impl Case {
             registers: BTreeMap::new(),
             custodians: Vec::new(),
             overrides: BTreeMap::new(),
+            saved: None,
             about,
         };
         for name in out.about.parties.clone() {
@@ -313,7 +321,8 @@ impl Case {
             results.extend(results::read(self, home, self.known.as_ref())?);
         }
         let request = AuditRequest { results: Some(&results), ..self.request(&policy, period) };
-        let mut out = examine(&request).map_err(unusable)?;
+        let (mut out, changes) = examine_after(&request, self.saved_logs()).map_err(unusable)?;
+        self.saved.as_ref().map(|saved| saved.store(changes)).transpose()?;
         out.findings.splice(0..0, self.impostors.iter().cloned());
         quorate_net::failpoint!("audit::findings", |_| Ok(Audit {
             findings: Vec::new(),
@@ -324,12 +333,22 @@ impl Case {
 
     fn request<'a>(&'a self, trust: &'a TlogPolicy, period: Period) -> AuditRequest<'a> {
         let (parties, registers) = (&self.parties, &self.registers);
-        AuditRequest { files: self, parties, trust, results: None, registers, period }
+        // Only a simulation's own thread sees its clock and disks.
+        let cores = std::thread::available_parallelism().ok();
+        let threads =
+            cores.filter(|_| quorate_platform::simulator().is_none()).map_or(1, usize::from);
+        AuditRequest { files: self, parties, trust, results: None, registers, period, threads }
+    }
+
+    fn saved_logs(&self) -> SavedLogs {
+        let logs = self.custodians.iter().filter_map(|d| d.custodian());
+        self.saved.as_ref().map(|saved| saved.load(logs)).unwrap_or_default()
     }
 
     /// Lists the keys that custodians hold shares of, according to their logs.
     pub fn held_keys(&self, policy: Option<&Path>) -> Result<Vec<HeldKey>, Failure> {
-        held_keys(&self.request(&self.log_policy(policy)?, Period::ALL)).map_err(unusable)
+        let policy = self.log_policy(policy)?;
+        held_keys(&self.request(&policy, Period::ALL), self.saved_logs()).map_err(unusable)
     }
 
     /// Returns the policies that a home reported, if any.

@@ -2,41 +2,78 @@
 //!
 //! A node signs the header of each page. A header covers its page's receipts, the cursor of the
 //! next page and the register's newest entry, so nothing can be changed, added or left out.
+//! The cursor of the first page says since when the journal has all receipts.
 
 use super::files::{Dir, damaged, to_json};
 use super::results::node_of;
+use crate::output::time;
 use quorate_authz::periods::KeyStanding;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::Failure;
-use quorate_core::types::{HomeId, WallMs};
+use quorate_core::types::{CustodianId, HomeId, WallMs};
 use quorate_deployment::pki::Descriptor;
 use quorate_protocol::api::journal::{
-    FIRST_PAGE, GetJournal, JournalPage, PageHeader, RECEIPTS_PER_FILE, SignedHeader,
+    GetJournal, JournalPage, PageHeader, SignedHeader, first_page, first_page_ms,
 };
 use quorate_protocol::api::register::{GetRegister, RegisterEntry, RegisterPage, register_hash};
 use quorate_review::{
-    Files, HOME_POLICIES, HomePolicies, JOURNAL_HEADERS, REGISTER, ReceiptLine, TAKEDOWNS,
-    home_file, read_json, receipts, receipts_file,
+    BATCH_ENTRIES, FILE_BYTES_MAX, Files, HOME_POLICIES, HomePolicies, JOURNAL_HEADERS, RECEIPTS,
+    REGISTER, ReceiptIndex, ReceiptLine, TAKEDOWNS, home_file, read_json, receipts_file,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Seek, Write};
+use std::path::Path;
+use std::sync::Arc;
 
-/// A home's receipts, policies and register, in one file that its operator gives to auditors.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Journal {
-    pages: Vec<JournalPage>,
-    register: Vec<RegisterEntry>,
+/// How far before the kept journal's date the next one must begin, because clocks differ.
+const OVERLAP_MS: u64 = 60 * 60 * 1000;
+/// An entry has one receipt, and another for each time that a rollback reused its number.
+const BATCH_RECEIPTS_MAX: usize = 16 * BATCH_ENTRIES as usize;
+
+/// One line of a journal's file: a page, or, after all pages, the register.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Line {
+    Page(JournalPage),
+    Register(Vec<RegisterEntry>),
 }
+
+/// A home's receipts since some time, its policies and its register, in a file for auditors.
+///
+/// The file may be larger than memory.
+#[derive(Clone, Debug)]
+pub struct Journal(Arc<File>);
 
 /// A journal that the home signed, and that nobody has changed since.
 #[derive(Clone, Debug)]
 pub struct VerifiedJournal {
+    journal: Journal,
+    home: Descriptor,
     /// The header of each shard's first page.
     headers: Vec<SignedHeader>,
     summary: Summary,
-    pub receipts: BTreeSet<ReceiptLine>,
+    /// It has the receipts that the home has stored since this time.
+    since_ms: WallMs,
     register: Vec<RegisterEntry>,
+}
+
+pub fn malformed(why: String) -> Failure {
+    let next = "the home's operator creates it with `quorate audit journal`";
+    Failure::usage(format!("this is not a home's signed journal: {why}"), next)
+}
+
+fn refused(why: impl std::fmt::Display) -> Failure {
+    let next = "ask the home's operator for an unchanged file from `quorate audit journal`; \
+                if the home has replaced its CA, also get its new descriptor";
+    Failure::usage(format!("refused the home's journal: {why}"), next)
+}
+
+/// Returns the latest time at which a journal may begin, if `dir` has one from `kept_ms`.
+pub fn needed_since_ms(dir: &Dir, home: &HomeId, kept_ms: Option<WallMs>) -> WallMs {
+    let kept_ms = kept_ms.filter(|_| dir.has(&home_file(home, RECEIPTS)));
+    kept_ms.map_or(0, |ms| ms.saturating_sub(OVERLAP_MS))
 }
 
 /// What the first pages of all shards say together.
@@ -71,8 +108,10 @@ impl Summary {
         for (shard, signed) in (0..).zip(headers) {
             let (header, standing) = verify_header(signed, home)?;
             out.is_retired |= standing == KeyStanding::Retired;
-            let place = (header.shard, header.shards as usize, header.after.as_str());
-            if place != (shard, headers.len(), FIRST_PAGE) {
+            let place = (header.shard, header.shards as usize, &header.after);
+            if place != (shard, headers.len(), &out.first.after)
+                || first_page_ms(&header.after).is_none()
+            {
                 return Err("the pages of a shard are missing".into());
             }
             out.made_ms = out.made_ms.min(header.made_ms);
@@ -92,65 +131,136 @@ impl Summary {
     }
 }
 
-impl Journal {
-    /// Fetches the whole journal from the home's operator plane.
-    pub async fn fetch(deployment: &Deployment, name: &str) -> Result<Self, Failure> {
-        let home = deployment.operator(name)?;
-        let (mut pages, mut entries) = (Vec::new(), None);
-        let mut next = Some((0, FIRST_PAGE.to_owned()));
-        while let Some((shard, after)) = next {
-            let page = home.call(&GetJournal { shard, after }).await?;
-            let header = page.header.read().map_err(Failure::bad_answer)?;
-            entries.get_or_insert(header.register.0);
-            next = following(header);
-            pages.push(page);
+/// Fetches the journal since `since_ms` from the home's operator plane, a line at a time.
+pub async fn fetch_lines(
+    deployment: &Deployment,
+    (name, since_ms): (&str, WallMs),
+    mut each: impl FnMut(Line) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let home = deployment.operator(name)?;
+    let (mut next, mut entries) = (Some((0, first_page(since_ms))), None);
+    while let Some((shard, after)) = next {
+        let page = home.call(&GetJournal { shard, after }).await?;
+        let header = page.header.read().map_err(Failure::bad_answer)?;
+        entries.get_or_insert(header.register.0);
+        next = following(header, since_ms);
+        each(Line::Page(page))?;
+    }
+    let mut register = register(deployment, name).await?.entries;
+    register.retain(|entry| Some(entry.number) <= entries);
+    each(Line::Register(register))
+}
+
+impl Line {
+    /// Appends it to `file`, which is at `path`.
+    pub fn write(&self, mut file: &File, path: &Path) -> Result<(), Failure> {
+        let mut bytes = to_json(self)?;
+        bytes.push(b'\n');
+        file.write_all(&bytes).map_err(|e| Failure::file("write", path, &e))
+    }
+
+    pub fn receipts(&self) -> &[ReceiptLine] {
+        match self {
+            Self::Page(page) => &page.receipts,
+            Self::Register(_) => &[],
         }
-        let mut register = register(deployment, name).await?.entries;
-        register.retain(|entry| Some(entry.number) <= entries);
-        Ok(Self { pages, register })
+    }
+}
+
+impl Journal {
+    pub fn open(path: &Path) -> Result<Self, Failure> {
+        File::open(path).map(|f| Self(Arc::new(f))).map_err(|e| Failure::file("read", path, &e))
+    }
+
+    /// Fetches a home's journal since some time, into a file of `dir` that has no name.
+    pub async fn fetch(
+        deployment: &Deployment,
+        (home, since_ms): (&HomeId, WallMs),
+        dir: &Dir,
+    ) -> Result<Self, Failure> {
+        let path = dir.path("");
+        let file = tempfile::tempfile_in(&path).map_err(|e| Failure::file("write", &path, &e))?;
+        fetch_lines(deployment, (home.as_str(), since_ms), |line| line.write(&file, &path)).await?;
+        Ok(Self(Arc::new(file)))
+    }
+
+    /// Reads the file from its beginning.
+    fn lines(&self) -> Result<impl Iterator<Item = Result<Line, String>>, String> {
+        let mut reader = BufReader::new(&*self.0);
+        reader.rewind().map_err(|e| format!("it must be a regular file: {e}"))?;
+        Ok(std::iter::from_fn(move || {
+            let mut bytes = Vec::new();
+            match reader.by_ref().take(FILE_BYTES_MAX).read_until(b'\n', &mut bytes) {
+                Ok(0) => None,
+                Ok(_) => Some(serde_json::from_slice(&bytes).map_err(|e| e.to_string())),
+                Err(e) => Some(Err(e.to_string())),
+            }
+        }))
+    }
+
+    fn first_header(&self) -> Result<PageHeader, String> {
+        match self.lines()?.next().transpose()? {
+            Some(Line::Page(page)) => page.header.read(),
+            _ => Err("it has no signed page".into()),
+        }
     }
 
     /// Returns the home that it claims to be from.
     pub fn home(&self) -> Result<HomeId, String> {
-        Ok(self.pages.first().ok_or("it has no signed page")?.header.read()?.policies.home)
-    }
-
-    /// Lists the receipts, which are not verified.
-    pub fn receipts(&self) -> BTreeSet<ReceiptLine> {
-        self.pages.iter().flat_map(|page| page.receipts.iter().cloned()).collect()
+        Ok(self.first_header()?.policies.home)
     }
 
     /// Fails unless nodes of `home` signed exactly this journal.
-    pub fn verify(self, home: &Descriptor) -> Result<VerifiedJournal, String> {
-        let (mut headers, mut next) = (Vec::new(), Some((0, FIRST_PAGE.to_owned())));
-        let (mut made_ms, mut is_retired) = (WallMs::MAX, false);
-        for page in &self.pages {
-            let (header, standing) = verify_header(&page.header, home)?;
+    pub fn verify(self, home: &Descriptor) -> Result<VerifiedJournal, Failure> {
+        self.verify_pages(home, |_| Ok(()))
+    }
+
+    /// Like [`Self::verify`]. Passes the receipts of each page to `each` once that page is verified.
+    fn verify_pages(
+        self,
+        home: &Descriptor,
+        mut each: impl FnMut(Vec<ReceiptLine>) -> Result<(), Failure>,
+    ) -> Result<VerifiedJournal, Failure> {
+        let since_ms = first_page_ms(&self.first_header().map_err(malformed)?.after).unwrap_or(0);
+        let (mut headers, mut next) = (Vec::new(), Some((0, first_page(since_ms))));
+        let (mut made_ms, mut is_retired, mut register) = (WallMs::MAX, false, Vec::new());
+        for line in self.lines().map_err(malformed)? {
+            let page = match line.map_err(malformed)? {
+                Line::Page(page) => page,
+                Line::Register(entries) => {
+                    register = entries;
+                    continue;
+                }
+            };
+            let (header, standing) = verify_header(&page.header, home).map_err(refused)?;
             is_retired |= standing == KeyStanding::Retired;
             if next != Some((header.shard, header.after.clone())) {
-                return Err("a page is missing or out of order".into());
+                return Err(refused("a page is missing or out of order"));
             }
             if header.receipts != register_hash(&page.receipts) {
-                return Err("its receipts are not those that the home signed".into());
+                return Err(refused("its receipts are not those that the home signed"));
             }
             // Pages of two journals could be mixed, so the oldest one dates them all.
             made_ms = made_ms.min(header.made_ms);
-            headers.extend((header.after == FIRST_PAGE).then(|| page.header.clone()));
-            next = following(header);
+            headers.extend((header.after == first_page(since_ms)).then_some(page.header));
+            next = following(header, since_ms);
+            each(page.receipts)?;
         }
         if next.is_some() {
-            return Err("its last page is missing".into());
+            return Err(refused("its last page is missing"));
         }
-        let summary = Summary { made_ms, is_retired, ..Summary::verify(&headers, home)? };
-        summary.verify_register(&self.register)?;
-        Ok(VerifiedJournal { headers, summary, receipts: self.receipts(), register: self.register })
+        let summary = Summary::verify(&headers, home).map_err(refused)?;
+        let summary = Summary { made_ms, is_retired, ..summary };
+        summary.verify_register(&register).map_err(refused)?;
+        let (journal, home) = (self.clone(), home.clone());
+        Ok(VerifiedJournal { journal, home, headers, summary, since_ms, register })
     }
 }
 
 /// Returns the shard and the cursor of the page after this one.
-fn following(header: PageHeader) -> Option<(u32, String)> {
+fn following(header: PageHeader, since_ms: WallMs) -> Option<(u32, String)> {
     let shard = header.shard.saturating_add(1);
-    let next_shard = (shard < header.shards).then(|| (shard, FIRST_PAGE.to_owned()));
+    let next_shard = (shard < header.shards).then(|| (shard, first_page(since_ms)));
     header.next.map(|after| (header.shard, after)).or(next_shard)
 }
 
@@ -184,8 +294,30 @@ impl VerifiedJournal {
     }
 
     /// Stores it. Receipts and takedowns that the home has forgotten since the last audit stay.
-    pub fn keep(mut self, dir: &Dir) -> Result<(), Failure> {
+    ///
+    /// Fails if it begins too long after the kept journal, which is from `kept_ms`. Raises
+    /// `promised` to the size that each log must have reached.
+    pub fn keep(
+        mut self,
+        dir: &Dir,
+        kept_ms: Option<WallMs>,
+        promised: &mut BTreeMap<CustodianId, u64>,
+    ) -> Result<(), Failure> {
         let home = self.home().clone();
+        let needed_ms = needed_since_ms(dir, &home, kept_ms);
+        if self.since_ms > needed_ms {
+            let what = format!(
+                "the journal of home {home} begins at {}, and the directory lacks earlier receipts",
+                time(self.since_ms)
+            );
+            let how = match needed_ms {
+                0 => "without --since".to_owned(),
+                ms => format!("with a --since before {}", time(ms)),
+            };
+            let next = format!("ask its operator to run `quorate audit journal` {how}");
+            return Err(Failure::usage(what, next));
+        }
+        self.keep_receipts(dir, promised)?;
         let [headers, policies, register, takedowns] = names(&home);
         dir.write_json(&headers, &self.headers)?;
         dir.replace(&policies, &to_json(&self.summary.first.policies)?)?;
@@ -199,12 +331,45 @@ impl VerifiedJournal {
             let most = self.summary.takedowns.entry(hour).or_default();
             *most = count.max(*most);
         }
-        dir.write_json(&takedowns, &self.summary.takedowns)?;
-        self.receipts.extend(receipts(dir, &home).map_err(damaged)?);
-        let all = Vec::from_iter(self.receipts);
-        // Receipts only move to later files, so an interruption loses none in this order.
-        let mut files = all.chunks(RECEIPTS_PER_FILE).enumerate().rev();
-        files.try_for_each(|(n, receipts)| dir.write_json(&receipts_file(&home, n), &receipts))
+        dir.write_json(&takedowns, &self.summary.takedowns)
+    }
+
+    /// Adds the receipts to their batches, and then updates the index.
+    fn keep_receipts(
+        &self,
+        dir: &Dir,
+        promised: &mut BTreeMap<CustodianId, u64>,
+    ) -> Result<(), Failure> {
+        let (home, name) = (self.home(), home_file(self.home(), RECEIPTS));
+        let mut index: ReceiptIndex = read_json(dir, &name).map_err(damaged)?.unwrap_or_default();
+        let batch_of = |line: &ReceiptLine| (line.custodian.clone(), line.entry / BATCH_ENTRIES);
+        // The file may have changed since it was verified.
+        let added = self.journal.clone().verify_pages(&self.home, |mut receipts| {
+            receipts.sort();
+            for new in receipts.chunk_by(|a, b| batch_of(a) == batch_of(b)) {
+                let (custodian, batch) = batch_of(&new[0]);
+                let name = receipts_file(home, &custodian, batch);
+                let kept: Option<BTreeSet<_>> = read_json(dir, &name).map_err(damaged)?;
+                let mut all = kept.unwrap_or_default();
+                let before = all.len();
+                all.extend(new.iter().cloned());
+                if all.len() > BATCH_RECEIPTS_MAX {
+                    let what = format!(
+                        "home {home} has over {BATCH_RECEIPTS_MAX} receipts for {BATCH_ENTRIES} entries of {custodian}"
+                    );
+                    return Err(Failure::usage(what, "ask the home's operator to explain that"));
+                }
+                if all.len() > before {
+                    dir.write_json(&name, &all)?;
+                }
+                let size = promised.entry(custodian.clone()).or_default();
+                *size = new[new.len() - 1].entry.saturating_add(1).max(*size);
+                index.entry(custodian).or_default().insert(batch, all.len() as u64);
+            }
+            Ok(())
+        });
+        dir.write_json(&name, &index)?;
+        added.map(drop)
     }
 }
 

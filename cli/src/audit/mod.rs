@@ -18,6 +18,7 @@ pub(crate) mod logs;
 pub(crate) mod possession;
 pub(crate) mod results;
 pub(crate) mod retention;
+pub(crate) mod saved;
 pub(crate) mod text;
 pub(crate) mod watch;
 

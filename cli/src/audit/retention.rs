@@ -1,12 +1,18 @@
 //! Erases who requested which chat from a kept directory.
 
 use super::files::{Dir, SUPERSEDED, damaged};
+use super::saved;
 use crate::output::time;
 use quorate_client::exit::Failure;
 use quorate_core::types::{CustodianId, WallMs};
-use quorate_log::publish::{BundleFields, WIDTH};
-use quorate_review::{Audit, Expiry, counted, expiry_file, log_file, read_json};
+use quorate_log::Hash;
+use quorate_log::publish::{BundleFields, EntryFields};
+use quorate_protocol::erasure::DELETION_EVIDENCE_MS;
+use quorate_review::{
+    Audit, DAY_MS, Expiry, counted, expiry_file, fields_file, log_file, read_json,
+};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The result of [`expire`].
@@ -52,41 +58,59 @@ pub fn expire(dir: &Dir, audit: &Audit, before_ms: WallMs) -> Result<Expired, Fa
         if log.retention.oldest_ms.is_none_or(|ms| ms >= before_ms) {
             continue;
         }
-        let name = expiry_file(custodian);
-        let former: Expiry = read_json(dir, &name).map_err(damaged)?.unwrap_or_default();
+        let former = read_expiry(dir, custodian)?.unwrap_or_default();
         let findings = audit.findings.iter().filter(|f| f.whom == custodian.as_str());
         let evidence = findings.flat_map(|f| f.entries.clone()).chain(former.evidence).collect();
         let before_ms = before_ms.min(log.last_ms.saturating_add(1)).max(former.before_ms);
+        // The saved state knows who made the requests of the log's last weeks.
+        if before_ms.saturating_add(DELETION_EVIDENCE_MS + DAY_MS) > log.last_ms {
+            saved::discard(dir, custodian)?;
+        }
+        let (size, next_bundle) = (log.size.max(former.size), former.next_bundle);
         // The record comes first: without it, the custodian would be blamed for the missing fields.
-        dir.write_json(&name, &Expiry { before_ms, size: log.size.max(former.size), evidence })?;
+        dir.write_json(
+            &expiry_file(custodian),
+            &Expiry { before_ms, size, evidence, next_bundle },
+        )?;
         out.requests += erase(dir, custodian)?;
     }
     Ok(out)
 }
 
+/// Erases the entries that have one of the `expired` commitments, and counts them.
+pub fn erase_from(file: &mut BundleFields, expired: &BTreeSet<Hash>) -> usize {
+    let is_expired =
+        |e: &mut EntryFields| e.disclosed_fields.iter().any(|f| expired.contains(&f.commitment()));
+    file.entries.extract_if(.., is_expired).count()
+}
+
+pub fn read_expiry(dir: &Dir, custodian: &CustodianId) -> Result<Option<Expiry>, Failure> {
+    read_json(dir, &expiry_file(custodian)).map_err(damaged)
+}
+
 /// Applies a log's recorded expiry to all copies of its fields, and counts the affected entries.
 pub fn erase(dir: &Dir, custodian: &CustodianId) -> Result<usize, Failure> {
-    let expiry: Option<Expiry> = read_json(dir, &expiry_file(custodian)).map_err(damaged)?;
-    let Some(expiry) = expiry else { return Ok(0) };
-    let expired = expiry.commitments(dir, custodian);
+    let Some(mut expiry) = read_expiry(dir, custodian)? else { return Ok(0) };
     let copies = superseded(dir)?.into_iter().map(|ms| format!("{SUPERSEDED}/{ms}/"));
-    let mut erased = 0;
-    for prefix in copies.chain([String::new()]) {
-        let folder = prefix + &log_file(custodian, "openings");
-        if !dir.path(&folder).exists() {
-            continue;
-        }
-        for name in (0..expiry.size.div_ceil(WIDTH.into())).map(|n| format!("{folder}/{n}")) {
+    let mut copies = Vec::from_iter(copies.chain([String::new()]));
+    copies.retain(|prefix| dir.path(&(prefix.clone() + &log_file(custodian, "openings"))).exists());
+    let (log, mut erased) = ((custodian, dir.log_size(custodian)?), 0);
+    for bundle in expiry.next_bundle.. {
+        let Some(expired) = expiry.commitments(dir, log, bundle) else { break };
+        for name in copies.iter().map(|prefix| prefix.clone() + &fields_file(custodian, bundle)) {
             // A custodian's malformed file is for the audit to report.
             let Ok(Some(mut file)) = read_json::<BundleFields>(dir, &name) else { continue };
-            let before = file.entries.len();
-            file.entries
-                .retain(|e| !e.disclosed_fields.iter().any(|f| expired.contains(&f.commitment())));
-            if file.entries.len() < before {
-                erased += before - file.entries.len();
+            let count = erase_from(&mut file, &expired);
+            if count > 0 {
+                erased += count;
                 dir.write_json(&name, &file)?;
             }
         }
+        // Without its entries, nothing says which fields of a bundle are due.
+        if !expired.is_empty() {
+            expiry.next_bundle = bundle;
+        }
     }
+    dir.write_json(&expiry_file(custodian), &expiry)?;
     Ok(erased)
 }

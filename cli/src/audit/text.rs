@@ -108,6 +108,8 @@ pub fn audit(case: &Case, a: &Audit) -> String {
         };
         out += &format!("\n  {custodian}: {} entries, {read}, {source}", log.size);
         out.extend(log.since.map(|n| format!("\n    the first {n} are those of the last audit")));
+        let continued = |n| format!("\n    continued after the first {n}, from the saved state");
+        out.extend(log.continued_at.map(continued));
         let expired = |ms| {
             format!(
                 "\n    who requested keys up to {} has expired, and was not checked again",

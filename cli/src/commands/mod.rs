@@ -35,6 +35,7 @@ use quorate_client::exit::{CommandResult, EXIT_CODES_HELP, Exit, Failure};
 use quorate_client::homes::Homes;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::HomeId;
+use quorate_deployment::pki::charter::Charter;
 use quorate_deployment::pki::trust::revisions::{Revisions, caveat};
 
 use accounts::{account, device, login, recover, secrets};
@@ -437,6 +438,12 @@ impl Context {
     fn as_received(&self, today: Revisions) -> Result<Revisions, Failure> {
         let Some(received_ms) = self.received_ms else { return Ok(today) };
         let then = today.as_of(received_ms).map_err(unusable)?;
+        let is_later = |c: &&Charter| c.revision == 1 && received_ms < c.issued_ms;
+        if let Some(first) = then.today().charter.as_ref().filter(is_later) {
+            let began = crate::output::time(first.issued_ms);
+            let what = format!("the date of --received is before the deployment began, at {began}");
+            return Err(Failure::usage(what, "check the date"));
+        }
         let newest = today.today().charter.as_ref().map(|charter| charter.revision);
         if let Some(former) = then.today().charter.as_ref().filter(|c| Some(c.revision) != newest) {
             crate::output::remark(caveat(former));

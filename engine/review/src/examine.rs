@@ -2,6 +2,7 @@
 
 use crate::acknowledgement::{self, admitted_auditor, admitted_by};
 use crate::checklist::{Check, ChecklistItem, DESCRIPTOR_NEXT, Inconclusive, checklist};
+use crate::checks::batches::Batches;
 use crate::checks::charter::{CharterHistory, RevisionView, vouched};
 use crate::checks::documents::{self, ExecutedOrders, OrderView};
 use crate::checks::fault_tolerance::{self, ToleranceCount};
@@ -16,9 +17,10 @@ use crate::checks::{governance, programs};
 use crate::finding::{Finding, Notes};
 use crate::input::expiry::METADATA_MS_MAX;
 use crate::input::{
-    self, ABOUT, AuditInfo, AuditRequest, Files, KnownPolicy, Period, Volume, log_file,
+    self, ABOUT, AuditInfo, AuditRequest, Files, KnownPolicy, LogFiles, Period, Volume, log_file,
 };
 use crate::replay::{ReplayedLogs, changes::Change, deletions::find_overdue};
+use crate::saved::{SavedChanges, SavedLog, SavedLogs};
 use crate::words::time;
 use quorate_authz::officers::{Order, Statement};
 use quorate_authz::orders::order_id;
@@ -133,9 +135,17 @@ impl Audit {
 
 /// Runs an audit. Fails if `about.json` is missing, or if it or `acknowledgements.json` is malformed.
 pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
+    examine_after(request, SavedLogs::new()).map(|(audit, _)| audit)
+}
+
+/// Like [`examine()`], but reads each log only from where an earlier audit has `saved` it.
+pub fn examine_after(
+    request: &AuditRequest<'_>,
+    saved: SavedLogs,
+) -> Result<(Audit, SavedChanges), String> {
     let files = request.files;
     let mut notes = Notes::default();
-    let (about, mut read, all_orders) = read_logs(request, &mut notes)?;
+    let (about, mut read, all_orders) = read_logs(request, saved, &mut notes)?;
     let replays = read.iter().map(|(id, log)| (id, &log.replay)).collect();
     let vouched = vouched(&replays, request.parties, &about.ended);
     read.retain(|(id, _)| vouched.contains(id));
@@ -148,6 +158,13 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     let known = Vec::from_iter(merged.iter().map(|(known, _)| known.clone()).filter(is_agreed));
     let (date, now_ms) = confirm_logs(request, &about, (&charter, &known), &mut read, &mut notes);
     let custodians = tenure::tenures(request, &about, &charter, &mut read, &mut notes);
+    let taken = read.iter_mut().map(|(id, log)| (id.clone(), std::mem::take(&mut log.receipts)));
+    let mut unmatched = BTreeMap::from_iter(taken);
+    let with_releases = read.iter().filter_map(|(custodian, log)| {
+        Some((custodian, (log.releases(LogFiles { files, custodian })?, &log.replay.log_keys[..])))
+    });
+    let batches = Batches { request, about: &about, logs: with_releases.collect(), now_ms };
+    let with_receipts = batches.update(homes.policies.keys(), &mut unmatched, &mut notes);
     let (logs, present) = (readable(&read), about.present(request.parties));
     // A former custodian's shares no longer count, and nobody can ask it anything.
     let mut serving = logs.clone();
@@ -166,7 +183,17 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     crate::replay::homes::find_wrong_homes(&logs, &mut notes.found);
     let whole = !notes.inconclusive.iter().any(|u| Check::Entries.needs(u.check));
     let answers = possession::read(request, &about, &serving, &mut notes);
-    let evidence = Evidence { request, about: &about, charter: &charter, logs: &logs, now_ms };
+    let releases = logs.keys().map(|id| (*id, batches.logs[id].0)).collect();
+    let evidence = Evidence {
+        request,
+        about: &about,
+        charter: &charter,
+        logs: &logs,
+        releases: &releases,
+        unmatched: &unmatched,
+        with_receipts: &with_receipts,
+        now_ms,
+    };
     let mut margins = BTreeMap::new();
     if !homes.policies.is_empty() {
         homes.check_placement(evidence, &mut notes);
@@ -223,12 +250,19 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
             }
         }
     }
-    let (mut all, mut changes) = (BTreeMap::new(), Vec::new());
+    let (mut all, mut changes, mut saved) = (BTreeMap::new(), Vec::new(), SavedChanges::new());
     for (custodian, mut log) in read {
-        homes.excuse_custodian(&custodian, &mut log.replay);
-        notes.found.absorb(log.replay.found);
-        changes.extend(log.replay.governance.changes);
-        changes.extend(log.replay.drills.into_values().map(|(_, change)| change));
+        let replay = log.replay;
+        homes.excuse_custodian(&custodian, &replay, &mut log.found);
+        notes.found.absorb(log.found);
+        changes.extend(replay.governance.changes.iter().cloned());
+        changes.extend(replay.drills.values().map(|(_, change)| change.clone()));
+        let receipts = unmatched.remove(&custodian).unwrap_or_default();
+        let next = log.position.map(|position| SavedLog { position, replay, receipts });
+        // After a failed download, the state from which this audit continued is still good.
+        if next.is_some() || (log.view.continued_at.is_none() && log.view.read) {
+            saved.insert(custodian.clone(), next);
+        }
         all.insert(custodian, log.view);
     }
     changes.sort_by_key(|change| change.time_ms);
@@ -247,7 +281,7 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
     let metadata = homes.each(&request.period, |home| home.metadata.as_ref());
     let metadata = metadata.map(|all| all.into_iter().fold(Metadata::default(), Metadata::merged));
     let key_files = request.parties.iter().filter(|party| party.allows_key_file);
-    Ok(Audit {
+    let audit = Audit {
         key_files: key_files.map(|party| party.name.clone()).collect(),
         about,
         date,
@@ -272,7 +306,8 @@ pub fn examine(request: &AuditRequest<'_>) -> Result<Audit, String> {
         findings,
         more,
         inconclusive: notes.inconclusive,
-    })
+    };
+    Ok((audit, saved))
 }
 
 /// Checks that no log is missing, and compares each with its witnesses.
@@ -331,13 +366,14 @@ type Logs = Vec<(CustodianId, LogRead)>;
 /// Reads all logs that have a signed checkpoint, and the custodians' signed orders.
 fn read_logs(
     request: &AuditRequest<'_>,
+    mut saved: SavedLogs,
     notes: &mut Notes,
 ) -> Result<(AuditInfo, Logs, BTreeMap<OrderId, Order>), String> {
     let about: AuditInfo =
         input::read_json(request.files, ABOUT)?.ok_or("there is no about.json")?;
     notes.inconclusive.extend(about.missing.iter().cloned());
     for (name, check) in &about.inputs {
-        let file = input::required(request.files, name);
+        let file = request.files.has(name).then_some(()).ok_or(format!("{name} is not here"));
         match input::home_of_file(name) {
             Some(home) => notes.ok_at(*check, &home, file),
             None => notes.ok(*check, "auditor", file),
@@ -352,7 +388,8 @@ fn read_logs(
         let mut read_log = |notes: &mut Notes| {
             let signed_orders = read_orders(request.files, &about.deployment, &custodian, notes);
             all.extend(signed_orders.clone().unwrap_or_default());
-            log::read(request, &about, (party, &custodian), signed_orders, notes)
+            let inputs = (signed_orders, saved.remove(&custodian));
+            log::read(request, &about, (party, &custodian), inputs, notes)
         };
         let log = match about.ended.contains(&custodian) {
             true => read_former(read_log, notes),
@@ -397,8 +434,8 @@ pub struct HeldKey {
 }
 
 /// Lists all held keys, sorted by id. Fails like [`examine()`].
-pub fn held_keys(request: &AuditRequest<'_>) -> Result<Vec<HeldKey>, String> {
-    let (_, read, _) = read_logs(request, &mut Notes::default())?;
+pub fn held_keys(request: &AuditRequest<'_>, saved: SavedLogs) -> Result<Vec<HeldKey>, String> {
+    let (_, read, _) = read_logs(request, saved, &mut Notes::default())?;
     let mut out: BTreeMap<KeyId, HeldKey> = BTreeMap::new();
     for (custodian, (log, _)) in readable(&read).into_iter().filter(|(_, (log, _))| !log.is_former)
     {

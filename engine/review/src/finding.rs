@@ -431,7 +431,7 @@ impl Finding {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Findings {
     all: Vec<Finding>,
     /// Number of findings dropped because of [`FINDINGS_MAX`].

@@ -10,6 +10,8 @@
 //! rules again at every entry. The homes' receipts reveal releases that have no entry. Possession
 //! checks and drills test what logs cannot show: that the stored shares are intact and sufficient.
 //!
+//! An audit returns the state of each log as a [`SavedLog`], so that the next one reads only what is new.
+//!
 //! Every finding states the strength of its evidence ([`Claim`]). Fetching, storing, printing and
 //! deciding which descriptors to trust are left to the `quorate` program.
 #![forbid(unsafe_code)]
@@ -22,8 +24,11 @@ mod finding;
 mod input;
 mod journal;
 mod lifecycle;
+mod parallel;
 mod replay;
 mod report;
+mod saved;
+mod stored;
 mod verdict;
 mod words;
 
@@ -48,9 +53,11 @@ pub use checks::programs::{RELEASES, ReleaseManifest, SignedManifest};
 pub use checks::register::{HomeChange, HomeSoftware, HomeView, Metadata, Restore};
 pub use checks::tenure::{LogEnd, Tenure, TenureState};
 pub use checks::witnesses::{AuditDate, WitnessAnswer};
-pub use examine::{Audit, HeldKey, PolicyView, examine, held_keys};
+pub use examine::{Audit, HeldKey, PolicyView, examine, examine_after, held_keys};
 pub use finding::{Acknowledgement, Claim, Code, Finding, Severity, names};
-pub use input::bundle::{Bundle, BundleError, Bytes, FILE_BYTES_MAX, ManifestEntry, Packer};
+pub use input::bundle::{
+    Bundle, BundleChain, BundleError, Bytes, FILE_BYTES_MAX, ManifestEntry, Packer,
+};
 pub use input::expiry::{EXPIRY_MS, Expiry, Retention, expiry_file};
 pub use input::*;
 pub use journal::access::{Access, AccessQuery, AccessRequest, Accesses, accesses};
@@ -68,6 +75,7 @@ pub use replay::tally::{AuthorityTally, ByReason, DAY_MS, NodeSoftware, Tally};
 pub use report::{
     Company, Decision, Figure, HomeReport, LogPosition, OrderGroup, Report, Topic, report,
 };
+pub use saved::{CHECKS_VERSION, SavedChanges, SavedLog, SavedLogs};
 pub use verdict::Verdict;
 pub use words::{counted, one_line, short, span, time};
 

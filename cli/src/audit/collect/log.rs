@@ -2,21 +2,32 @@
 
 use super::checkpoint::Witnessed;
 use crate::audit::client::{LogClient, is_lost, is_pruned};
-use crate::audit::files::Dir;
+use crate::audit::files::{Dir, damaged, to_json};
+use crate::audit::retention::{erase_from, read_expiry};
+use crate::audit::saved::Audited;
 use quorate_client::exit::Failure;
+use quorate_log::Event;
 use quorate_log::publish::{
-    BundleFields, Checkpoint, PublishedLog, Tile, TileKind, WIDTH, check_growth, check_log,
-    tiles_of,
+    BundleFields, Checkpoint, LogRange, PublishedLog, Tile, TileKind, TileReader, WIDTH,
+    check_entries, check_growth, check_log_from, tiles_of,
 };
 use quorate_protocol::api::audit::{DISCLOSED_FIELDS, ORDERS, SubmittedOrders};
-use quorate_review::{Files, entry_tiles, load_hashes, log_file, read_json, witness_file};
-use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use quorate_review::{
+    Expiry, Files, Refetched, entry_tiles, fields_file, log_file, read_json, refetched_file,
+    witness_file,
+};
+use rand::seq::IteratorRandom;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Audited bundles whose disclosed fields each audit fetches again, to notice if they are withheld.
+const SAMPLED_BUNDLES: usize = 16;
 
 pub struct KeptLog<'a> {
     pub client: &'a LogClient,
     /// The directory of the whole audit.
     pub dir: &'a Dir,
+    /// The checkpoint of the saved state, if there is one.
+    pub audited: Option<Audited>,
 }
 
 impl KeptLog<'_> {
@@ -28,14 +39,14 @@ impl KeptLog<'_> {
         Dir::open(&self.dir.path(&self.name("")))
     }
 
-    /// Stores hashes, checkpoint and the witnesses' answers. Returns the size, if it is signed.
-    pub async fn public_part(&self, fetched: &Witnessed) -> Result<Option<u64>, Failure> {
+    /// Stores hashes, checkpoint and the witnesses' answers. Returns the checkpoint if it is signed.
+    pub async fn public_part(&self, fetched: &Witnessed) -> Result<Option<Checkpoint>, Failure> {
         let (place, text) = (&self.client.place, fetched.note.to_string());
         let Some((checkpoint, _)) = place.log_keys.checkpoint(text.as_bytes()) else {
             return self.dir.replace(&self.name("checkpoint"), text.as_bytes()).map(|()| None);
         };
         self.hashes(&checkpoint).await?;
-        let hashes = load_hashes(&self.tiles()?, checkpoint.size);
+        let hashes = TileReader { log: &self.tiles()?, size: checkpoint.size };
         let answers = fetched.answers.iter().map(|(witness, answer)| {
             let text = answer.as_ref().ok().map(|answer| answer.note.to_string());
             (witness_file(&place.custodian, witness.as_str()), text)
@@ -51,13 +62,13 @@ impl KeptLog<'_> {
                 None => self.dir.set_aside(&name)?,
             }
         }
-        Ok(Some(checkpoint.size))
+        Ok(Some(checkpoint))
     }
 
     async fn hashes(&self, checkpoint: &Checkpoint) -> Result<(), Failure> {
         let tiles = self.tiles()?;
         self.client.download(&tiles, tiles_of(checkpoint.size)).await?;
-        if check_log(checkpoint, &tiles).is_empty() {
+        if check_log_from(checkpoint, &tiles, self.audited_size(checkpoint)?).is_empty() {
             return Ok(());
         }
         // After a rollback or a rewrite, kept tiles belong to the former history.
@@ -77,42 +88,159 @@ impl KeptLog<'_> {
     /// Stores what only auditors get.
     ///
     /// Entries come last: after a failure, none is judged with older disclosed fields or orders.
-    pub async fn private_part(&self, size: u64) -> Result<(), Failure> {
-        self.renew(ORDERS.relative(), size, |file: SubmittedOrders| file.orders).await?;
-        let mut lost = BTreeMap::new();
-        // Disclosed fields may have been erased since the last audit, so fetch them all again.
-        for bundle in 0..size.div_ceil(WIDTH.into()) {
-            match self
-                .renew(&DISCLOSED_FIELDS.with(bundle), size, |file: BundleFields| file.entries)
-                .await
-            {
-                // The copy from an earlier audit stays.
-                Err(e) if is_pruned(&e) => {}
-                // A loss must not keep later entries from the auditor.
-                Err(e) if is_lost(&e) => _ = lost.insert(bundle, e),
-                other => other?,
-            }
+    pub async fn private_part(&self, checkpoint: &Checkpoint) -> Result<(), Failure> {
+        let (custodian, size, tiles) =
+            (&self.client.place.custodian, checkpoint.size, self.tiles()?);
+        self.orders(size).await?;
+        let from = self.audited_size(checkpoint)?;
+        let new = LogRange { custodian, size, from, previous_ms: 0 };
+        let mut fields = FieldsFetcher::open(self, &new)?;
+        for bundle in new.bundles() {
+            fields.fetch(bundle).await?;
         }
-        let mut wanted = Vec::from_iter(entry_tiles(size));
-        wanted.retain(|tile| !lost.contains_key(&tile.index));
-        self.client.download(&self.tiles()?, wanted.into_iter()).await?;
-        lost.into_values().next().map_or(Ok(()), Err)
+        fields.follow_expiry(new.bundles().start).await?;
+        let audited = fields.record.first_bundle..new.bundles().start;
+        let sample = audited.sample(&mut rand::rng(), SAMPLED_BUNDLES);
+        for bundle in sample {
+            fields.fetch(bundle).await?;
+        }
+        let is_wanted =
+            |t: &Tile| t.index >= new.bundles().start && !fields.lost.contains(&t.index);
+        let wanted = Vec::from_iter(entry_tiles(size).filter(is_wanted));
+        self.client.download(&tiles, wanted.into_iter()).await?;
+        let mut erased = BTreeSet::new();
+        if from > 0 {
+            check_entries(&new, &tiles, |_, entry, _| {
+                if let Event::EraseFields { entries, .. } = &entry.event {
+                    erased.extend(entries.iter().map(|index| index / u64::from(WIDTH)));
+                }
+            });
+        }
+        for bundle in erased.into_iter().filter(|bundle| *bundle < new.bundles().start) {
+            fields.fetch(bundle).await?;
+        }
+        fields.loss.map_or(Ok(()), Err)
     }
 
-    /// Fetches a list again, and sets the kept one aside if it has an item that is gone.
-    async fn renew<F: DeserializeOwned, T: PartialEq>(
-        &self,
-        path: &str,
-        size: u64,
-        items: fn(F) -> Vec<T>,
-    ) -> Result<(), Failure> {
-        let (name, bytes) = (self.name(path), self.client.get_list(path, size).await?);
-        let served = serde_json::from_slice(&bytes).map(items).unwrap_or_default();
-        match read_json(self.dir, &name).map(|kept| kept.map(items).unwrap_or_default()) {
-            Ok(kept) if kept.iter().all(|item| served.contains(item)) => {
+    /// Returns how many entries the saved state covers, or 0 unless the log extends these.
+    fn audited_size(&self, checkpoint: &Checkpoint) -> Result<u64, Failure> {
+        let hashes = TileReader { log: &self.tiles()?, size: checkpoint.size };
+        let was = self.audited.map(|(size, root)| Checkpoint { size, root, ..checkpoint.clone() });
+        let was = was.filter(|was| check_growth(was, checkpoint, &hashes).is_ok());
+        Ok(was.map_or(0, |was| was.size))
+    }
+
+    /// Fetches the orders again, and sets the kept file aside if it has one that is gone.
+    async fn orders(&self, size: u64) -> Result<(), Failure> {
+        let bytes = self.client.get_list(ORDERS.relative(), size).await?;
+        let served: SubmittedOrders = serde_json::from_slice(&bytes).unwrap_or_default();
+        let name = self.name(ORDERS.relative());
+        match read_json::<SubmittedOrders>(self.dir, &name).map(Option::unwrap_or_default) {
+            Ok(kept) if kept.orders.iter().all(|order| served.orders.contains(order)) => {
                 self.dir.write(&name, &bytes)
             }
             _ => self.dir.replace(&name, &bytes),
         }
+    }
+}
+
+/// Fetches disclosed fields, and records for the audit which of the kept ones are gone.
+struct FieldsFetcher<'a> {
+    log: &'a KeptLog<'a>,
+    size: u64,
+    /// The number of entries in the saved state.
+    audited: u64,
+    expiry: Option<Expiry>,
+    record: Refetched,
+    /// The length of `record.losses` before this download.
+    earlier_losses: usize,
+    /// The bundles that the custodian has lost, and its answer about the first.
+    lost: BTreeSet<u64>,
+    loss: Option<Failure>,
+}
+
+impl<'a> FieldsFetcher<'a> {
+    fn open(log: &'a KeptLog<'a>, new: &LogRange<'_>) -> Result<Self, Failure> {
+        let record = read_json(log.dir, &refetched_file(new.custodian)).map_err(damaged)?;
+        let mut record: Refetched = record.unwrap_or_default();
+        record.first_bundle = record.first_bundle.min(new.bundles().start);
+        let (expiry, earlier_losses) = (read_expiry(log.dir, new.custodian)?, record.losses.len());
+        let (size, lost) = (new.size, BTreeSet::new());
+        let audited = new.from;
+        Ok(Self { log, size, audited, expiry, record, earlier_losses, lost, loss: None })
+    }
+
+    fn save(&self) -> Result<(), Failure> {
+        self.log.dir.write_json(&refetched_file(&self.log.client.place.custodian), &self.record)
+    }
+
+    /// Fetches the oldest fields before bundle `end`, until the custodian still has some.
+    async fn follow_expiry(&mut self, end: u64) -> Result<(), Failure> {
+        while self.record.first_bundle < end && !self.fetch(self.record.first_bundle).await? {
+            self.record.first_bundle += 1;
+        }
+        self.save()
+    }
+
+    /// Returns the last audited entry whose fields have changed. `kept` is `None` if it is unreadable.
+    ///
+    /// Only what an audit reads counts, or a custodian could have its log replayed without a finding.
+    fn last_change(
+        &self,
+        bundle: u64,
+        kept: Option<BundleFields>,
+        served: BundleFields,
+    ) -> Option<u64> {
+        let by_entry = |file: BundleFields| {
+            let mut all = BTreeMap::new();
+            all.extend(file.entries.into_iter().map(|e| (e.entry, e.disclosed_fields)));
+            all.retain(|_, fields| !fields.is_empty());
+            all
+        };
+        let (kept, served) = (kept.map(by_entry), by_entry(served));
+        let has_changed =
+            |entry: &u64| kept.as_ref().is_none_or(|kept| kept.get(entry) != served.get(entry));
+        let first = bundle * u64::from(WIDTH);
+        (first..self.audited.min(first + u64::from(WIDTH))).rfind(has_changed)
+    }
+
+    /// Stores the fields of one bundle. Returns whether the custodian serves any.
+    async fn fetch(&mut self, bundle: u64) -> Result<bool, Failure> {
+        let KeptLog { client, dir, .. } = *self.log;
+        let custodian = &client.place.custodian;
+        let mut bytes = match client.get_list(&DISCLOSED_FIELDS.with(bundle), self.size).await {
+            Ok(bytes) => bytes.to_vec(),
+            // The copy from an earlier audit stays.
+            Err(e) if is_pruned(&e) => return Ok(false),
+            // A loss must not keep later entries from the auditor.
+            Err(e) if is_lost(&e) => {
+                self.lost.insert(bundle);
+                self.loss.get_or_insert(e);
+                return Ok(false);
+            }
+            Err(e) => return Err(e),
+        };
+        let mut served: BundleFields = serde_json::from_slice(&bytes).unwrap_or_default();
+        let has_fields = !served.entries.is_empty();
+        // A custodian may still serve fields that have expired here.
+        let expired = |e: &Expiry| e.commitments(dir, (custodian, self.size), bundle);
+        if let Some(expired) = self.expiry.as_ref().and_then(expired)
+            && erase_from(&mut served, &expired) > 0
+        {
+            bytes = to_json(&served)?;
+        }
+        let name = fields_file(custodian, bundle);
+        let kept = read_json::<BundleFields>(dir, &name).map(Option::unwrap_or_default);
+        let is_extended =
+            kept.as_ref().is_ok_and(|kept| kept.entries.iter().all(|e| served.entries.contains(e)));
+        // The record comes first: without it, the next audit would not notice the change.
+        if let Some(last) = self.last_change(bundle, kept.ok(), served) {
+            let so_far = self.record.losses.drain(self.earlier_losses..).max();
+            self.record.losses.push(last.max(so_far.unwrap_or(0)));
+            self.save()?;
+        }
+        let stored =
+            if is_extended { dir.write(&name, &bytes) } else { dir.replace(&name, &bytes) };
+        stored.map(|()| has_fields)
     }
 }

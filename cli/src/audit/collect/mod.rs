@@ -7,11 +7,12 @@ pub(crate) mod checkpoint;
 mod log;
 
 use super::client::LogClient;
-use super::files::{Dir, damaged};
+use super::files::{Dir, damaged, kept_checkpoint};
 use super::journal::{self, Journal, VerifiedJournal};
 use super::key::AuditorKey;
 use super::logs::{Logs, RENEWED_NEXT, newest};
 use super::results;
+use super::saved::Audited;
 use log::KeptLog;
 use quorate_authz::envelope::Envelope;
 use quorate_client::deployment::Deployment;
@@ -20,16 +21,16 @@ use quorate_client::now_ms;
 use quorate_core::types::{ChatId, CustodianId, HomeId, WallMs};
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
-use quorate_log::publish::{Checkpoint, Note, TlogPolicy, tiles_of};
+use quorate_log::publish::{Checkpoint, Note, TileReader, TlogPolicy, check_growth};
 use quorate_platform::join_few;
 use quorate_protocol::api::TrustNews;
 use quorate_protocol::api::audit::DESCRIPTORS;
 use quorate_protocol::api::registry::TrustedDescriptors;
 use quorate_protocol::known_trust::is_end_of;
 use quorate_review::{
-    ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, Inconclusive, RELEASES,
-    TAKEDOWNS, TEST_CHATS, descriptor_file, home_file, log_file, log_files, possession_file,
-    read_json, receipts_file, witness_file,
+    ABOUT, ACKNOWLEDGEMENTS, AuditInfo, Check, DOCUMENTS, DRILL, Files, Inconclusive, RECEIPTS,
+    RELEASES, ReceiptIndex, TAKEDOWNS, TEST_CHATS, descriptor_file, home_file, log_file, log_files,
+    possession_file, read_json, receipts_file, witness_file,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -51,6 +52,8 @@ pub struct Collector<'a> {
     pub ended: &'a BTreeSet<CustodianId>,
     pub policy: &'a TlogPolicy,
     pub key: Option<Arc<AuditorKey>>,
+    /// How far the saved states cover each log.
+    pub audited: BTreeMap<CustodianId, Audited>,
     /// The journals that were given. Any other is fetched, if this machine operates its home.
     pub journals: BTreeMap<HomeId, VerifiedJournal>,
     /// How long a log may take to catch up with its receipts and witnesses.
@@ -67,12 +70,6 @@ pub fn gap(check: Check, whom: &str, failure: &Failure) -> Inconclusive {
 pub fn is_chartered(deployment: &Deployment, trust: Option<&Path>, home: &HomeId) -> bool {
     let charter = deployment.charter(trust).ok().flatten();
     charter.is_none_or(|charter| charter.home(home.as_str()).is_some())
-}
-
-fn refused(why: String) -> Failure {
-    let next = "ask the home's operator for an unchanged file from `quorate audit journal`; \
-                if the home has replaced its CA, also get its new descriptor";
-    Failure::usage(format!("refused the home's journal: {why}"), next)
 }
 
 impl Collector<'_> {
@@ -113,7 +110,7 @@ impl Collector<'_> {
         dir.write_json(ABOUT, &unfinished)?;
         about.missing.extend(self.all_logs(&promised, &keyless, dir).await);
         about.missing.extend(self.last_checkpoints(dir).await?);
-        // A custodian may still serve fields that have expired here.
+        // An interrupted `audit expire` may have left fields behind.
         for custodian in self.logs.places.keys() {
             super::retention::erase(dir, custodian)?;
         }
@@ -136,21 +133,27 @@ impl Collector<'_> {
             !self.journals.contains_key(home)
                 && self.deployment.file.operator.contains_key(home.as_str())
         });
+        // An audit that continues none takes nothing for granted.
+        let since_ms = |home: &HomeId| match self.audited.is_empty() {
+            true => 0,
+            false => journal::needed_since_ms(dir, home, journals_ms.get(home).copied()),
+        };
         let fetched = join_few(others.iter().map(async |home| {
-            self.verify(home, Journal::fetch(self.deployment, home.as_str()).await?)
+            let journal = Journal::fetch(self.deployment, (home, since_ms(home)), dir).await?;
+            self.verify(home, journal)
         }));
         let fetched = fetched.await;
         let given = self.journals.iter().map(|(home, journal)| (home, Ok(journal.clone())));
-        let mut promised = BTreeMap::<_, u64>::new();
+        let mut promised = BTreeMap::new();
         for (home, journal) in given.chain(others.iter().zip(fetched)) {
             match journal {
                 Ok(journal) => {
-                    for receipt in &journal.receipts {
-                        let size = promised.entry(receipt.custodian.clone()).or_default();
-                        *size = receipt.entry.saturating_add(1).max(*size);
+                    let made_ms = journal.made_ms().min(began_ms);
+                    // One home must not keep the audit from the logs and the other homes.
+                    match journal.keep(dir, journals_ms.get(home).copied(), &mut promised) {
+                        Ok(()) => _ = journals_ms.insert(home.clone(), made_ms),
+                        Err(e) => missing.push(gap(Check::Policies, home.as_str(), &e)),
                     }
-                    journals_ms.insert(home.clone(), journal.made_ms().min(began_ms));
-                    journal.keep(dir)?;
                 }
                 // The audit judges whether the kept journal is recent enough.
                 Err(e) if journals_ms.contains_key(home) => {
@@ -171,7 +174,7 @@ impl Collector<'_> {
 
     /// Adds a journal that the auditor was given. Refuses a second one of the same home.
     pub fn add_journal(&mut self, journal: Journal) -> Result<(), Failure> {
-        let home = journal.home().map_err(refused)?;
+        let home = journal.home().map_err(journal::malformed)?;
         let journal = self.verify(&home, journal)?;
         if self.journals.insert(home.clone(), journal).is_some() {
             let next = format!(
@@ -192,7 +195,7 @@ impl Collector<'_> {
                 "put it into the directory of the descriptors, and name that with --trust",
             )
         })?;
-        let journal = journal.verify(newest(&trusted, self.later)).map_err(refused)?;
+        let journal = journal.verify(newest(&trusted, self.later))?;
         // A removed home cannot sign again.
         if journal.is_retired() && is_chartered(self.deployment, self.trust, home) {
             let what = format!("the journal of home {home} is signed by a retired key");
@@ -289,6 +292,7 @@ impl Collector<'_> {
             let former = dir.read(&log_file(&place.custodian, "former")).ok().flatten();
             let former = former.and_then(|bytes| place.log_keys.checkpoint(&bytes));
             let least = least.max(former.map_or(0, |(checkpoint, _)| checkpoint.size));
+            let least = least.max(self.audited.get(&place.custodian).map_or(0, |(size, _)| *size));
             let fetched =
                 checkpoint::fetch(&client, (self.logs, self.policy), least, self.wait).await?;
             Ok::<_, Failure>((client, fetched))
@@ -300,10 +304,13 @@ impl Collector<'_> {
                 require_known_period(&client, &fetched.note).await.map_err(|e| (Check::Logs, e))?;
                 let silent = fetched.answers.values().filter_map(|answer| answer.as_ref().err());
                 missing.extend(silent.map(|e| gap(Check::Witnesses, custodian.as_str(), e)));
-                let log = KeptLog { client: &client, dir };
-                let size = log.public_part(&fetched).await.map_err(|e| (Check::Logs, e))?;
-                match size.filter(|_| client.reads_entries()) {
-                    Some(size) => log.private_part(size).await.map_err(|e| (Check::Entries, e)),
+                let log =
+                    KeptLog { client: &client, dir, audited: self.audited.get(custodian).copied() };
+                let signed = log.public_part(&fetched).await.map_err(|e| (Check::Logs, e))?;
+                match signed.filter(|_| client.reads_entries()) {
+                    Some(signed) => {
+                        log.private_part(&signed).await.map_err(|e| (Check::Entries, e))
+                    }
                     None => Ok(()),
                 }
             };
@@ -389,7 +396,7 @@ pub fn record_inputs(dir: &Dir) -> Result<(), Failure> {
     // Only a home's folder has such files.
     for home in about.parties.iter().filter_map(|name| HomeId::new(name).ok()) {
         all.extend([
-            (Check::Receipts, dir.series(|n| receipts_file(&home, n))),
+            (Check::Receipts, vec![home_file(&home, RECEIPTS)]),
             (Check::OrderResults, dir.series(|n| results::name(&home, n))),
             (Check::Register, vec![home_file(&home, TAKEDOWNS)]),
             (Check::Drill, vec![home_file(&home, DRILL)]),
@@ -424,14 +431,8 @@ pub fn record_test_chats(
 
 /// Lists the files that `dir` can have about one log.
 fn files_of_log(dir: &Dir, about: &AuditInfo, log: &CustodianId) -> Result<Vec<String>, Failure> {
-    let bytes = dir.read(&log_file(log, "checkpoint")).map_err(damaged)?;
-    let checkpoint = bytes.and_then(|b| Checkpoint::parse(Note::parse(&b).ok()?.text()).ok());
-    // The size is unverified, so it counts only if its hashes are here.
-    let here =
-        |size: &u64| tiles_of(*size).all(|t| dir.path(&log_file(log, &t.to_string())).exists());
-    let size = checkpoint.map(|checkpoint| checkpoint.size).filter(here).unwrap_or(0);
     let answers = about.parties.iter().map(|witness| witness_file(log, witness));
-    Ok(log_files(log, size).chain(answers).collect())
+    Ok(log_files(log, dir.log_size(log)?).chain(answers).collect())
 }
 
 /// Lists the files that a bundle of `dir` can have.
@@ -441,10 +442,36 @@ pub fn bundle_files(dir: &Dir) -> Result<Vec<String>, Failure> {
     names.extend([ABOUT, ACKNOWLEDGEMENTS, DOCUMENTS, TEST_CHATS].map(str::to_owned));
     names.extend(about.journals_ms.keys().flat_map(journal::names));
     names.extend(about.parties.iter().map(|name| descriptor_file(name)));
+    for home in about.journals_ms.keys() {
+        let index: Option<ReceiptIndex> =
+            read_json(dir, &home_file(home, RECEIPTS)).map_err(damaged)?;
+        for (log, batches) in index.into_iter().flatten() {
+            names.extend(batches.into_keys().map(|batch| receipts_file(home, &log, batch)));
+        }
+    }
     for log in about.parties.iter().filter_map(|name| CustodianId::new(name).ok()) {
         names.extend(files_of_log(dir, &about, &log)?);
     }
     Ok(names.into_iter().collect())
+}
+
+/// Fails unless each log of the `earlier` bundle is the beginning of that log in `dir`.
+pub fn require_continuation(dir: &Dir, earlier: &dyn Files) -> Result<(), Failure> {
+    let about: Option<AuditInfo> = read_json(earlier, ABOUT).map_err(damaged)?;
+    let names = about.into_iter().flat_map(|about| about.parties);
+    for log in names.filter_map(|name| CustodianId::new(&name).ok()) {
+        let Some(was) = kept_checkpoint(earlier, &log)? else { continue };
+        let is = kept_checkpoint(dir, &log)?.ok_or_else(|| "the directory lacks it".to_owned());
+        let tiles = Dir::open(&dir.path(&log_file(&log, "")))?;
+        let grown =
+            is.and_then(|is| check_growth(&was, &is, &TileReader { log: &tiles, size: is.size }));
+        grown.map_err(|why| {
+            let what = format!("the log of {log} does not continue the earlier bundle: {why}");
+            let next = "keep that bundle as evidence, see what `quorate audit run` finds, and export without --after";
+            Failure::usage(what, next)
+        })?;
+    }
+    Ok(())
 }
 
 /// The baseline for the next audit. It becomes `former` only when that audit starts, so that a
@@ -459,6 +486,21 @@ pub fn save_baseline(dir: &Dir, custodian: &CustodianId) -> Result<(), Failure> 
 /// Activates the saved baseline at the start of an audit.
 pub fn load_baseline(dir: &Dir, custodian: &CustodianId) -> Result<(), Failure> {
     copy(dir, custodian, ACCEPTED, "former")
+}
+
+/// Activates the saved baseline of each log that does not extend it, so that a bundle shows this.
+pub fn load_contradicted_baselines(dir: &Dir) -> Result<(), Failure> {
+    let names = about(dir)?.into_iter().flat_map(|about| about.parties);
+    for log in names.filter_map(|name| CustodianId::new(&name).ok()) {
+        let bytes = dir.read(&log_file(&log, ACCEPTED)).map_err(damaged)?;
+        let was = bytes.and_then(|b| Checkpoint::parse(Note::parse(&b).ok()?.text()).ok());
+        let Some((was, is)) = was.zip(kept_checkpoint(dir, &log)?) else { continue };
+        let tiles = Dir::open(&dir.path(&log_file(&log, "")))?;
+        if check_growth(&was, &is, &TileReader { log: &tiles, size: is.size }).is_err() {
+            load_baseline(dir, &log)?;
+        }
+    }
+    Ok(())
 }
 
 fn copy(dir: &Dir, custodian: &CustodianId, from: &str, to: &str) -> Result<(), Failure> {

@@ -1,10 +1,11 @@
 //! Starts, fills and concludes an audit in a kept directory.
 
 use super::release::ReleasesArgs;
-use super::{examine, logs, newest_logs};
+use super::{continued, logs, newest_logs};
 use crate::audit::collect::{self, checkpoint::WAIT_S, load_baseline, save_baseline};
 use crate::audit::journal::Journal;
-use crate::audit::{AuditorKey, Case, Collector, Dir, files, results};
+use crate::audit::saved::{self, Audited, SavedStates};
+use crate::audit::{AuditorKey, Case, Collector, Dir, Logs, files, results};
 use crate::commands::Context;
 use crate::commands::officers::order::document_hash;
 use quorate_client::exit::Failure;
@@ -20,7 +21,6 @@ use std::time::Duration;
 
 /// The file in the audit directory that tracks findings.
 pub(super) const FINDINGS: &str = "findings.json";
-const JOURNAL_BYTES_MAX: u64 = 4 << 30;
 
 #[derive(Debug, clap::Args)]
 pub struct Sources {
@@ -55,6 +55,13 @@ impl Sources {
         Duration::from_secs(self.wait)
     }
 
+    /// Returns how far the saved states in `dir` cover each log.
+    fn audited(&self, logs: &Logs, dir: &Dir) -> Result<BTreeMap<CustodianId, Audited>, Failure> {
+        let Some(key) = self.key()? else { return Ok(BTreeMap::new()) };
+        let saved = SavedStates { dir: dir.clone(), key, deployment: logs.deployment };
+        Ok(logs.places.keys().filter_map(|id| Some((id.clone(), saved.audited(id)?))).collect())
+    }
+
     /// Adds what is new to `dir`, and audits it.
     ///
     /// Only the logs say who is still a custodian. If that has changed, it fetches once more.
@@ -63,9 +70,20 @@ impl Sources {
         dir: &Dir,
         context: &Context,
     ) -> Result<(Case, Audit), Failure> {
-        let examined = || examine(&dir.path(""), self.policy.as_deref(), Period::ALL, context);
+        let examined = || {
+            let case = continued(dir, self.key()?, context)?;
+            let audit = case.examine(self.policy.as_deref(), Period::ALL)?;
+            Ok((case, audit))
+        };
+        let known = logs(context)?;
+        let saved = self.audited(&known, dir)?.len();
         self.fetch(dir, context).await?;
-        let (case, audit) = examined()?;
+        let (mut case, mut audit) = examined()?;
+        // A log that had to start over needs all its disclosed fields, and has got only the new ones.
+        if self.audited(&known, dir)?.len() < saved {
+            self.fetch(dir, context).await?;
+            (case, audit) = examined()?;
+        }
         let former = audit.former_custodians();
         // Entries that could not be read may have the revision that an earlier audit saw.
         let is_unsure =
@@ -92,6 +110,7 @@ impl Sources {
         let later = collect::later_descriptors(&known, key.as_ref(), dir).await?;
         let logs = newest_logs(&later, context)?.without(ended);
         let mut collector = Collector {
+            audited: self.audited(&logs, dir)?,
             deployment: &context.deployment()?,
             trust: context.global.trust.as_deref(),
             policy: &logs.policy(self.policy.as_deref(), logs.majority())?,
@@ -105,7 +124,7 @@ impl Sources {
         for path in &self.journals {
             let in_file =
                 |e: Failure| Failure { what: format!("{}: {}", path.display(), e.what), ..e };
-            collector.add_journal(read_journal(path)?).map_err(in_file)?;
+            collector.add_journal(Journal::open(path)?).map_err(in_file)?;
         }
         if let Some(trust) = collector.deployment.revisions(collector.trust)? {
             results::add(&self.results, dir, &trust)?;
@@ -143,19 +162,19 @@ pub(super) fn begin(keep: &Path, context: &Context) -> Result<Dir, Failure> {
     Ok(dir)
 }
 
-fn read_journal(path: &Path) -> Result<Journal, Failure> {
-    use std::io::Read;
-    let file = std::fs::File::open(path).map_err(|e| Failure::file("read", path, &e))?;
-    let read = std::io::BufReader::new(file.take(JOURNAL_BYTES_MAX));
-    serde_json::from_reader(read).map_err(|e| {
-        let what = format!("{} is not a home's signed journal: {e}", path.display());
-        Failure::usage(what, "the home's operator creates it with `quorate audit journal`")
-    })
+/// Deletes the saved states, so that the audit fetches and reads everything again.
+pub(super) fn start_over(dir: &Dir, context: &Context) -> Result<(), Failure> {
+    let ended = collect::ended(dir)?;
+    logs(context)?.places.keys().chain(&ended).try_for_each(|log| saved::discard(dir, log))
 }
 
 /// Audits a directory, and saves the findings and checkpoints for the next audit.
 pub(crate) fn conclude(dir: &Dir, case: &Case, policy: Option<&Path>) -> Result<Audit, Failure> {
-    let audit = case.examine(policy, Period::ALL)?;
+    remember(dir, case.examine(policy, Period::ALL)?)
+}
+
+/// Like [`conclude`], for an audit that has just been made.
+pub(super) fn remember(dir: &Dir, audit: Audit) -> Result<Audit, Failure> {
     let kept = renew(read_findings(dir)?, &audit);
     dir.write_json(FINDINGS, &kept)?;
     // A finding that returns needs a new acknowledgement.

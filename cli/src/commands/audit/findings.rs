@@ -20,6 +20,7 @@ use quorate_review::{
 };
 use serde_json::json;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 #[derive(Debug, clap::Args)]
 pub struct Placement {
@@ -321,9 +322,10 @@ pub(crate) fn list(args: &List, context: &Context) -> CommandResult {
 }
 
 pub(crate) fn acknowledge(args: &Acknowledge, context: &Context) -> CommandResult {
-    let (dir, key) = (super::kept(&args.keep)?, AuditorKey::load(&args.key)?);
+    let (dir, key) = (super::kept(&args.keep)?, Arc::new(AuditorKey::load(&args.key)?));
     let _lock = lock(&dir)?;
-    let (case, audit) = examine(&args.keep, args.policy.as_deref(), Period::ALL, context)?;
+    let case = super::continued(&dir, Some(key.clone()), context)?;
+    let audit = case.examine(args.policy.as_deref(), Period::ALL)?;
     let open = select_open(&audit, &args.finding).map_err(|e| {
         Failure::new(
             Exit::Conflict,

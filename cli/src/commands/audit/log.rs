@@ -9,12 +9,12 @@ use crate::commands::{Context, temporary_dir};
 use crate::output::{plain, remark, time};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_log::publish::{
-    BundleFields, Checkpoint, LocatedFault, LogRange, Note, PublishedLog, Tile, TlogPolicy,
-    TrustedCheckpoint, check_entries, check_growth, check_log, decode_bundle,
+    BundleFields, Checkpoint, LocatedFault, LogRange, Note, PublishedLog, Tile, TileReader,
+    TlogPolicy, TrustedCheckpoint, check_entries, check_growth, check_log, decode_bundle,
 };
 use quorate_log::{Entry, inclusion_proof, leaf_hash, verify_inclusion};
 use quorate_protocol::api::audit::DISCLOSED_FIELDS;
-use quorate_review::{Files, Narrator, entry_tiles, load_hashes, short};
+use quorate_review::{Files, Narrator, entry_tiles, short};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -193,7 +193,7 @@ async fn show(
     if let Some(pruned) = log.client.fill(&tiles, checkpoint.size, from).await? {
         return Err(pruned);
     }
-    let source = load_hashes(&tiles, checkpoint.size);
+    let source = TileReader { log: &tiles, size: checkpoint.size };
     let wanted = |t: &Tile| t.start() < to && t.start() + u64::from(t.width) > from;
     let json = context.output.json;
     let near = |t: &Tile| t.start() < CONTEXT_ENTRIES || t.start() + CONTEXT_ENTRIES > from;
@@ -266,7 +266,7 @@ async fn verify(
         found.extend(check_entries(&range, &tiles, |_, _, _| read += 1));
         entries = Some(read);
     }
-    let source = load_hashes(&tiles, checkpoint.size);
+    let source = TileReader { log: &tiles, size: checkpoint.size };
     let rewritten = before.as_ref().and_then(|b| check_growth(b, checkpoint, &source).err());
     let clean = found.is_empty() && rewritten.is_none();
     if clean && doubt.is_none() && keep.is_some() {

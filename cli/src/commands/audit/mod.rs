@@ -17,10 +17,12 @@ mod run;
 mod statement;
 mod watch;
 
-use crate::audit::files::{to_json, write_private};
-use crate::audit::journal::Journal;
+use crate::audit::files::PrivateFile;
+use crate::audit::journal::{Journal, Line, fetch_lines};
+use crate::audit::saved::SavedStates;
 use crate::audit::{AuditorKey, Case, Dir, Logs};
 use crate::commands::Context;
+use crate::output::moment;
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::policy::Policy;
@@ -30,6 +32,7 @@ use quorate_protocol::code::ErrorCode;
 use quorate_review::{Audit, Check, Inconclusive, Period};
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Ends `quorate audit --help`.
 pub(crate) const HELP: &str = "A first audit, as in docs/audit.md:\n  \
@@ -76,6 +79,9 @@ pub enum AuditCommand {
         /// File to write, mode 0600; an earlier journal is replaced
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
+        /// Leave out earlier receipts. It must be at least an hour before the auditor's last journal [default: write all]
+        #[arg(long, value_parser = moment, value_name = "DATE")]
+        since: Option<u64>,
     },
     /// List findings of earlier audits and their state
     Findings(findings::List),
@@ -90,7 +96,7 @@ pub async fn run(command: AuditCommand, context: &Context) -> CommandResult {
         AuditCommand::InitKey { out } => return init_key(&out, context),
         AuditCommand::Credential(command) => return credential::run(command, context).await,
         AuditCommand::Export(args) => run::export(&args, context).await,
-        AuditCommand::Journal { out } => return journal(&out, context).await,
+        AuditCommand::Journal { out, since } => return journal(&out, since, context).await,
         AuditCommand::Findings(args) => return findings::list(&args, context),
         AuditCommand::Acknowledge(args) => return findings::acknowledge(&args, context),
         AuditCommand::Run(args) => run::run(&args, context).await,
@@ -128,17 +134,20 @@ fn init_key(out: &Path, context: &Context) -> CommandResult {
 }
 
 /// Writes the home's journal for its owner only: it shows which log entries belong together.
-async fn journal(out: &Path, context: &Context) -> CommandResult {
-    let is_journal = |bytes: Vec<u8>| serde_json::from_slice::<Journal>(&bytes).is_ok();
-    if out.is_file() && !std::fs::read(out).is_ok_and(is_journal) {
+async fn journal(out: &Path, since_ms: Option<u64>, context: &Context) -> CommandResult {
+    if out.is_file() && !Journal::open(out).is_ok_and(|journal| journal.home().is_ok()) {
         let what = format!("{} exists and is not a journal", out.display());
         return Err(Failure::usage(what, "name another file with --out"));
     }
     let deployment = context.deployment()?;
     let home = &deployment.home()?.name;
-    let journal = Journal::fetch(&deployment, home).await?;
-    write_private(out, &to_json(&journal)?)?;
-    let n = journal.receipts().len();
+    let (new, mut n) = (PrivateFile::create(out)?, 0);
+    let write = |line: Line| {
+        n += line.receipts().len();
+        line.write(&new.file, out)
+    };
+    fetch_lines(&deployment, (home, since_ms.unwrap_or(0)), write).await?;
+    new.finish()?;
     let value = json!({"file": out, "home": home, "receipts": n});
     context.done(&value, || format!("Wrote {n} receipts of home {home} to {}", out.display()))
 }
@@ -182,6 +191,14 @@ fn kept(path: &Path) -> Result<Dir, Failure> {
 /// Opens a bundle or audit directory, and compares its descriptors with locally trusted ones.
 fn case(path: &Path, context: &Context) -> Result<Case, Failure> {
     Case::open(path, context.revisions()?)
+}
+
+/// Opens a locked directory. With the auditor's `key`, its audit continues from the saved state.
+fn continued(dir: &Dir, key: Option<Arc<AuditorKey>>, context: &Context) -> Result<Case, Failure> {
+    let mut case = case(&dir.path(""), context)?;
+    let deployment = case.about.deployment;
+    case.saved = key.map(|key| SavedStates { dir: dir.clone(), key, deployment });
+    Ok(case)
 }
 
 fn examine(

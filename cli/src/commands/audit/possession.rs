@@ -1,7 +1,7 @@
 //! `quorate audit possession`: whether custodians still have their shares.
 
 use super::fetch::{Sources, begin, conclude, lock};
-use super::{case, conclusion, known_policies, newest_logs, restrict};
+use super::{conclusion, continued, known_policies, newest_logs, restrict};
 use crate::audit::{Case, Dir, collect, possession, text};
 use crate::commands::Context;
 use crate::output::{remark, time};
@@ -104,7 +104,7 @@ pub(crate) async fn run(args: &PossessionArgs, context: &Context) -> CommandResu
     let _lock = lock(&Dir::open(&args.keep)?)?;
     let (dir, sample) = (begin(&args.keep, context)?, (!args.all).then_some(args.sample));
     check(&args.fetch, &dir, sample, (clients, args.decoys), context).await?;
-    let case = case(&args.keep, context)?;
+    let case = continued(&dir, args.fetch.key()?, context)?;
     let mut audit = conclude(&dir, &case, args.fetch.policy.as_deref())?;
     audit.findings.retain(|f| f.code.is_of_possession());
     restrict(&mut audit, &[Check::Possession]);

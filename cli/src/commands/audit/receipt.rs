@@ -1,7 +1,7 @@
 //! `quorate receipt`: a custodian's receipt of a release, and the proof that its log has the entry.
 
 use crate::audit::LogClient;
-use crate::audit::journal::Journal;
+use crate::audit::journal::{self, Line};
 use crate::audit::logs::{Logs, RENEWED_NEXT, clock, read_policy, undecided};
 use crate::commands::Context;
 use crate::commands::args::ReceivedArgs;
@@ -79,10 +79,15 @@ async fn prove(
     let deployment = context.deployment()?;
     let logs = super::logs(context)?;
     let place = logs.get(custodian)?;
-    let receipts = Journal::fetch(&deployment, &deployment.home()?.name).await?.receipts();
     let own =
         |r: &&ReceiptLine| r.custodian == place.custodian && entry.is_none_or(|n| n == r.entry);
-    let receipt = receipts.iter().rfind(own).ok_or_else(|| {
+    let mut newest = None;
+    let find = |line: Line| {
+        newest = line.receipts().iter().filter(own).max().cloned().max(newest.take());
+        Ok(())
+    };
+    journal::fetch_lines(&deployment, (&deployment.home()?.name, 0), find).await?;
+    let receipt = &newest.ok_or_else(|| {
         let what = format!("the home's journal has no such receipt of {custodian}");
         Failure::new(Exit::Conflict, ErrorCode::NotFound, what, "homes keep receipts for 400 days")
     })?;

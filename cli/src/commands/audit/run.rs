@@ -1,16 +1,17 @@
 //! `quorate audit run|export|verify`.
 
-use super::fetch::{Sources, begin, conclude, lock};
+use super::fetch::{Sources, begin, lock, remember, start_over};
 use super::release::ReleasesArgs;
 use super::statement::StatementArgs;
-use super::{conclusion, drill, examine, possession};
+use super::{conclusion, continued, drill, examine, possession};
+use crate::audit::files::{CHAIN_BUNDLES_MAX, OnDisk};
 use crate::audit::{Case, Dir, collect, files, text};
 use crate::commands::Context;
 use crate::commands::args::ReceivedArgs;
 use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
-use quorate_review::{Audit, Check, DAY_MS, Inconclusive, Period, RELEASES};
+use quorate_review::{Audit, BundleChain, Check, DAY_MS, Inconclusive, Period, RELEASES};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -27,9 +28,12 @@ pub struct Fetch {
 pub struct Run {
     #[command(flatten)]
     fetch: Fetch,
-    /// Keep everything in this directory; the next audit fetches only what is new and compares
+    /// Keep everything in this directory; the next audit fetches and reads only what is new
     #[arg(long, value_name = "DIR")]
     keep: PathBuf,
+    /// Fetch all disclosed fields and receipts again, and read each log from its first entry
+    #[arg(long)]
+    from_start: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -45,6 +49,9 @@ pub struct Export {
     /// Directory that `audit run` keeps: only what is new is fetched
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
+    /// Leave out what this earlier bundle has. Whoever reads the new one needs both in one directory
+    #[arg(long, value_name = "BUNDLE", requires = "keep")]
+    after: Option<PathBuf>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -62,16 +69,31 @@ pub struct Verify {
     received: ReceivedArgs,
 }
 
-/// Collects every input that can be reached, including a drill and a possession check each day.
-async fn collect_all(args: &Fetch, dir: &Dir, context: &Context) -> Result<(), Failure> {
+/// Collects every input that can be reached, and audits them.
+async fn collect_all(args: &Fetch, dir: &Dir, context: &Context) -> Result<(Case, Audit), Failure> {
     let sources = &args.sources;
-    let (_, audit) = sources.fetch_and_examine(dir, context).await?;
-    if args.read_only {
-        return Ok(());
+    let (case, first) = sources.fetch_and_examine(dir, context).await?;
+    if args.read_only || !test_shares(sources, (dir, &first), context).await? {
+        return Ok((case, first));
     }
+    let case = continued(dir, sources.key()?, context)?;
+    let mut audit = case.examine(sources.policy.as_deref(), Period::ALL)?;
+    // To the user, both passes are one audit.
+    for (id, log) in &mut audit.logs {
+        log.continued_at = log.continued_at.min(first.logs.get(id).and_then(|l| l.continued_at));
+    }
+    Ok((case, audit))
+}
+
+/// Makes a drill and a possession check each day. Returns whether `dir` may have changed.
+async fn test_shares(
+    sources: &Sources,
+    (dir, audit): (&Dir, &Audit),
+    context: &Context,
+) -> Result<bool, Failure> {
     let logs = || audit.present_logs().map(|(_, log)| log);
     if !logs().all(|log| log.read) || logs().all(|log| log.shares == 0) {
-        return Ok(());
+        return Ok(false);
     }
     let unusable = |check| audit.inconclusive.iter().any(|u| u.check == check);
     let due = |check, made_ms: Option<u64>| {
@@ -84,9 +106,10 @@ async fn collect_all(args: &Fetch, dir: &Dir, context: &Context) -> Result<(), F
         let what = "the test was not made, because the logs could not be confirmed";
         let next = "resolve what this audit says about the logs, and run it again";
         let mut skipped = [Check::Drill, Check::Possession].into_iter().filter(|c| unusable(*c));
-        return skipped.try_for_each(|check| {
+        skipped.try_for_each(|check| {
             collect::record_missing(dir, Inconclusive::new(check, "auditor", what, next))
-        });
+        })?;
+        return Ok(true);
     }
     // For each test that is due: why it was not possible. Empty if it was made.
     let mut outcomes: Vec<Vec<Inconclusive>> = Vec::new();
@@ -109,6 +132,7 @@ async fn collect_all(args: &Fetch, dir: &Dir, context: &Context) -> Result<(), F
         // The logs must record what the tests did.
         sources.fetch(dir, context).await?;
     }
+    let was_due = !outcomes.is_empty();
     for gap in outcomes.into_iter().flatten() {
         if unusable(gap.check) {
             collect::record_missing(dir, gap)?;
@@ -117,7 +141,7 @@ async fn collect_all(args: &Fetch, dir: &Dir, context: &Context) -> Result<(), F
             remark(format!("Could not repeat the check \"{title}\": {what}\n  next: {next}"));
         }
     }
-    Ok(())
+    Ok(was_due)
 }
 
 fn value(case: &Case, audit: &Audit) -> Value {
@@ -138,17 +162,33 @@ pub(crate) async fn audit(
     context: &Context,
 ) -> Result<(Case, Audit), Failure> {
     let dir = begin(keep, context)?;
-    collect_all(args, &dir, context).await?;
-    let case = super::case(keep, context)?;
-    let audit = conclude(&dir, &case, args.sources.policy.as_deref())?;
-    Ok((case, audit))
+    let (case, audit) = collect_all(args, &dir, context).await?;
+    Ok((case, remember(&dir, audit)?))
 }
 
 pub(crate) async fn run(args: &Run, context: &Context) -> CommandResult {
-    let _lock = lock(&Dir::open(&args.keep)?)?;
+    let dir = Dir::open(&args.keep)?;
+    let _lock = lock(&dir)?;
+    if args.from_start {
+        start_over(&dir, context)?;
+    }
     let (case, audit) = audit(&args.fetch, &args.keep, context).await?;
     context.show(&value(&case, &audit), || text::audit(&case, &audit))?;
     Ok(conclusion(&audit))
+}
+
+/// Opens the bundle that the new one at `out` will continue.
+fn earlier_bundle(path: &Path, out: &Path) -> Result<BundleChain<OnDisk>, Failure> {
+    if out.exists() {
+        let what = format!("{} exists, and the new bundle may need it", out.display());
+        return Err(Failure::usage(what, "with --after, choose a new name for --out"));
+    }
+    let chain = files::open_chain(path)?;
+    if chain.0.len() >= CHAIN_BUNDLES_MAX {
+        let what = format!("{CHAIN_BUNDLES_MAX} bundles continue one another, which is the limit");
+        return Err(Failure::usage(what, "export a whole bundle, without --after"));
+    }
+    Ok(chain)
 }
 
 pub(crate) async fn export(args: &Export, context: &Context) -> CommandResult {
@@ -160,10 +200,16 @@ pub(crate) async fn export(args: &Export, context: &Context) -> CommandResult {
     let temporary = crate::commands::temporary_dir("quorate-audit-")?;
     let dir = Dir::open(args.keep.as_deref().unwrap_or(temporary.path()))?;
     let _lock = lock(&dir)?;
-    collect_all(&args.fetch, &dir, context).await?;
-    let id = files::pack(&dir, collect::bundle_files(&dir)?, &args.out, args.force)?;
-    let policy = args.fetch.sources.policy.as_deref();
-    let missing = examine(&args.out, policy, Period::ALL, context)?.1.inconclusive;
+    let earlier = args.after.as_deref().map(|path| earlier_bundle(path, &args.out)).transpose()?;
+    // A whole bundle must show what the custodians serve today, also of old entries.
+    if earlier.is_none() {
+        start_over(&dir, context)?;
+    }
+    let missing = collect_all(&args.fetch, &dir, context).await?.1.inconclusive;
+    collect::load_contradicted_baselines(&dir)?;
+    earlier.iter().try_for_each(|chain| collect::require_continuation(&dir, chain))?;
+    let id =
+        files::pack(&dir, (collect::bundle_files(&dir)?, earlier.as_ref()), &args.out, args.force)?;
     context.show(&json!({"file": args.out, "bundle": id, "missing": missing}), || {
         format!("Wrote {}\n  bundle {id}{}", args.out.display(), text::inconclusive(&missing))
     })?;

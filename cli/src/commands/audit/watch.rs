@@ -79,7 +79,7 @@ async fn round(args: &Watch, last: &mut Option<Audit>, context: &Context) -> Res
     dir.write_json(DELIVERED, &delivered)?;
     if args.expire {
         // Nobody supervises this, so one wrong clock must not erase anything early.
-        let now_ms = audit.logs.values().map(|log| log.last_ms).fold(now_ms(), u64::min);
+        let now_ms = audit.present_logs().map(|(_, log)| log.last_ms).fold(now_ms(), u64::min);
         let expired = retention::expire(&dir, audit, now_ms.saturating_sub(EXPIRY_MS))?;
         if expired.requests + expired.superseded > 0 {
             let what = expired.to_string();

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-pub const RECEIPTS_PER_FILE: usize = 4096;
+pub const RECEIPTS_PER_PAGE: usize = 4096;
 /// How long receipts stay in the journal: enough for a yearly audit that runs late.
 ///
 /// This may exceed the limit for metadata, because a receipt names no account, device or chat.
@@ -100,8 +100,15 @@ pub struct ReceiptView {
     pub proof: Option<String>,
 }
 
-/// The cursor of a shard's first page.
-pub const FIRST_PAGE: &str = "00";
+/// Returns the cursor of a shard's first page, for the receipts that were stored since `since_ms`.
+pub fn first_page(since_ms: WallMs) -> String {
+    hex::encode(since_ms.to_be_bytes())
+}
+
+/// Reverses [`first_page`]. Returns `None` for the cursor of a later page, which is longer.
+pub fn first_page_ms(cursor: &str) -> Option<WallMs> {
+    hex::FromHex::from_hex(cursor).ok().map(WallMs::from_be_bytes)
+}
 
 /// What a node signs about one page of the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,7 +168,7 @@ operation! {
     GetJournal "journal" GET "/v1/journal/{shard}/{after}" {
         /// The shard's number, from 0
         shard: u32,
-        /// `00`, or `next` of the previous page
+        /// `00`, a start time as 16 hex digits of Unix milliseconds, or `next` of the previous page
         after: String,
     }
     tag: "home",

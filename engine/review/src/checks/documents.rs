@@ -114,10 +114,7 @@ pub(crate) fn results(
                 notes.inconclusive(Check::OrderResults, custodian.as_str(), what, next);
             } else if *entry >= log.from
                 && (*entry < *size || !log.is_former)
-                && log
-                    .releases
-                    .get(entry)
-                    .is_none_or(|r| r.order != Some(part.order) || !log.is_to(r, &part.home))
+                && log.order_releases.get(entry) != Some(&(part.order, part.home.clone()))
             {
                 let what = format!(
                     "home {} signed a result of order {} that cites an entry that released nothing to it under that order",

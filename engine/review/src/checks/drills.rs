@@ -3,15 +3,15 @@
 //! Every minimal authorised set must decrypt the chat, and no maximal unauthorised set may. The
 //! home reports the outcome, and the custodians' logs show who released shares.
 
+use super::entries::Releases;
 use crate::checklist::{Check, Inconclusive};
 use crate::finding::{Code, Finding, Notes, names};
 use crate::input::policy_name;
-use crate::replay::ReplayedLogs;
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, HomeId, PolicyId, WallMs};
 use quorate_protocol::api::drills::ShareAnswer;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Name of the file in a home's folder that holds a [`DrillReport`].
 pub const DRILL: &str = "drill.json";
@@ -151,17 +151,20 @@ pub fn judge_drill(
 }
 
 /// Checks the releases that the home reported against the custodians' logs.
-pub(crate) fn compare(report: &DrillReport, logs: &ReplayedLogs<'_>, notes: &mut Notes) {
+pub(crate) fn compare(
+    report: &DrillReport,
+    logs: &BTreeMap<&CustodianId, Releases<'_>>,
+    notes: &mut Notes,
+) {
     let home = &report.home;
     for tried in report.tries.iter().filter(|t| t.opened) {
         for (custodian, entry) in &tried.releases {
-            let Some((log, size)) = logs.get(custodian) else {
-                continue;
-            };
-            let released =
-                log.releases.get(entry).is_some_and(|r| r.released && log.is_to(r, home));
+            let log = logs.get(custodian).filter(|log| (log.read.0..log.read.1).contains(entry));
+            let Some(cited) = log.map(|log| log.among(*entry..entry + 1)) else { continue };
+            let Some(cited) = notes.ok_at(Check::Drill, home, cited) else { continue };
+            let released = cited.get(entry).is_some_and(|r| r.released && r.is_to(home));
             let asked = tried.set.contains(custodian);
-            if (log.from..*size).contains(entry) && !(released && asked) {
+            if !(released && asked) {
                 let what = match asked {
                     true => format!(
                         "home {home} cites this entry for a drill, but it released nothing to that home"

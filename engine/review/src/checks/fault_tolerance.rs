@@ -48,8 +48,9 @@ pub(crate) fn best<'a>(
     Some((best, margin(best)))
 }
 
-/// Returns the holders that shreds had left a key with before it was no longer needed, if these
-/// shreds had made it unreadable. Deleting its messages afterwards does not undo that loss.
+/// Returns a key's remaining holders, if officers' shreds made it unreadable while it was in use.
+///
+/// Its messages may have been deleted since then, which does not undo that loss.
 fn left_by_shreds(
     policies: &[KnownPolicy],
     logs: &ReplayedLogs<'_>,

@@ -5,6 +5,7 @@
 
 use super::charter::CharterHistory;
 use super::drills::{self, DRILL, DrillReport, DrillView};
+use super::entries::Releases;
 use super::register::{self, HomeView, Metadata, Register};
 use super::restores::Losses;
 use super::{PROOF_MS_MAX, officers, placement, receipts};
@@ -15,6 +16,7 @@ use crate::input::{
     PoliciesByHome, PolicyLine, TAKEDOWNS, home_file,
 };
 use crate::replay::{Replay, ReplayedLogs, old_policy, tally::DAY_MS, unfinished::find_unfinished};
+use crate::saved::Unmatched;
 use crate::words::{span, time};
 use quorate_core::types::{CustodianId, HomeId, PolicyId, WallMs};
 use serde::{Deserialize, Serialize};
@@ -73,6 +75,10 @@ pub(crate) struct Evidence<'a> {
     pub(crate) about: &'a AuditInfo,
     pub(crate) charter: &'a CharterHistory,
     pub(crate) logs: &'a ReplayedLogs<'a>,
+    pub(crate) releases: &'a BTreeMap<&'a CustodianId, Releases<'a>>,
+    pub(crate) unmatched: &'a BTreeMap<CustodianId, Unmatched>,
+    /// The homes whose receipts could all be read.
+    pub(crate) with_receipts: &'a BTreeSet<HomeId>,
     pub(crate) now_ms: WallMs,
 }
 
@@ -190,7 +196,7 @@ impl Homes {
 
     /// Judges the last drill of each present home. Only a home that has keys needs one.
     pub(crate) fn check_drills(&mut self, evidence: Evidence<'_>, notes: &mut Notes) {
-        let Evidence { request, logs, now_ms, .. } = evidence;
+        let Evidence { request, logs, releases, now_ms, .. } = evidence;
         let is_explained = notes.inconclusive.iter().any(|u| Check::Drill.needs(u.check));
         for (home, one) in self.all.iter_mut().filter(|(_, one)| one.until_ms.is_none()) {
             let file = input::read_json::<DrillReport>(request.files, &home_file(home, DRILL));
@@ -209,7 +215,7 @@ impl Homes {
                 drills::judge_drill(&report, &Vec::from_iter(own.map(|known| &known.policy)));
             notes.found.extend(found);
             notes.inconclusive.extend(gaps);
-            drills::compare(&report, logs, notes);
+            drills::compare(&report, releases, notes);
             check_age(Check::Drill, home, (view.made_ms, TEST_MS_MAX), now_ms, notes);
             one.drill = Some(view);
         }
@@ -218,13 +224,18 @@ impl Homes {
     /// Drops the findings of a custodian's log that a restore of the shares' own home explains.
     ///
     /// One entry can destroy shares that different restores, also of different homes, have lost.
-    pub(crate) fn excuse_custodian(&self, custodian: &CustodianId, log: &mut Replay) {
+    pub(crate) fn excuse_custodian(
+        &self,
+        custodian: &CustodianId,
+        log: &Replay,
+        found: &mut Findings,
+    ) {
         let mut is_explained = BTreeMap::new();
         for share in log.destroyed_without_successor() {
             *is_explained.entry(share.entry).or_insert(true) &=
                 self.losses.iter().any(|losses| losses.explains_destruction(custodian, share.key));
         }
-        log.found.retain(|f| {
+        found.retain(|f| {
             f.code != Code::DestroyedWithoutSuccessor
                 || !f.entries.iter().any(|entry| is_explained.get(entry) == Some(&true))
         });
@@ -277,7 +288,7 @@ fn check_end(home: &HomeId, one: &HomeAudit, logs: &ReplayedLogs<'_>, found: &mu
 fn check_journal(
     home: &HomeId,
     one: &mut HomeAudit,
-    Evidence { request, about, logs, now_ms, .. }: Evidence<'_>,
+    Evidence { request, about, logs, unmatched, with_receipts, now_ms, .. }: Evidence<'_>,
     notes: &mut Notes,
 ) -> Losses {
     let journal_ms = one.journal_ms.unwrap_or(0);
@@ -291,14 +302,17 @@ fn check_journal(
         Some(register) => Losses::find(register, journal_ms, logs, &mut notes.found),
         None => Losses::none(home),
     };
-    if let Some(all) = notes.ok_at(Check::Receipts, home, input::receipts(request.files, home)) {
+    if with_receipts.contains(home) {
+        let own = unmatched.iter().filter_map(|(id, all)| Some((id, all.get(home)?)));
+        let all =
+            Vec::from_iter(own.flat_map(|(id, own)| own.values().map(move |left| (id, left))));
         receipts::compare((about, now_ms), (home, &mut losses), &all, request.parties, logs, notes);
-        let (count, made) = (all.len(), time(journal_ms));
+        let (count, made) = (all.iter().map(|(_, left)| left.version.0).sum(), time(journal_ms));
+        one.receipts = Some(count);
         let detail = format!(
             "{count} receipts, with those kept from earlier audits; the journal is of {made}"
         );
         notes.done_at(Check::Receipts, home, &detail);
-        one.receipts = Some(count as u64);
     }
     if let Some(register) = &register {
         // Custodians record nothing for a home once it is removed.

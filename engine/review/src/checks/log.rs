@@ -1,20 +1,23 @@
 //! Verifies one log's checkpoint, hashes and consistency with the last audit, then replays it.
 
+use super::entries::{self, EntryReader, Releases};
 use crate::checklist::{Check, DAMAGED_NEXT};
-use crate::finding::{Code, Finding, Notes};
+use crate::finding::{Code, Finding, Findings, Notes};
 use crate::input::expiry::{EXPIRY_MS, Expiry, Retention, expiry_file};
 use crate::input::{
-    self, AuditInfo, AuditRequest, LogFiles, Party, entry_tiles, load_hashes, log_file,
+    self, AuditInfo, AuditRequest, LogFiles, Party, Refetched, entry_tiles, log_file,
+    refetched_file,
 };
 use crate::replay::{Replay, tally::Tally};
+use crate::saved::{Position, SavedLog, Unmatched};
 use quorate_authz::officers::Order;
 use quorate_authz::periods::{CustodianKeys, KeyPeriod, KeyStanding};
 use quorate_core::types::{AuditorId, CustodianId, DeploymentId, OfficerId, OrderId, WallMs};
+use quorate_log::HexBytes;
 use quorate_log::publish::{
-    BundleFields, Checkpoint, Fault, LocatedFault, LogRange, Note, PublishedLog, VerifierKey,
-    WIDTH, check_entries, check_growth, check_log, log_vkey, tiles_of,
+    Checkpoint, Note, Tile, TileKind, VerifierKey, WIDTH, check_growth, check_log_from, log_vkey,
+    tiles_from,
 };
-use quorate_log::{DisclosedField, HexBytes};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -40,6 +43,9 @@ pub struct LogView {
     pub read: bool,
     /// Index of the first entry that was read. Earlier ones were pruned.
     pub from: u64,
+    /// The entries before this one were checked by an earlier audit, whose state this one took over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continued_at: Option<u64>,
     /// Number of shares held.
     pub shares: u64,
     pub tally: Tally,
@@ -53,6 +59,11 @@ pub struct LogView {
 pub(crate) struct LogRead {
     pub(crate) view: LogView,
     pub(crate) replay: Replay,
+    /// The replay's findings, with those that hold only at its present end.
+    pub(crate) found: Findings,
+    pub(crate) receipts: Unmatched,
+    /// `None` if the next audit must not continue from here.
+    pub(crate) position: Option<Position>,
     pub(crate) keys: LogKeys,
     pub(crate) note: Note,
     pub(crate) checkpoint: Checkpoint,
@@ -62,6 +73,15 @@ pub(crate) struct LogRead {
     pub(crate) current: bool,
 }
 
+impl LogRead {
+    /// Returns `None` unless the entries were read.
+    pub(crate) fn releases<'a>(&self, files: LogFiles<'a>) -> Option<Releases<'a>> {
+        let LogView { from, size, root, continued_at, read, .. } = self.view;
+        let continued_at = continued_at.unwrap_or(0);
+        read.then_some(Releases { files, read: (from, size), root: root.0, continued_at })
+    }
+}
+
 /// Returns `None` if the log is missing, or if its custodian did not sign the checkpoint.
 ///
 /// Entries are replayed only if `signed_orders` were provided.
@@ -69,7 +89,7 @@ pub(crate) fn read(
     request: &AuditRequest<'_>,
     about: &AuditInfo,
     (party, custodian): (&Party, &CustodianId),
-    signed_orders: Option<BTreeMap<OrderId, Order>>,
+    (signed_orders, saved): (Option<BTreeMap<OrderId, Order>>, Option<SavedLog>),
     notes: &mut Notes,
 ) -> Option<LogRead> {
     let whom = custodian.as_str();
@@ -89,23 +109,24 @@ pub(crate) fn read(
         return None;
     }
     let files = LogFiles { files: request.files, custodian };
-    // Stopping at the first gap also bounds the work for an invented size.
-    if let Some(tile) = tiles_of(checkpoint.size).find(|tile| files.tile(tile).is_err()) {
-        notes.missing(Check::Logs, whom, format!("{tile} of its log is not here"));
-        return None;
+    let source = LogSource { request, about, files, checkpoint: &checkpoint, signed_orders };
+    // A saved state that turns out to be outdated must leave no trace in the notes.
+    let continued = saved.and_then(|saved| source.read(Some(saved), &mut Notes::default()));
+    let progress = continued.or_else(|| source.read(None, notes))?;
+    let Progress { saved, continued_at, is_intact: intact, is_read: read, own } = progress;
+    let SavedLog { position, replay, receipts } = saved;
+    let is_sound = intact && !own.is_damaged && !replay.lacks_fields();
+    let is_fetched = current && !notes.is_inconclusive(Check::Entries, whom);
+    own.errors.into_iter().for_each(|what| notes.damaged(whom, what));
+    notes.found.absorb(own.found);
+    if replay.from > 0 {
+        let (what, next) = explain_missing(replay.from, &replay);
+        notes.inconclusive(Check::Entries, whom, what, next);
     }
-    let broken = check_log(&checkpoint, &files);
-    let intact = broken.is_empty();
     let since = check_consistency(&files, &keys, &checkpoint, notes);
-    record_faults(custodian, broken, notes);
-    let provided = signed_orders.is_some();
-    let mut replay =
-        Replay::new(about.deployment, custodian, signed_orders.unwrap_or_default(), request.period);
-    let mut retention = Retention::default();
-    let read = provided && entries(&files, checkpoint.size, &mut replay, &mut retention, notes);
     // Otherwise a bundle's author could hide whom a recent release was for.
     if let Some(ms) =
-        retention.expired_ms.filter(|ms| about.made_ms.saturating_sub(*ms) < EXPIRY_MS)
+        position.retention.expired_ms.filter(|ms| about.made_ms.saturating_sub(*ms) < EXPIRY_MS)
     {
         let what = format!(
             "the auditor erased who requested keys up to {}, less than 12 months before the audit",
@@ -117,7 +138,7 @@ pub(crate) fn read(
     if !read {
         notes.missing(Check::Entries, whom, "its entries or its signed orders are not here");
     }
-    replay.end(read);
+    let (found, tally) = replay.conclude(read);
     let view = LogView {
         size: checkpoint.size,
         root: HexBytes(checkpoint.root),
@@ -127,13 +148,121 @@ pub(crate) fn read(
         since,
         read,
         from: replay.from,
+        continued_at,
         shares: replay.shares.values().filter(|s| s.destroyed.is_none()).count() as u64,
-        tally: std::mem::take(&mut replay.tally),
-        retention,
+        tally,
+        retention: position.retention,
         officers: replay.governance.names.officers.clone(),
-        auditors: std::mem::take(&mut replay.governance.names.auditors),
+        auditors: replay.governance.names.auditors.clone(),
     };
-    Some(LogRead { view, replay, keys, note, checkpoint, intact, current })
+    let position = Some(position).filter(|at| at.size > 0 && read && is_sound && is_fetched);
+    Some(LogRead {
+        view,
+        replay,
+        found,
+        receipts,
+        position,
+        keys,
+        note,
+        checkpoint,
+        intact,
+        current,
+    })
+}
+
+/// The files of one log, with its verified checkpoint.
+struct LogSource<'a> {
+    request: &'a AuditRequest<'a>,
+    about: &'a AuditInfo,
+    files: LogFiles<'a>,
+    checkpoint: &'a Checkpoint,
+    signed_orders: Option<BTreeMap<OrderId, Order>>,
+}
+
+/// The result of reading a log's files.
+struct Progress {
+    saved: SavedLog,
+    continued_at: Option<u64>,
+    /// Whether the hashes match the checkpoint.
+    is_intact: bool,
+    /// Whether the replay has reached the checkpoint.
+    is_read: bool,
+    own: entries::Faults,
+}
+
+impl LogSource<'_> {
+    /// Reads the entries after `saved`, or all. Returns `None` if hashes are missing, or if an
+    /// audit from the first entry could find something else than `saved` has.
+    fn read(&self, saved: Option<SavedLog>, notes: &mut Notes) -> Option<Progress> {
+        let (files, size, custodian) = (self.files, self.checkpoint.size, self.files.custodian);
+        let expiry = input::read_json::<Expiry>(files.files, &expiry_file(custodian));
+        let expiry = expiry.map(Option::unwrap_or_default);
+        let refetched = input::read_json::<Refetched>(files.files, &refetched_file(custodian));
+        let losses = refetched.map(|file| file.unwrap_or_default().losses);
+        let continued_at = saved.as_ref().map(|saved| saved.position.size);
+        let mut saved = match saved {
+            Some(saved) => self.resume(saved, expiry.as_ref().ok()?)?,
+            None => self.begin(),
+        };
+        let before = saved.position;
+        // Stopping at the first gap also bounds the work for an invented size.
+        if let Some(tile) = tiles_from(before.size, size).find(|tile| !self.has(tile)) {
+            let what = format!("{tile} of its log is not here");
+            notes.missing(Check::Logs, custodian.as_str(), what);
+            return None;
+        }
+        let mut own = entries::Faults::default();
+        own.record(custodian, check_log_from(self.checkpoint, &files, before.size), None);
+        let (is_intact, mut is_read) = (!own.is_damaged, false);
+        let first = || entry_tiles(size).find(|tile| self.has(tile)).map(|tile| tile.start());
+        // Old entries may have been pruned.
+        match (continued_at.or_else(first).filter(|_| self.signed_orders.is_some()), &expiry) {
+            (None, _) => is_read = size == 0 && self.signed_orders.is_some(),
+            (_, Err(e)) => own.errors.push(e.clone()),
+            (Some(from), Ok(expiry)) => {
+                if continued_at.is_none() {
+                    saved.replay.begin_at(from);
+                }
+                let threads = self.request.threads;
+                let reader = EntryReader { files, size, expiry, threads };
+                is_read = reader.replay(from, &mut saved, &mut own);
+                saved.position.expiry_ms = expiry.before_ms;
+            }
+        }
+        let first_young = saved.replay.excuse_expiring(self.about.made_ms);
+        if continued_at.is_some() {
+            // Only their expiry makes the replay forget names, and only that loss is no finding.
+            let lost = losses.as_ref().ok()?.get(before.losses..)?.iter();
+            lost.max().is_none_or(|last| *last < first_young).then_some(())?;
+        }
+        (saved.position.size, saved.position.root) = (size, self.checkpoint.root);
+        saved.position.losses = losses.map_or(0, |all| all.len());
+        Some(Progress { saved, continued_at, is_intact, is_read, own })
+    }
+
+    fn has(&self, tile: &Tile) -> bool {
+        self.files.files.has(&log_file(self.files.custodian, &tile.to_string()))
+    }
+
+    fn begin(&self) -> SavedLog {
+        let orders = self.signed_orders.clone().unwrap_or_default();
+        let (custodian, period) = (self.files.custodian, self.request.period);
+        let replay = Replay::new(self.about.deployment, custodian, orders, period);
+        SavedLog { position: Position::default(), replay, receipts: Unmatched::default() }
+    }
+
+    fn resume(&self, mut saved: SavedLog, expiry: &Expiry) -> Option<SavedLog> {
+        let (Position { size, root, expiry_ms, .. }, now) = (saved.position, self.checkpoint);
+        let was = Checkpoint { size, root, ..now.clone() };
+        let pruned = (saved.replay.from / u64::from(WIDTH)).checked_sub(1);
+        let pruned = pruned.and_then(|bundle| Tile::at(TileKind::Entries, bundle, size));
+        let log = (&self.about.deployment, self.files.custodian);
+        let is_usable = saved.replay.resume(log, self.signed_orders.as_ref()?, self.request.period)
+            && check_growth(&was, now, &self.files.hashes(now.size)).is_ok()
+            && expiry_ms <= expiry.before_ms
+            && !pruned.is_some_and(|tile| self.has(&tile));
+        is_usable.then_some(saved)
+    }
 }
 
 /// The keys that have signed the checkpoints of one log.
@@ -187,7 +316,7 @@ fn check_consistency(
         was.ok_or("the checkpoint of the last audit is damaged".into()),
     )?;
     notes.done(Check::History, "each log that the last audit accepted");
-    match check_growth(&was, checkpoint, &load_hashes(files, checkpoint.size)) {
+    match check_growth(&was, checkpoint, &files.hashes(checkpoint.size)) {
         Ok(()) => Some(was.size),
         Err(what) => {
             let finding = Finding::new(Code::LogRewritten, whom, Vec::new(), what);
@@ -195,52 +324,6 @@ fn check_consistency(
             None
         }
     }
-}
-
-/// Replays the entries with their disclosed fields. Returns whether it reached the end.
-///
-/// The replay stops at the first gap, because later entries may depend on the missing ones.
-fn entries(
-    files: &LogFiles<'_>,
-    size: u64,
-    replay: &mut Replay,
-    retention: &mut Retention,
-    notes: &mut Notes,
-) -> bool {
-    let whom = files.custodian.as_str();
-    // Old entries may have been pruned.
-    let Some(from) = entry_tiles(size).find(|t| files.tile(t).is_ok()).map(|t| t.start()) else {
-        return size == 0;
-    };
-    let expiry = input::read_json::<Expiry>(files.files, &expiry_file(files.custodian));
-    let Ok(expiry) = expiry.map(Option::unwrap_or_default).map_err(|e| notes.damaged(whom, e))
-    else {
-        return false;
-    };
-    replay.begin_at(from);
-    let range = LogRange { custodian: files.custodian, size, from, previous_ms: 0 };
-    let (mut next, mut fields) = (from, None);
-    let broken = check_entries(&range, files, |index, entry, leaf| {
-        if index != next {
-            return;
-        }
-        if index.is_multiple_of(WIDTH.into()) {
-            let read = disclosed_fields(files, index / u64::from(WIDTH));
-            fields = read.map_err(|e| notes.damaged(whom, e)).ok();
-        }
-        if let Some(all) = &fields {
-            let own = all.get(&index).map_or(&[][..], Vec::as_slice);
-            let expired = retention.record(&expiry, entry, !own.is_empty());
-            replay.entry(entry, leaf, (!expired).then_some(own));
-            next += 1;
-        }
-    });
-    record_faults(files.custodian, broken, notes);
-    if from > 0 {
-        let (what, next) = explain_missing(from, replay);
-        notes.inconclusive(Check::Entries, whom, what, next);
-    }
-    next == size
 }
 
 /// Returns why the first entries are missing, and what to do.
@@ -259,30 +342,5 @@ fn explain_missing(from: u64, replay: &Replay) -> (String, &'static str) {
             format!("entries 0 to {newest} are missing, and no later one says they were pruned"),
             DAMAGED_NEXT,
         ),
-    }
-}
-
-type ByEntry = BTreeMap<u64, Vec<DisclosedField>>;
-
-pub(crate) fn disclosed_fields(files: &LogFiles<'_>, bundle: u64) -> Result<ByEntry, String> {
-    let name = log_file(files.custodian, &format!("openings/{bundle}"));
-    let read: BundleFields = input::required_json(files.files, &name)?;
-    Ok(read.entries.into_iter().map(|e| (e.entry, e.disclosed_fields)).collect())
-}
-
-/// Records missing data as inconclusive, and inconsistent data as findings.
-fn record_faults(custodian: &CustodianId, broken: Vec<LocatedFault>, notes: &mut Notes) {
-    for LocatedFault { entries, fault } in broken {
-        let range = format!("entries {} to {}", entries.start, entries.end.max(1) - 1);
-        let what = format!("{range}: {fault}");
-        let code = match fault {
-            Fault::Missing { .. } => {
-                notes.damaged(custodian.as_str(), what);
-                continue;
-            }
-            Fault::Index(_) | Fault::Backdated { .. } => Code::LogBackdated,
-            _ => Code::LogBroken,
-        };
-        notes.found.add_citing(code, custodian.as_str(), entries.start, &what, what.clone());
     }
 }

@@ -1,8 +1,10 @@
 //! The checks of an audit, one module for each kind of evidence.
 
+pub(crate) mod batches;
 pub(crate) mod charter;
 pub(crate) mod documents;
 pub(crate) mod drills;
+pub(crate) mod entries;
 pub(crate) mod fault_tolerance;
 pub(crate) mod freezes;
 pub(crate) mod governance;

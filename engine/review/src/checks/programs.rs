@@ -92,7 +92,7 @@ impl SignedManifest {
 }
 
 /// One start of a node, as that node reported it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeStart {
     pub(crate) node: NodeId,
     pub(crate) build: String,

@@ -149,7 +149,7 @@ impl<'a> Register<'a> {
         &self,
         logs: &ReplayedLogs<'_>,
     ) -> Vec<(&RegisterEntry, &DisclosedMetadata, Option<WallMs>)> {
-        let began_ms = |log: &Replay| log.dated(log.from).1;
+        let began_ms = |log: &Replay| log.first_ms.unwrap_or(0);
         // For each hash and log: when the log began, and when it first had the hash.
         let mut times = BTreeMap::<_, Vec<(WallMs, WallMs)>>::new();
         for (log, _) in logs.values() {

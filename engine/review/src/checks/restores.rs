@@ -83,9 +83,10 @@ impl Losses {
             let Some(spans) = spans else { continue };
             let ends = logs.iter().filter_map(|(custodian, (log, _))| {
                 let mut own = log.takeovers.iter().filter(|t| t.home == *register.home);
-                Some(((*custodian).clone(), own.find(|t| t.number == number)?.entry))
+                Some(((*custodian).clone(), own.find(|t| t.number == number)?))
             });
-            let ends = BTreeMap::from_iter(ends);
+            let times = ends.clone().map(|(_, takeover)| takeover.time_ms);
+            let ends = BTreeMap::from_iter(ends.map(|(id, takeover)| (id, takeover.entry)));
             for (custodian, records) in &mut lost {
                 let (Some(span), Some((log, _))) = (spans.get(*custodian), logs.get(custodian))
                 else {
@@ -95,7 +96,6 @@ impl Losses {
                 let earlier = records.partition_point(|lost| lost.record.entry < end);
                 excuse(register, entry, (log, *span), &mut records[..earlier]);
             }
-            let times = ends.iter().filter_map(|(id, end)| Some(logs.get(id)?.0.dated(*end).1));
             let logged_ms = confirmed_ms(times.clone().collect()).or(times.min());
             let restore = Restore {
                 takeover: number,

@@ -8,7 +8,7 @@ use super::log::{LogKeys, LogRead};
 use super::witnesses::WitnessAnswer;
 use crate::checklist::{Check, Inconclusive};
 use crate::finding::{Code, Notes, names};
-use crate::input::{AuditInfo, AuditRequest, LogFiles, Party, Period, load_hashes, witness_file};
+use crate::input::{AuditInfo, AuditRequest, LogFiles, Party, Period, witness_file};
 use crate::words::{counted, time};
 use quorate_core::types::{CustodianId, WallMs};
 use quorate_log::HexBytes;
@@ -220,7 +220,7 @@ impl FormerLog<'_> {
             // How much of the copy each witness has cosigned.
             let mut confirmed = BTreeMap::new();
             let files = LogFiles { files: self.request.files, custodian: self.id };
-            let hashes = load_hashes(&files, log.checkpoint.size);
+            let hashes = files.hashes(log.checkpoint.size);
             for (witness, answer) in seen.iter().filter(|(_, a)| a.size <= log.checkpoint.size) {
                 let is_admitted = log.replay.governance.lost.contains(&(answer.size, answer.root));
                 if check_growth(answer, &log.checkpoint, &hashes).is_ok() {

@@ -7,7 +7,7 @@
 use super::log::{AHEAD_S_MAX, LogKeys, LogRead};
 use crate::checklist::Check;
 use crate::finding::{Claim, Code, Notes};
-use crate::input::{AuditInfo, AuditRequest, LogFiles, Party, load_hashes, witness_file};
+use crate::input::{AuditInfo, AuditRequest, LogFiles, Party, witness_file};
 use crate::words::{span, time};
 use quorate_authz::periods::KeyStanding;
 use quorate_core::types::{CustodianId, WallMs};
@@ -168,7 +168,7 @@ fn compare(
     notes: &mut Notes,
 ) -> bool {
     let (whom, size) = (files.custodian.as_str(), log.checkpoint.size);
-    let hashes = load_hashes(files, size);
+    let hashes = files.hashes(size);
     let (mut longer, mut other) = (Vec::new(), Vec::new());
     let mut is_signed = false;
     for (witness, WitnessAnswer { checkpoint: seen, time_ms, standing, .. }) in answers {

@@ -8,6 +8,9 @@
 //! | … | the files, in that order, nothing in between |
 //! | 32 | SHA-256 of everything before |
 //!
+//! A bundle can continue an earlier one, whose hash is then in its manifest. It leaves out the tiles,
+//! disclosed fields and receipts that the earlier one has.
+//!
 //! The trailing hash only detects corruption, because a forger can recompute it. Authenticity comes
 //! from the signatures inside the files.
 
@@ -55,6 +58,8 @@ impl ManifestEntry {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Manifest {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    after: Option<HexBytes<32>>,
     files: Vec<ManifestEntry>,
 }
 
@@ -88,14 +93,19 @@ pub struct Packer {
 
 impl Packer {
     /// Returns the packer and the header. Fails if a file's name or size is invalid.
-    pub fn begin(mut files: Vec<ManifestEntry>) -> Result<(Self, Vec<u8>), BundleError> {
+    ///
+    /// `after` is the id of the bundle that this one continues.
+    pub fn begin(
+        mut files: Vec<ManifestEntry>,
+        after: Option<[u8; 32]>,
+    ) -> Result<(Self, Vec<u8>), BundleError> {
         files.sort_by(|a, b| a.name.cmp(&b.name));
         validate(&files)?;
-        let manifest = Manifest { files };
+        let manifest = Manifest { after: after.map(HexBytes), files };
         let json = serde_json::to_vec(&manifest).expect("strings and numbers");
         let length = u32::try_from(json.len()).unwrap_or(u32::MAX);
         if json.len() > MANIFEST_BYTES_MAX {
-            return Err(BundleError::Form("too many files for one bundle".into()));
+            return Err(BundleError::Form("too many files; export with --after".into()));
         }
         let out = [&MAGIC[..], &length.to_be_bytes(), &json].concat();
         let hash = Sha256::new_with_prefix(&out);
@@ -128,7 +138,7 @@ impl Packer {
 }
 
 /// Random access to a bundle, which may be larger than memory.
-pub trait Bytes {
+pub trait Bytes: Sync {
     fn size(&self) -> u64;
     /// Reads exactly `len` bytes at offset `from`.
     fn at(&self, from: u64, len: usize) -> Result<Vec<u8>, String>;
@@ -150,6 +160,7 @@ pub struct Bundle<B> {
     /// Offset and manifest entry of each file.
     files: BTreeMap<String, (u64, ManifestEntry)>,
     id: [u8; 32],
+    after: Option<[u8; 32]>,
 }
 
 impl<B: Bytes> Bundle<B> {
@@ -182,12 +193,17 @@ impl<B: Bytes> Bundle<B> {
         if at != end {
             return Err(BundleError::Form("its size does not match the manifest".into()));
         }
-        Ok(Self { bytes, files, id })
+        Ok(Self { bytes, files, id, after: manifest.after.map(|hash| hash.0) })
     }
 
     /// Returns the trailing hash, which identifies the bundle.
     pub fn id(&self) -> [u8; 32] {
         self.id
+    }
+
+    /// Returns the id of the bundle that this one continues.
+    pub fn after(&self) -> Option<[u8; 32]> {
+        self.after
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
@@ -221,5 +237,39 @@ impl<B: Bytes> Files for Bundle<B> {
             return Err(format!("{name} does not match the bundle's manifest"));
         }
         Ok(Some(bytes))
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.files.contains_key(name)
+    }
+}
+
+/// A bundle, followed by those that it continues.
+pub struct BundleChain<B>(pub Vec<Bundle<B>>);
+
+/// Any other file of an earlier bundle describes the audit of that time.
+fn is_inherited(name: &str) -> bool {
+    matches!(name.split('/').nth(2), Some("tile" | "openings" | "receipts"))
+}
+
+impl<B: Bytes> BundleChain<B> {
+    fn holder(&self, name: &str) -> Option<&Bundle<B>> {
+        self.0.iter().take(if is_inherited(name) { usize::MAX } else { 1 }).find(|b| b.has(name))
+    }
+
+    /// Whether a bundle that continues this chain gets exactly this file from it.
+    pub fn passes_on(&self, file: &ManifestEntry) -> bool {
+        let own = self.holder(&file.name).and_then(|bundle| bundle.files.get(&file.name));
+        is_inherited(&file.name) && own.is_some_and(|(_, listed)| listed == file)
+    }
+}
+
+impl<B: Bytes> Files for BundleChain<B> {
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
+        self.holder(name).map_or(Ok(None), |bundle| bundle.read(name))
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.holder(name).is_some()
     }
 }

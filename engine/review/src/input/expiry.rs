@@ -5,7 +5,7 @@
 
 use super::{Files, LogFiles, log_file};
 use quorate_core::types::{CustodianId, WallMs};
-use quorate_log::publish::{LogRange, check_entries};
+use quorate_log::publish::{LogRange, WIDTH, check_bundle};
 use quorate_log::{Entry, EntryKind, Hash};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -28,6 +28,8 @@ pub struct Expiry {
     pub size: u64,
     /// Entries that keep their fields because findings cite them.
     pub evidence: BTreeSet<u64>,
+    /// The first bundle in which fields may still have to be erased.
+    pub next_bundle: u64,
 }
 
 /// Whether an entry commits to a person who requested keys, or deleted something.
@@ -38,23 +40,38 @@ fn is_personal(entry: &Entry) -> bool {
 }
 
 impl Expiry {
-    fn covers(&self, entry: &Entry) -> bool {
-        is_personal(entry) && entry.index < self.size && entry.time_ms < self.before_ms
+    /// Whether an entry is old enough, and had been audited.
+    pub(crate) fn reaches(&self, entry: &Entry) -> bool {
+        entry.index < self.size && entry.time_ms < self.before_ms
     }
 
-    /// Returns the commitments whose disclosed fields must be erased.
-    pub fn commitments(&self, files: &dyn Files, custodian: &CustodianId) -> BTreeSet<Hash> {
-        let range = LogRange { custodian, size: self.size, from: 0, previous_ms: 0 };
-        let mut out = BTreeSet::new();
-        check_entries(&range, &LogFiles { files, custodian }, |index, entry, _| {
-            if self.covers(entry) && !self.evidence.contains(&index) {
-                let all = [&entry.accounts, &entry.devices, &entry.chats];
-                out.extend(
-                    all.into_iter().flatten().chain(&entry.evidence).map(|commitment| commitment.0),
-                );
-            }
+    fn covers(&self, entry: &Entry) -> bool {
+        is_personal(entry) && self.reaches(entry)
+    }
+
+    /// Returns the commitments of one bundle whose disclosed fields must be erased.
+    ///
+    /// Returns `None` if this bundle and all later ones are too young. `size` is that of the copy.
+    pub fn commitments(
+        &self,
+        files: &dyn Files,
+        (custodian, size): (&CustodianId, u64),
+        bundle: u64,
+    ) -> Option<BTreeSet<Hash>> {
+        let range = LogRange { custodian, size, from: 0, previous_ms: 0 };
+        if bundle >= self.size.div_ceil(WIDTH.into()) {
+            return None;
+        }
+        let (entries, _) = check_bundle(&range, &LogFiles { files, custodian }, bundle);
+        let entries = || entries.iter().map(|checked| &checked.entry);
+        if entries().next().is_some() && !entries().any(|entry| self.reaches(entry)) {
+            return None;
+        }
+        let due = entries().filter(|e| self.covers(e) && !self.evidence.contains(&e.index));
+        let all = due.flat_map(|e| {
+            [&e.accounts, &e.devices, &e.chats].into_iter().flatten().chain(&e.evidence)
         });
-        out
+        Some(all.map(|commitment| commitment.0).collect())
     }
 }
 

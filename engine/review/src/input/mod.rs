@@ -7,9 +7,11 @@
 //! | `logs/CUSTODIAN/…` | `checkpoint`, `tile/…` and `openings/N` as the audit plane serves them, `orders`, and `former`: the checkpoint of the last audit |
 //! | `logs/CUSTODIAN/witnessed/NAME` | [`WitnessAnswer`](crate::WitnessAnswer) |
 //! | `homes/HOME/policies.json` | [`HomePolicies`] |
-//! | `homes/HOME/receipts/N.json` | up to [`RECEIPTS_PER_FILE`](quorate_protocol::api::journal::RECEIPTS_PER_FILE) of [`ReceiptLine`] |
+//! | `homes/HOME/receipts.json` | [`ReceiptIndex`] |
+//! | `homes/HOME/receipts/CUSTODIAN/N.json` | the [`ReceiptLine`]s of [`BATCH_ENTRIES`] entries of that log |
 //! | `possession/N.json` | [`PossessionReport`](crate::PossessionReport) |
 //! | `logs/CUSTODIAN/expired` | [`Expiry`](crate::Expiry) |
+//! | `logs/CUSTODIAN/refetched` | [`Refetched`]; never in a bundle |
 //! | `acknowledgements.json` | [`Acknowledgements`](crate::Acknowledgements) |
 //! | `releases.json` | the [`SignedManifest`](crate::SignedManifest)s that the auditor trusts |
 //! | `homes/HOME/drill.json` | [`DrillReport`](crate::DrillReport) |
@@ -28,7 +30,10 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{
     CustodianId, DeploymentId, HomeId, KeyId, OrderId, PolicyId, PublicKey, WallMs,
 };
-use quorate_log::publish::{PublishedLog, Tile, TileKind, TileSource, TlogPolicy, tiles_of};
+use quorate_log::DisclosedField;
+use quorate_log::publish::{
+    BundleFields, PublishedLog, Tile, TileKind, TileReader, TlogPolicy, tiles_of,
+};
 pub use quorate_protocol::api::journal::{HomePolicies, PolicyLine, ReceiptLine};
 use quorate_protocol::api::register::RegisterEntry;
 use serde::de::DeserializeOwned;
@@ -37,14 +42,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub const ABOUT: &str = "about.json";
 pub const TEST_CHATS: &str = "test-chats.json";
-// These four are in each home's folder; see `home_file`.
+// These five are in each home's folder; see `home_file`.
 pub const HOME_POLICIES: &str = "policies.json";
 pub const REGISTER: &str = "register.json";
 pub const JOURNAL_HEADERS: &str = "journal.json";
+pub const RECEIPTS: &str = "receipts.json";
 pub const TAKEDOWNS: &str = "takedowns.json";
 const HOMES: &str = "homes/";
-/// Enough for 400 days of a busy home.
-const RECEIPT_FILES_MAX: usize = 100_000;
+/// Batch `n` has the receipts for this many entries of one log, from entry `n * BATCH_ENTRIES` on.
+pub const BATCH_ENTRIES: u64 = 1024;
+
+/// The number of receipts in each batch of a home, by custodian. A batch only grows.
+pub type ReceiptIndex = BTreeMap<CustodianId, BTreeMap<u64, u64>>;
 
 pub struct AuditRequest<'a> {
     pub files: &'a dyn Files,
@@ -57,6 +66,8 @@ pub struct AuditRequest<'a> {
     pub registers: &'a BTreeMap<HomeId, Vec<RegisterEntry>>,
     /// Limits the statistics. Findings always cover the whole log.
     pub period: Period,
+    /// How many threads may verify signatures. The result does not depend on it.
+    pub threads: usize,
 }
 
 /// A home or custodian, taken from its verified descriptor.
@@ -157,9 +168,27 @@ impl Period {
 }
 
 /// The source of an audit's files: a bundle or a directory.
-pub trait Files {
+pub trait Files: Sync {
     /// Returns `None` if the file does not exist. Fails if it is unreadable or corrupt.
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String>;
+
+    fn has(&self, name: &str) -> bool {
+        !matches!(self.read(name), Ok(None))
+    }
+}
+
+/// What the auditor found when it fetched the disclosed fields of one log again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Refetched {
+    /// The custodian serves no fields for the bundles before this one.
+    pub first_bundle: u64,
+    /// For each download that lacked fields which the copy had: the last entry that lost some.
+    pub losses: Vec<u64>,
+}
+
+pub fn refetched_file(custodian: &CustodianId) -> String {
+    log_file(custodian, "refetched")
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -214,8 +243,13 @@ pub(crate) fn home_of_file(name: &str) -> Option<HomeId> {
     HomeId::new(name.strip_prefix(HOMES)?.split_once('/')?.0).ok()
 }
 
-pub fn receipts_file(home: &HomeId, n: usize) -> String {
-    home_file(home, &format!("receipts/{n:06}.json"))
+pub fn receipts_file(home: &HomeId, custodian: &CustodianId, batch: u64) -> String {
+    home_file(home, &format!("receipts/{custodian}/{batch:06}.json"))
+}
+
+/// Returns the name of the disclosed fields of a bundle of entries.
+pub fn fields_file(custodian: &CustodianId, bundle: u64) -> String {
+    log_file(custodian, &format!("openings/{bundle}"))
 }
 
 /// Lists the file names that a log of `size` entries can have.
@@ -232,20 +266,24 @@ pub fn entry_tiles(size: u64) -> impl Iterator<Item = Tile> {
     leaves.map(|t| Tile { kind: TileKind::Entries, ..t })
 }
 
-/// Loads a log's hashes. Missing or malformed tiles are skipped: a proof that needs one fails.
-pub fn load_hashes(log: &dyn PublishedLog, size: u64) -> TileSource {
-    let mut hashes = TileSource::new(size);
-    for tile in tiles_of(size) {
-        if let Ok(bytes) = log.tile(&tile) {
-            let _ = hashes.add(tile, &bytes);
-        }
-    }
-    hashes
-}
-
+#[derive(Clone, Copy)]
 pub(crate) struct LogFiles<'a> {
     pub(crate) files: &'a dyn Files,
     pub(crate) custodian: &'a CustodianId,
+}
+
+/// The unverified disclosed fields of one bundle, by entry.
+pub(crate) type FieldsByEntry = BTreeMap<u64, Vec<DisclosedField>>;
+
+impl LogFiles<'_> {
+    pub(crate) fn hashes(&self, size: u64) -> TileReader<'_> {
+        TileReader { log: self, size }
+    }
+
+    pub(crate) fn fields(&self, bundle: u64) -> Result<FieldsByEntry, String> {
+        let read: BundleFields = required_json(self.files, &fields_file(self.custodian, bundle))?;
+        Ok(read.entries.into_iter().map(|e| (e.entry, e.disclosed_fields)).collect())
+    }
 }
 
 impl PublishedLog for LogFiles<'_> {
@@ -262,7 +300,7 @@ pub fn read_json<T: DeserializeOwned>(files: &dyn Files, name: &str) -> Result<O
 }
 
 /// Reads a file that must exist.
-pub(crate) fn required(files: &dyn Files, name: &str) -> Result<Vec<u8>, String> {
+fn required(files: &dyn Files, name: &str) -> Result<Vec<u8>, String> {
     files.read(name)?.ok_or_else(|| format!("{name} is not here"))
 }
 
@@ -272,16 +310,4 @@ pub(crate) fn required_json<T: DeserializeOwned>(
     name: &str,
 ) -> Result<T, String> {
     serde_json::from_slice(&required(files, name)?).map_err(|e| format!("{name}: {e}"))
-}
-
-/// Reads all receipts of a home. Several shards may have journalled the same one.
-pub fn receipts(files: &dyn Files, home: &HomeId) -> Result<BTreeSet<ReceiptLine>, String> {
-    let mut out = BTreeSet::new();
-    for n in 0..RECEIPT_FILES_MAX {
-        let Some(page) = read_json::<Vec<ReceiptLine>>(files, &receipts_file(home, n))? else {
-            break;
-        };
-        out.extend(page);
-    }
-    Ok(out)
 }

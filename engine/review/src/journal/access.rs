@@ -163,7 +163,7 @@ pub fn accesses(files: &dyn Files, audit: &Audit, query: &AccessQuery) -> Access
         undisclosed: BTreeSet::new(),
         mentioned: [false; 3],
     };
-    each_entry(files, audit, |entry, fields| {
+    each_entry(files, audit, &BTreeMap::new(), |entry, fields| {
         search.entry(entry, &DisclosedFields::verify(entry, fields).0);
     });
     let mut gaps = gaps(audit);

@@ -1,18 +1,21 @@
 //! Reads the entries of audited logs again, and says where they are incomplete.
 
 use crate::checklist::Check;
-use crate::checks::log::disclosed_fields;
 use crate::examine::Audit;
 use crate::finding::Code;
 use crate::input::{Files, LogFiles};
-use quorate_log::publish::{LogRange, WIDTH, check_entries};
+use quorate_core::types::CustodianId;
+use quorate_log::publish::{LogRange, check_bundle};
 use quorate_log::{DisclosedField, Entry};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Passes each entry to `each`, with its unverified fields. Skips logs whose hashes are wrong.
+///
+/// Begins each log at `from`, if that has it.
 pub(super) fn each_entry(
     files: &dyn Files,
     audit: &Audit,
+    from: &BTreeMap<CustodianId, u64>,
     mut each: impl FnMut(&Entry, &[DisclosedField]),
 ) {
     for (custodian, log) in &audit.logs {
@@ -21,14 +24,14 @@ pub(super) fn each_entry(
             continue;
         }
         let files = LogFiles { files, custodian };
-        let range = LogRange { custodian, size: log.size, from: log.from, previous_ms: 0 };
-        let mut fields = std::collections::BTreeMap::new();
-        check_entries(&range, &files, |index, entry, _| {
-            if index.is_multiple_of(WIDTH.into()) {
-                fields = disclosed_fields(&files, index / u64::from(WIDTH)).unwrap_or_default();
+        let from = log.from.max(from.get(custodian).copied().unwrap_or(0));
+        let range = LogRange { custodian, size: log.size, from, previous_ms: 0 };
+        for bundle in range.bundles() {
+            let mut fields = files.fields(bundle).unwrap_or_default();
+            for checked in check_bundle(&range, &files, bundle).0 {
+                each(&checked.entry, &fields.remove(&checked.index).unwrap_or_default());
             }
-            each(entry, &fields.remove(&index).unwrap_or_default());
-        });
+        }
     }
 }
 

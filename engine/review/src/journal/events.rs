@@ -2,15 +2,15 @@
 
 use super::entries::each_entry;
 use super::names::Labels;
-use super::sentences::Narrator;
+use super::sentences::{Narrator, Seen};
 use crate::examine::Audit;
 use crate::finding::Severity;
-use crate::input::Files;
+use crate::input::{Files, LogFiles};
 use crate::lifecycle::{FindingState, TrackedFinding};
 use crate::replay::alarms::HOUR_MS;
 use crate::words::one_line;
-use quorate_core::types::WallMs;
-use quorate_log::{Entry, EntryKind, LoggedName};
+use quorate_core::types::{CustodianId, WallMs};
+use quorate_log::{Entry, EntryKind, HexBytes, LoggedName, root_at};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -122,6 +122,17 @@ pub struct Delivered {
     /// The last event of each finding.
     findings: BTreeMap<String, EventName>,
     inconclusive: BTreeSet<String>,
+    logs: BTreeMap<CustodianId, Cursor>,
+    seen: Seen,
+}
+
+/// How far the entries of one log were delivered.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Cursor {
+    size: u64,
+    root: HexBytes<32>,
+    /// The first entry of the last hour. The next round starts here, to count that hour's entries.
+    from: u64,
 }
 
 impl Delivered {
@@ -180,7 +191,20 @@ impl Delivered {
         let mut narrator =
             Narrator::new(audit.about.deployment, Labels::default().with_audit(audit));
         let (mut out, mut per_hour) = (Vec::new(), BTreeMap::<_, u64>::new());
-        each_entry(files, audit, |entry, _| {
+        narrator.seen = std::mem::take(&mut self.seen);
+        let is_extended = |(custodian, cursor): &(&CustodianId, &Cursor)| {
+            let (log, size) = (LogFiles { files, custodian }, audit.logs.get(*custodian)?.size);
+            Some(root_at(&log.hashes(size), cursor.size).ok()? == cursor.root.0)
+        };
+        let cursors = self.logs.iter().filter(|one| is_extended(one) == Some(true));
+        let from = BTreeMap::from_iter(cursors.map(|(id, cursor)| (id.clone(), cursor.from)));
+        let mut hours = BTreeMap::new();
+        each_entry(files, audit, &from, |entry, _| {
+            let own = (entry.time_ms / HOUR_MS, entry.index);
+            let last = hours.entry(entry.custodian.clone()).or_insert(own);
+            if last.0 != own.0 {
+                *last = own;
+            }
             if !is_sensitive(entry) {
                 return;
             }
@@ -215,6 +239,12 @@ impl Delivered {
                 });
             }
         });
+        self.seen = narrator.seen;
+        // Entries that are missing today must be delivered when they arrive.
+        for (id, log) in audit.logs.iter().filter(|(_, log)| log.read) {
+            let cursor = |(_, from)| Cursor { size: log.size, root: log.root, from };
+            self.logs.extend(hours.remove(id).map(|last| (id.clone(), cursor(last))));
+        }
         out
     }
 

@@ -8,9 +8,10 @@ use crate::words::{counted, one_line, short};
 use quorate_authz::officers::{Action, OfficerKey, Statement};
 use quorate_core::types::DeploymentId;
 use quorate_log::{
-    ChainLink, DisclosedField, Entry, EntryKind, Event, Hash, KeyOutcome, LoggedName,
+    ChainLink, DisclosedField, Entry, EntryKind, Event, HexBytes, KeyOutcome, LoggedName,
     OfficersStatement, Signer, Subject,
 };
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
@@ -21,13 +22,19 @@ const CHATS_MAX: usize = 3;
 pub struct Narrator {
     deployment: DeploymentId,
     names: Labels,
+    pub(super) seen: Seen,
+}
+
+/// The officers, auditors and proposals of earlier entries.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Seen {
     admitted: changes::Names,
-    proposals: BTreeMap<Hash, String>,
+    proposals: BTreeMap<HexBytes<32>, String>,
 }
 
 impl Narrator {
     pub fn new(deployment: DeploymentId, names: Labels) -> Self {
-        Self { deployment, names, admitted: changes::Names::default(), proposals: BTreeMap::new() }
+        Self { deployment, names, seen: Seen::default() }
     }
 
     /// Returns one line. Disclosed fields that do not match the entry are not shown.
@@ -126,7 +133,7 @@ impl Narrator {
                 format!("closed {account} for good, as agreed by {}", list(agreed))
             }
             Event::PermissionEffective { proposal, action } => {
-                match self.proposals.get(&proposal.0) {
+                match self.seen.proposals.get(proposal) {
                     Some(what) => format!("put the decision \"{what}\" into effect"),
                     None => format!("put the decision {action} into effect"),
                 }
@@ -289,14 +296,18 @@ impl Narrator {
     fn learn(&mut self, action: &Action) {
         match action {
             Action::AddOfficer { officer } => {
-                self.admitted.officers.entry(officer.public.id()).or_insert(officer.name.clone());
+                self.seen
+                    .admitted
+                    .officers
+                    .entry(officer.public.id())
+                    .or_insert(officer.name.clone());
             }
             Action::ReplaceKey { officer, public } => {
-                let name = self.admitted.officer(officer);
-                self.admitted.officers.entry(public.id()).or_insert(name);
+                let name = self.seen.admitted.officer(officer);
+                self.seen.admitted.officers.entry(public.id()).or_insert(name);
             }
             Action::AdmitAuditor { auditor } => {
-                self.admitted.auditors.entry(auditor.id()).or_insert(auditor.name.clone());
+                self.seen.admitted.auditors.entry(auditor.id()).or_insert(auditor.name.clone());
             }
             _ => {}
         }
@@ -306,7 +317,8 @@ impl Narrator {
         let act = logged.acts.first();
         let proposed = match verified(logged, &self.deployment).ok().flatten() {
             Some((Statement::Bootstrap(new), _)) => {
-                self.admitted
+                self.seen
+                    .admitted
                     .officers
                     .extend(new.officers.iter().map(|o| (o.public.id(), o.name.clone())));
                 let how = if entry.kind() == EntryKind::OfficerRecovery {
@@ -318,24 +330,24 @@ impl Narrator {
             }
             Some((Statement::Proposal(proposal), _)) => {
                 self.learn(&proposal.act);
-                self.admitted.describe(&proposal.act)
+                self.seen.admitted.describe(&proposal.act)
             }
             _ if logged.officer.is_none() => return "received a statement of officers".into(),
             _ => act.map(LoggedName::to_string).unwrap_or_default().replace('_', " "),
         };
         let keys = logged.signatures.iter().filter_map(|(key, _)| key.parse::<OfficerKey>().ok());
         let ids = keys.map(|key| key.id()).chain(logged.officer);
-        let by = list(ids.map(|id| self.admitted.officer(&id)).collect::<BTreeSet<_>>());
+        let by = list(ids.map(|id| self.seen.admitted.officer(&id)).collect::<BTreeSet<_>>());
         let verb = match act {
             Some(LoggedName::Approve) => "approved",
             Some(LoggedName::Reject) => "rejected",
             Some(LoggedName::Withdraw) => "withdrew",
             _ => {
-                self.proposals.extend(logged.proposal.map(|id| (id.0, proposed)));
+                self.seen.proposals.extend(logged.proposal.map(|id| (id, proposed)));
                 "signed"
             }
         };
-        let mut subject = match logged.proposal.and_then(|id| self.proposals.get(&id.0)) {
+        let mut subject = match logged.proposal.and_then(|id| self.seen.proposals.get(&id)) {
             Some(what) => format!("the proposal \"{what}\""),
             None if logged.order.is_some() => self.named("order", logged.order),
             None => self.named("proposal", logged.proposal),

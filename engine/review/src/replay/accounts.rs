@@ -8,12 +8,13 @@ use super::tally::DAY_MS;
 use quorate_authz::identity::{AccountHistory, INACTIVITY_MONTHS, absence_ms};
 use quorate_core::types::{AccountId, DeviceId, StatementHash, WallMs};
 use quorate_log::{ChainLink, Entry, LoggedName};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Accounts {
-    /// The accounts of which the log has every statement.
-    histories: BTreeMap<AccountId, AccountHistory>,
+    /// The accounts of which the log has every statement, with the entry of the first.
+    histories: BTreeMap<AccountId, (AccountHistory, u64)>,
     /// All accounts that entries name.
     listed: BTreeMap<AccountId, ListedAccount>,
     /// Some entries are unreadable, so an account without a history may exist.
@@ -21,10 +22,12 @@ pub(super) struct Accounts {
 }
 
 /// What entries say about an account.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct ListedAccount {
-    /// `false` means revoked.
-    devices: BTreeMap<DeviceId, bool>,
+    /// The newest entry that names it.
+    named: u64,
+    /// `false` means revoked. Each device has the newest entry that names it.
+    devices: BTreeMap<DeviceId, (bool, u64)>,
     /// When its newest numbered statement arrived.
     seen_ms: WallMs,
     has_signed_closing: bool,
@@ -40,7 +43,7 @@ fn enrols(change: &LoggedName) -> bool {
 
 impl Accounts {
     pub(super) fn history(&self, account: &AccountId) -> Option<&AccountHistory> {
-        self.histories.get(account)
+        self.histories.get(account).map(|(history, _)| history)
     }
 
     pub(super) fn is_partial(&self) -> bool {
@@ -52,8 +55,19 @@ impl Accounts {
         self.is_partial && !self.histories.contains_key(account)
     }
 
-    pub(super) fn store(&mut self, history: AccountHistory) {
-        self.histories.insert(history.account, history);
+    pub(super) fn store(&mut self, history: AccountHistory, entry: u64) {
+        let first = self.histories.get(&history.account).map_or(entry, |(_, first)| *first);
+        self.histories.insert(history.account, (history, first));
+    }
+
+    pub(super) fn forget_before(&mut self, kept: u64) {
+        let before = self.histories.len();
+        self.histories.retain(|_, (_, first)| *first >= kept);
+        self.is_partial |= self.histories.len() < before;
+        self.listed.retain(|_, listed| {
+            listed.devices.retain(|_, (_, named)| *named >= kept);
+            listed.named >= kept
+        });
     }
 
     /// Drops the history that an unreadable entry has changed, or all if it names no account.
@@ -71,7 +85,7 @@ impl Accounts {
 
     pub(super) fn cap_dates(&mut self, max_ms: WallMs) {
         self.listed.values_mut().for_each(|of| of.seen_ms = of.seen_ms.min(max_ms));
-        for history in self.histories.values_mut() {
+        for (history, _) in self.histories.values_mut() {
             if let Some(capped) = history.capped_at(max_ms) {
                 *history = capped;
             }
@@ -79,8 +93,10 @@ impl Accounts {
     }
 
     pub(super) fn settle(&mut self, account: &AccountId, discard: &BTreeSet<StatementHash>) {
-        if let Some(settled) = self.history(account).and_then(|known| known.settle(discard).ok()) {
-            self.store(settled);
+        if let Some((known, _)) = self.histories.get_mut(account)
+            && let Ok(settled) = known.settle(discard)
+        {
+            *known = settled;
         }
     }
 
@@ -101,6 +117,7 @@ impl Accounts {
     pub(super) fn note(&mut self, entry: &Entry, link: &ChainLink, fields: &DisclosedFields) {
         let Some(account) = fields.account(0) else { return };
         let (listed, change) = (self.listed.entry(account).or_default(), &link.change);
+        listed.named = entry.index;
         if entry.evidence.is_some() && !matches!(change, LoggedName::Revoke | LoggedName::Veto) {
             listed.seen_ms = entry.time_ms;
             listed.has_signed_closing |= *change == LoggedName::Close;
@@ -108,23 +125,25 @@ impl Accounts {
             listed.is_closing &= *change != LoggedName::RecoverWithCode;
         }
         if let Some(device) = fields.device(0).filter(|_| enrols(change)) {
-            listed.devices.entry(device).or_insert(true);
+            listed.devices.entry(device).or_insert((true, 0)).1 = entry.index;
         }
         if enrols(change) || *change == LoggedName::Revoke {
             // After its own device, an entry names the others that the statement revokes.
             let revoked = usize::from(enrols(change))..fields.device_count();
-            listed.devices.extend(revoked.filter_map(|n| Some((fields.device(n)?, false))));
+            let revoked = revoked.filter_map(|n| fields.device(n));
+            listed.devices.extend(revoked.map(|device| (device, (false, entry.index))));
         }
     }
 
     /// Closes an account. Returns `false` if the log proves that it was not due.
-    pub(super) fn close(&mut self, account: AccountId, now_ms: WallMs) -> bool {
-        let listed = self.listed.entry(account).or_default();
+    pub(super) fn close(&mut self, account: AccountId, entry: &Entry) -> bool {
+        let (listed, now_ms) = (self.listed.entry(account).or_default(), entry.time_ms);
+        listed.named = entry.index;
         let is_due = match self.histories.remove(&account) {
-            Some(history) => {
+            Some((history, first)) => {
                 // After a set-back of its time, a custodian also caps the dates of the next moments.
                 let is_due = history.closes_ms() <= now_ms.saturating_add(DAY_MS);
-                self.histories.insert(account, history.closed_at(now_ms));
+                self.histories.insert(account, (history.closed_at(now_ms), first));
                 is_due
             }
             None => {
@@ -154,7 +173,8 @@ impl Accounts {
                 history.revoked.get(device).is_some_and(|revoked| !revoked.by_closing),
             ),
             None => listed.map_or((false, false), |listed| {
-                (listed.is_closing || listed.is_closed, listed.devices.get(device) == Some(&false))
+                let is_revoked = matches!(listed.devices.get(device), Some((false, _)));
+                (listed.is_closing || listed.is_closed, is_revoked)
             }),
         };
         if is_closed && !is_mandate {

@@ -8,6 +8,7 @@ use crate::words::{counted, of_home, time};
 use quorate_authz::budget::{ACCOUNT_BUDGET, ReleaseBudget};
 use quorate_core::types::{AccountId, HomeId, KeyId, WallMs};
 use quorate_log::{Entry, Event, KeyLine, KeyOutcome, LoggedName};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const HOUR_MS: u64 = 60 * 60 * 1000;
@@ -23,7 +24,7 @@ const OTHER_HOME: &str = "other_home";
 /// Entries that an alarm cites.
 const ENTRIES_MAX: usize = 16;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AlarmKind {
     Refusals,
     MassDestruction,
@@ -70,7 +71,7 @@ impl AlarmKind {
 }
 
 /// One kind of activity at one custodian, in one hour or day.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
     pub kind: AlarmKind,
     /// The home whose requests it counts. `None` for accounts, and for everybody else's requests.
@@ -142,7 +143,7 @@ impl Alarm {
 }
 
 /// The alarms of one log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarms {
     windows: BTreeMap<(WallMs, AlarmKind, Option<HomeId>), Alarm>,
     /// The number of shares that the custodian holds for each home. A large home must not hide
@@ -206,6 +207,12 @@ impl Alarms {
             *sum = sum.saturating_add(*count);
         }
         total
+    }
+
+    pub(super) fn forget_before(&mut self, kept_ms: WallMs) {
+        if self.accounts.0 < kept_ms / HOUR_MS {
+            self.accounts.1.clear();
+        }
     }
 
     fn window(&mut self, kind: AlarmKind, entry: &Entry, held: Option<u64>) -> &mut Alarm {

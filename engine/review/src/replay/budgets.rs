@@ -1,6 +1,6 @@
 //! Charges releases to the same budgets that the custodian uses, as its officers have set them.
 
-use super::Replay;
+use super::{Dated, Replay};
 use crate::finding::Code;
 use quorate_authz::budget::{BucketRow, ReleaseBudget, change_budget, set_overall_budget, tables};
 use quorate_authz::officers::{Action, EXTRA_BUDGET_MS_MAX};
@@ -8,12 +8,14 @@ use quorate_core::types::kv::MemKv;
 use quorate_core::types::table::{Key, Table};
 use quorate_core::types::{AccountId, DeviceId, KeyAge, WallMs};
 use quorate_log::{Entry, EntryKind, KeyLine, LoggedName, RESTORE_DRILL, Release, SEARCH};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const SANE: &str = "only the replay writes these in-memory rows";
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Budgets {
+    #[serde(with = "crate::stored::as_rows")]
     rows: MemKv,
     /// The times of the decisions, by entry, that may have given an unknown account an extra budget.
     unreadable: BTreeMap<u64, WallMs>,
@@ -24,6 +26,21 @@ pub(super) struct Budgets {
 }
 
 impl Budgets {
+    /// Buckets that have been idle for so long are full, and extra budgets have ended.
+    pub(super) fn forget_before(&mut self, (kept, kept_ms): Dated) {
+        self.beneficiaries = self.beneficiaries.split_off(&kept);
+        for (key, row) in tables::READER_BUCKET.all().rows(&self.rows, usize::MAX).expect(SANE) {
+            if row.time_ms < kept_ms {
+                tables::READER_BUCKET.delete(&mut self.rows, &key).expect(SANE);
+            }
+        }
+        for (key, row) in tables::EXTRA_BUDGET.all().rows(&self.rows, usize::MAX).expect(SANE) {
+            if row.decided.iter().flatten().all(|extra| extra.entry < kept) {
+                tables::EXTRA_BUDGET.delete(&mut self.rows, key).expect(SANE);
+            }
+        }
+    }
+
     pub(super) fn cap_dates(&mut self, max_ms: WallMs) {
         self.cap_buckets(tables::BUDGET, max_ms);
         self.cap_buckets(tables::READER_BUCKET, max_ms);
@@ -71,7 +88,7 @@ impl Replay {
 
     /// Whether an extra budget that the audit cannot read may still have been in force.
     fn is_unreadable_budget(&self, decided: u64, now_ms: WallMs) -> bool {
-        let pruned_ms = self.times.first().filter(|_| decided < self.from);
+        let pruned_ms = self.first_ms.as_ref().filter(|_| decided < self.from);
         let decided_ms = pruned_ms.or(self.budgets.unreadable.get(&decided));
         decided_ms.is_some_and(|at_ms| now_ms < at_ms.saturating_add(EXTRA_BUDGET_MS_MAX))
     }

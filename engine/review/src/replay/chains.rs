@@ -68,7 +68,7 @@ pub(super) fn judge<T, E>(rules: impl Fn(Source) -> Result<T, E>) -> Result<(T, 
 ///
 /// A custodian ignores those parts of a revision that its officers had withdrawn. So that this
 /// blames no honest one, an authority keeps all its keys here, and a withdrawn home never returns.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Approved {
     authorities: BTreeMap<AuthorityId, AuthorityRecord>,
     /// The entity of each home, or `None` once it was withdrawn.
@@ -220,7 +220,7 @@ impl Replay {
         let signed = signers::of_account(&keys, (before, &after), authorities);
         require(signed == link.signers, OTHER_SIGNERS)?;
         require(change != LoggedName::Close || is_void == after.closed_ms.is_none(), DIFFERS)?;
-        self.accounts.store(after);
+        self.accounts.store(after, entry.index);
         Ok(checked)
     }
 
@@ -265,7 +265,7 @@ impl Replay {
         require(is_same, DIFFERS)?;
         require(link.signers == BTreeSet::from([Signer::Device]), OTHER_SIGNERS)?;
         let at = (&self.deployment, judged_ms(entry, link, restricts_ms));
-        self.chats.statement(chat, (&proven, &payload), at, &self.accounts)
+        self.chats.statement((chat, entry.index), (&proven, &payload), at, &self.accounts)
     }
 
     /// Learns an authority's next key. `signed` is `None` for a repeated statement.
@@ -299,11 +299,11 @@ impl Replay {
             self.chats.miss_closing();
             return;
         };
-        if !self.accounts.close(account, entry.time_ms) {
+        if !self.accounts.close(account, entry) {
             let what = "an account was closed without its owner's statement or absence";
             self.find(Code::DecisionUnauthorised, entry, what);
         }
-        self.chats.close(&account);
+        self.chats.close(&account, entry.index);
     }
 
     /// Applies a decision of the officers, if it settles a fork.

@@ -64,7 +64,7 @@ impl Display for Change {
 }
 
 /// Everybody whom a log has admitted at any time.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Names {
     pub(crate) officers: BTreeMap<OfficerId, String>,
     pub(crate) auditors: BTreeMap<AuditorId, String>,

@@ -16,6 +16,7 @@ use quorate_core::types::table::Table;
 use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, PublicKey, StatementHash, WallMs,
 };
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const TABLES: ClosureTables = ClosureTables {
@@ -26,11 +27,14 @@ const TABLES: ClosureTables = ClosureTables {
 };
 const IN_MEMORY: &str = "rows in memory are neither lost nor damaged";
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Chats {
     /// The chats of which the log has every statement.
     known: BTreeMap<ChatId, Chat>,
+    #[serde(with = "crate::stored::as_rows")]
     rows: MemKv,
+    /// The entry that closed each account.
+    closed: BTreeMap<AccountId, u64>,
     /// Every member that a statement has added.
     joined: BTreeSet<(AccountId, ChatId)>,
     /// Some entries are unreadable, so a chat may exist that is not known.
@@ -39,8 +43,10 @@ pub(super) struct Chats {
     lacks_closing: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Chat {
+    /// The entry of its genesis.
+    first: u64,
     summary: ChatSummary,
     invites: BTreeMap<PublicKey, IssuedInvite>,
     /// Item `n` takes the chat back to statement `n`.
@@ -154,7 +160,7 @@ impl Chats {
     /// Checks a statement that the custodian accepted at `now_ms`, and applies it.
     pub(super) fn statement(
         &mut self,
-        id: ChatId,
+        (id, entry): (ChatId, u64),
         (proven, payload): (&ProvenStatement, &ChatPayload),
         (deployment, now_ms): (&DeploymentId, WallMs),
         accounts: &Accounts,
@@ -181,6 +187,7 @@ impl Chats {
         let (signer, ..) = payload.parties();
         let is_bot = self.member(&id, &signer).is_some_and(|member| member.is_bot());
         let chat = self.known.entry(id).or_insert_with(|| Chat {
+            first: entry,
             summary: delta.summary,
             invites: BTreeMap::new(),
             undo: Vec::new(),
@@ -240,7 +247,29 @@ impl Chats {
         }
     }
 
-    pub(super) fn close(&mut self, account: &AccountId) {
+    pub(super) fn forget_before(&mut self, kept: u64) {
+        let before = self.known.len();
+        self.known.retain(|_, chat| chat.first >= kept);
+        self.is_partial |= self.known.len() < before;
+        let closed = self.closed.extract_if(.., |_, entry| *entry < kept);
+        let closed = BTreeSet::from_iter(closed.map(|(account, _)| account));
+        self.lacks_closing |= !closed.is_empty();
+        self.joined.retain(|(account, id)| {
+            let Some(chat) = self.known.get_mut(id) else {
+                TABLES.set_member(&mut self.rows, (id, account), None).expect(IN_MEMORY);
+                TABLES.successions.delete(&mut self.rows, id).expect(IN_MEMORY);
+                return false;
+            };
+            chat.lacks_closing |= closed.contains(account);
+            true
+        });
+        for account in closed {
+            TABLES.closed.delete(&mut self.rows, account).expect(IN_MEMORY);
+        }
+    }
+
+    pub(super) fn close(&mut self, account: &AccountId, entry: u64) {
+        self.closed.insert(*account, entry);
         TABLES.close(&mut self.rows, account).expect(IN_MEMORY);
         let all = (*account, ChatId([0; 32]))..=(*account, ChatId([0xff; 32]));
         for (_, chat) in self.joined.range(all) {

@@ -17,7 +17,7 @@ pub(crate) const OVERDUE_MS: u64 = 4 * DAY_MS;
 impl Replay {
     pub(super) fn erase(&mut self, entry: &Entry, cause: &LoggedName, fields: &DisclosedFields) {
         let hash = entry.event.authority().filter(|_| *cause != LoggedName::AccountsClosed);
-        let statement = match hash.map(|hash| self.signed_deletion(entry, fields, hash.0).0) {
+        let statement = match hash.map(|hash| self.signed_deletion(entry, hash.0).0) {
             None | Some(Evidence::Unavailable) => None,
             Some(Evidence::Valid(proven))
                 if self.allows_erasure((entry, fields), &cause.to_string(), &proven) =>
@@ -62,7 +62,7 @@ impl Replay {
         // After a year, the entry that stored a share no longer shows its chat.
         for line in erased_lines(entry) {
             if let Some(share) = self.shares.get_mut(&line.key) {
-                share.chat = share.chat.or(fields.chat(0));
+                (share.chat, share.named) = (share.chat.or(fields.chat(0)), entry.index);
             }
         }
         if erased_lines(entry).next().is_some()
@@ -79,7 +79,7 @@ impl Replay {
     }
 
     /// Adds one finding for each home whose keys did not fit their chat's timer.
-    pub(super) fn find_timer_mismatches(&mut self) {
+    pub(super) fn find_timer_mismatches(&self, found: &mut Findings) {
         for (home, name) in (0..=u16::MAX).zip(&self.homes) {
             let refused = self.timer_mismatches.values().filter(|(of, _)| *of == home);
             if let Some(newest) = refused.clone().map(|(_, entry)| *entry).max() {
@@ -87,7 +87,7 @@ impl Replay {
                 let what = format!(
                     "refused {keys} of home {name}: the expiry did not fit the chat's timer"
                 );
-                self.found.add(Code::TimerMismatch, &self.name, vec![newest], what);
+                found.add(Code::TimerMismatch, &self.name, vec![newest], what);
             }
         }
     }
@@ -209,11 +209,11 @@ impl Replay {
 
     /// Accepts the erasure of disclosed fields that have reached the retention limit.
     pub(super) fn expire_fields(&mut self, entry: &Entry, kept_from: u64) {
-        let is_young = |index: &u64| {
-            self.capped_ms(*index, self.dated(*index).1).saturating_add(FIELDS_KEEP_MS)
-                > entry.time_ms
+        let is_young = |(index, time_ms): &(&u64, &WallMs)| {
+            self.capped_ms(**index, **time_ms).saturating_add(FIELDS_KEEP_MS) > entry.time_ms
         };
-        let end = self.withheld.range(..kept_from).copied().find(is_young).unwrap_or(kept_from);
+        let young = self.withheld.range(..kept_from).find(is_young);
+        let end = young.map_or(kept_from, |(index, _)| *index);
         self.withheld = self.withheld.split_off(&end);
     }
 }

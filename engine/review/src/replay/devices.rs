@@ -6,23 +6,24 @@
 
 use super::disclosed_fields::DisclosedFields;
 use super::tally::DAY_MS;
-use super::{Replay, ReplayedLogs};
+use super::{Dated, Replay, ReplayedLogs};
 use crate::finding::{Code, Findings};
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::identity::DEVICE_LIFE_MS_MAX;
 use quorate_core::types::{AccountId, DeviceId, WallMs};
 use quorate_log::{Entry, EntryKind};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// How long a statement may take to reach the other custodians, with wrong clocks.
 const SPREAD_MS_MAX: u64 = 4 * DAY_MS;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Devices {
     /// The time of the newest account statement that is pruned, or lacks its fields.
     gap_ms: Option<WallMs>,
-    /// The first release to each device that a gap does not excuse: its entry and time.
-    served: BTreeMap<(AccountId, DeviceId), (u64, WallMs)>,
+    /// The first release to each device that a gap does not excuse, and the entry of the last.
+    served: BTreeMap<(AccountId, DeviceId), (Dated, u64)>,
 }
 
 impl Devices {
@@ -32,6 +33,11 @@ impl Devices {
         {
             self.gap_ms = Some(entry.time_ms);
         }
+    }
+
+    pub(super) fn forget_before(&mut self, (kept, kept_ms): Dated) {
+        self.gap_ms = self.gap_ms.max(Some(kept_ms));
+        self.served.retain(|_, (_, last)| *last >= kept);
     }
 
     /// Whether the log shows a statement of each device that is live at `at_ms`.
@@ -60,7 +66,8 @@ impl Replay {
         if let Some(why) = self.accounts.refusal(&account, &device, is_complete, is_mandate) {
             self.find(Code::ReleaseToStranger, entry, format!("shares were released to {why}"));
         } else if self.devices.are_known_at(live_ms.saturating_sub(SPREAD_MS_MAX)) {
-            self.devices.served.entry((account, device)).or_insert((entry.index, entry.time_ms));
+            let first = ((entry.index, entry.time_ms), 0);
+            self.devices.served.entry((account, device)).or_insert(first).1 = entry.index;
         }
     }
 }
@@ -69,10 +76,10 @@ impl Replay {
 pub(crate) fn compare(logs: &ReplayedLogs<'_>, found: &mut Findings) {
     for (custodian, (log, _)) in logs.iter().filter(|(_, (log, _))| !log.is_former) {
         let others = || logs.iter().filter(|(id, _)| *id != custodian).map(|(_, (other, _))| other);
-        for ((account, device), &(entry, at_ms)) in &log.devices.served {
+        for ((account, device), &((entry, at_ms), _)) in &log.devices.served {
             // A custodian that joined later, or knows no other device of the account, proves nothing.
             let would_know = others().filter(|other| {
-                other.times.first().is_some_and(|first_ms| *first_ms < at_ms)
+                other.first_ms.is_some_and(|first_ms| first_ms < at_ms)
                     && at_ms.saturating_add(SPREAD_MS_MAX) <= other.time_ms
                     && other.devices.are_known_at(at_ms)
                     && other.accounts.has_devices(account)

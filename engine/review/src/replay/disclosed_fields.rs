@@ -4,6 +4,7 @@ use quorate_core::types::{AccountId, ChatId, DeviceId};
 use quorate_log::{
     DisclosedField, DisclosedKind, Entry, EntryKind, Event, HexBytes, KeyOutcome, LoggedName,
 };
+use serde::{Deserialize, Serialize};
 
 /// Whether an entry leaves out an account, device or chat that a custodian always commits to.
 ///
@@ -50,7 +51,7 @@ pub(super) fn lacks_commitment(entry: &Entry) -> bool {
 }
 
 /// The values behind an entry's commitments, in their order; erased ones are `None`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct DisclosedFields {
     accounts: Vec<Option<[u8; 32]>>,
     devices: Vec<Option<[u8; 32]>>,

@@ -3,8 +3,8 @@
 //! The first entry that uses a statement has its evidence. Later ones name it by its hash. A member's
 //! role, and how much history it may read, are not checked.
 
-use super::Replay;
 use super::disclosed_fields::DisclosedFields;
+use super::{Dated, Replay};
 use crate::finding::{Code, Finding};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{Mandate, MandateContext, MandateRefusal};
@@ -15,10 +15,17 @@ use quorate_authz::grant::{
 use quorate_authz::membership::ChatKind;
 use quorate_authz::standing::{MemberStanding, Role};
 use quorate_core::types::{AccountId, ChatId, DeviceId, WallMs};
-use quorate_log::{Entry, EntryKind, Hash, KeyLine, Release, SEARCH};
+use quorate_log::{
+    DisclosedField, DisclosedKind, Entry, EntryKind, Hash, HexBytes, KeyLine, Release, SEARCH,
+};
 use quorate_protocol::erasure::DELETION_EVIDENCE_MS;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+const GRANT_LIFE_MS: u64 = GRANT_LIFE_S_MAX * 1000;
+/// About 20 MB.
+const DELETIONS_CACHED_MAX: usize = 8_192;
 
 /// The member with the most rights, for the facts that are not checked.
 const ANY_MEMBER: MemberStanding =
@@ -35,54 +42,121 @@ pub(super) enum Evidence<T> {
     Invalid(String),
 }
 
-/// The statements of one kind that entries can still refer to.
-#[derive(Debug)]
-struct Recent<T> {
-    /// The evidence, with the index of its entry.
-    by_hash: BTreeMap<Hash, (Evidence<T>, u64)>,
-    /// The time, hash and index of each entry with evidence, oldest first.
-    order: VecDeque<(WallMs, Hash, u64)>,
-}
-
-impl<T> Default for Recent<T> {
-    fn default() -> Self {
-        Self { by_hash: BTreeMap::new(), order: VecDeque::new() }
+impl<T> Evidence<T> {
+    fn of(read: Option<Result<Proven<T>, String>>) -> Self {
+        match read {
+            None => Self::Unavailable,
+            Some(Ok(proven)) => Self::Valid(Arc::new(proven)),
+            Some(Err(why)) => Self::Invalid(why),
+        }
     }
 }
 
-impl<T: Clone> Recent<T> {
-    /// Records the entry's own evidence, and returns that for `hash` from the last `life_ms`.
-    fn find(
-        &mut self,
-        (entry, fields): (&Entry, &DisclosedFields),
-        (hash, life_ms): (Hash, u64),
-        read: impl FnOnce(&str) -> Result<Proven<T>, String>,
-    ) -> Option<(Evidence<T>, u64)> {
-        while let Some(&(at_ms, old, index)) = self.order.front()
-            && at_ms.saturating_add(life_ms) <= entry.time_ms
-        {
-            self.order.pop_front();
-            if self.by_hash.get(&old).is_some_and(|(_, newest)| *newest == index) {
-                self.by_hash.remove(&old);
-            }
-        }
-        if entry.evidence.is_some() {
-            let evidence = match fields.evidence().map(read) {
-                None => Evidence::Unavailable,
-                Some(Ok(proven)) => Evidence::Valid(Arc::new(proven)),
-                Some(Err(why)) => Evidence::Invalid(why),
-            };
-            self.by_hash.insert(hash, (evidence, entry.index));
-            self.order.push_back((entry.time_ms, hash, entry.index));
-        }
-        self.by_hash.get(&hash).cloned()
-    }
-}
-
+/// The grant or deletion statement in one entry's own fields.
 #[derive(Debug, Default)]
+pub(super) enum Signed {
+    #[default]
+    Nothing,
+    Grant(Evidence<Grant>),
+    Deletion(Evidence<Mandate>),
+}
+
+impl Signed {
+    /// Verifies `text` as the statement that `entry` names.
+    fn read(entry: &Entry, text: Option<&str>) -> Self {
+        let grant = |text| evidence::read_grant(text).map_err(|why| why.to_string());
+        let deletion = |text, hash: Hash| match evidence::read_deletion(text) {
+            Ok(proven) if proven.statement.id().0 == hash => Ok(proven),
+            Ok(_) => Err("the entry names another statement".to_owned()),
+            Err(why) => Err(why.to_string()),
+        };
+        match (entry.kind(), entry.event.authority()) {
+            (_, None) => Self::Nothing,
+            (EntryKind::Release, _) => Self::Grant(Evidence::of(text.map(grant))),
+            (_, Some(hash)) => Self::Deletion(Evidence::of(text.map(|t| deletion(t, hash.0)))),
+        }
+    }
+}
+
+/// The checks of an entry's fields that need no earlier entry, so that any thread can make them.
+pub(crate) struct Verified {
+    pub(super) fields: DisclosedFields,
+    /// Whether every field matched a commitment.
+    pub(super) is_valid: bool,
+    pub(super) signed: Signed,
+}
+
+impl Verified {
+    pub(crate) fn new(entry: &Entry, disclosed_fields: &[DisclosedField]) -> Self {
+        let (fields, is_valid) = DisclosedFields::verify(entry, disclosed_fields);
+        Self { signed: Signed::read(entry, fields.evidence()), fields, is_valid }
+    }
+}
+
+/// The entry that has a statement.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Source {
+    entry: Dated,
+    /// The commitment to the statement, if the audit got its text.
+    commitment: Option<Hash>,
+}
+
+/// The statements of one kind that entries can still refer to.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(bound = "")]
+struct Recent<T, const LIFE_MS: u64> {
+    sources: BTreeMap<Hash, Source>,
+    /// The statements themselves are not saved. [`Replay::recall`] reads them again.
+    #[serde(skip)]
+    cache: BTreeMap<Hash, Evidence<T>>,
+}
+
+impl<T, const LIFE_MS: u64> Default for Recent<T, LIFE_MS> {
+    fn default() -> Self {
+        Self { sources: BTreeMap::new(), cache: BTreeMap::new() }
+    }
+}
+
+impl<T: Clone, const LIFE_MS: u64> Recent<T, LIFE_MS> {
+    fn source(&self, hash: &Hash, now_ms: WallMs) -> Option<Source> {
+        self.sources.get(hash).copied().filter(|s| now_ms < s.entry.1.saturating_add(LIFE_MS))
+    }
+
+    /// Records the entry's `own` evidence, and returns that for `hash` with the entry that has it.
+    fn find(&mut self, entry: &Entry, hash: Hash, own: Evidence<T>) -> Option<(Evidence<T>, u64)> {
+        if let Some(commitment) = entry.evidence {
+            let commitment = Some(commitment.0).filter(|_| !matches!(own, Evidence::Unavailable));
+            self.sources.insert(hash, Source { entry: (entry.index, entry.time_ms), commitment });
+            self.cache.insert(hash, own);
+        }
+        let source = self.source(&hash, entry.time_ms)?;
+        Some((self.cache.get(&hash).cloned().unwrap_or(Evidence::Unavailable), source.entry.0))
+    }
+
+    fn uncached(&self, hash: &Hash, now_ms: WallMs) -> Option<Source> {
+        self.source(hash, now_ms).filter(|_| !self.cache.contains_key(hash))
+    }
+
+    fn drop_ended(&mut self, now_ms: WallMs) {
+        self.sources.retain(|_, source| now_ms < source.entry.1.saturating_add(LIFE_MS));
+        self.cache.retain(|hash, _| self.sources.contains_key(hash));
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Statements {
-    grants: Recent<Grant>,
-    deletions: Recent<Mandate>,
+    grants: Recent<Grant, GRANT_LIFE_MS>,
+    deletions: Recent<Mandate, DELETION_EVIDENCE_MS>,
+    /// The statement of the entry that is being applied.
+    #[serde(skip)]
+    pub(super) shown: Signed,
+}
+
+impl Statements {
+    pub(super) fn drop_ended(&mut self, now_ms: WallMs) {
+        self.grants.drop_ended(now_ms);
+        self.deletions.drop_ended(now_ms);
+    }
 }
 
 /// A finding's code, and the reason why a statement does not allow a release.
@@ -127,9 +201,45 @@ const OTHER_SIGNER: &str = "another account or device signed it than the entry n
 const NO_HOME: &str = "the entry names no home";
 
 impl Replay {
+    /// Reads the earlier statement that `entry` names, unless it is cached. Call it before `apply`.
+    ///
+    /// `fields_of` returns the unverified fields of an entry.
+    pub(crate) fn recall(
+        &mut self,
+        entry: &Entry,
+        fields_of: impl FnOnce(u64) -> Vec<DisclosedField>,
+    ) {
+        let Statements { grants, deletions, .. } = &mut self.statements;
+        // Grants end within minutes, but entries can name a deletion statement for weeks.
+        if deletions.cache.len() > DELETIONS_CACHED_MAX {
+            deletions.cache.clear();
+        }
+        let hash = entry.event.authority().filter(|_| entry.evidence.is_none());
+        let Some(HexBytes(hash)) = hash else { return };
+        let source = match entry.kind() {
+            EntryKind::Release => grants.uncached(&hash, entry.time_ms),
+            _ => deletions.uncached(&hash, entry.time_ms),
+        };
+        let Some(Source { entry: (index, time_ms), commitment: Some(commitment) }) = source else {
+            return;
+        };
+        let fields = fields_of(index);
+        let is_text =
+            |f: &&DisclosedField| f.kind == DisclosedKind::Evidence && f.commitment() == commitment;
+        let text = fields.iter().find(is_text).map(|field| field.text.as_str());
+        if text.is_none() {
+            self.withheld.insert(index, time_ms);
+        }
+        match Signed::read(entry, text) {
+            Signed::Grant(evidence) => _ = grants.cache.insert(hash, evidence),
+            Signed::Deletion(evidence) => _ = deletions.cache.insert(hash, evidence),
+            Signed::Nothing => {}
+        }
+    }
+
     /// Explains a statement that no recent entry has. Pruning excuses it for `life_ms`.
     fn missing_evidence<T>(&self, entry: &Entry, life_ms: u64) -> (Evidence<T>, u64) {
-        let first_ms = self.times.first().filter(|_| self.from > 0);
+        let first_ms = self.first_ms.filter(|_| self.from > 0);
         let evidence = match first_ms.is_some_and(|ms| entry.time_ms < ms.saturating_add(life_ms)) {
             true => Evidence::Unavailable,
             false => Evidence::Invalid("the log does not have its signed text".into()),
@@ -143,16 +253,13 @@ impl Replay {
     pub(super) fn signed_deletion(
         &mut self,
         entry: &Entry,
-        fields: &DisclosedFields,
         hash: Hash,
     ) -> (Evidence<Mandate>, u64) {
-        let read = |text: &str| match evidence::read_deletion(text) {
-            Ok(proven) if proven.statement.id().0 == hash => Ok(proven),
-            Ok(_) => Err("the entry names another statement".to_owned()),
-            Err(why) => Err(why.to_string()),
+        let own = match &self.statements.shown {
+            Signed::Deletion(own) => own.clone(),
+            _ => Evidence::Unavailable,
         };
-        let found =
-            self.statements.deletions.find((entry, fields), (hash, DELETION_EVIDENCE_MS), read);
+        let found = self.statements.deletions.find(entry, hash, own);
         found.unwrap_or_else(|| self.missing_evidence(entry, DELETION_EVIDENCE_MS))
     }
 
@@ -165,7 +272,7 @@ impl Replay {
     ) {
         let hash = release.authority.0;
         let (noun, first, checked) = if entry.kind() == EntryKind::MandateRelease {
-            let (evidence, first) = self.signed_deletion(entry, fields, hash);
+            let (evidence, first) = self.signed_deletion(entry, hash);
             let checked = match evidence {
                 Evidence::Valid(proven) => self.decide_mandate(entry, &proven, lines, fields),
                 Evidence::Unavailable => Ok(()),
@@ -173,10 +280,13 @@ impl Replay {
             };
             ("deletion statement", first, checked)
         } else {
-            let life_ms = GRANT_LIFE_S_MAX * 1000;
-            let read = |text: &str| evidence::read_grant(text).map_err(|why| why.to_string());
-            let found = self.statements.grants.find((entry, fields), (hash, life_ms), read);
-            let (evidence, first) = found.unwrap_or_else(|| self.missing_evidence(entry, life_ms));
+            let own = match &self.statements.shown {
+                Signed::Grant(own) => own.clone(),
+                _ => Evidence::Unavailable,
+            };
+            let found = self.statements.grants.find(entry, hash, own);
+            let (evidence, first) =
+                found.unwrap_or_else(|| self.missing_evidence(entry, GRANT_LIFE_MS));
             let checked = match evidence {
                 Evidence::Valid(proven) => self.decide_grant(entry, &proven, lines, fields),
                 Evidence::Unavailable => Ok(()),

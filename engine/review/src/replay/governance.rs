@@ -20,15 +20,17 @@ use quorate_core::types::{
     ChatId, CheckpointRef, CustodianId, DeploymentId, OfficerId, PolicyId, WallMs,
 };
 use quorate_log::{Entry, EntryKind, Hash, LoggedName, OfficersStatement};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The `head_lost` entries from one rollback.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Rollback {
     pub(crate) entry: u64,
     pub(crate) noticed_ms: WallMs,
-    /// The number of entries that both histories are known to share, and the time of the last.
+    /// The number of entries that both histories are known to share.
     pub(crate) kept: u64,
+    /// The time of the last of them. The reader of the log looks it up.
     pub(crate) kept_ms: Option<WallMs>,
     /// The largest size that a witness saw of the lost history.
     pub(crate) size: u64,
@@ -36,7 +38,7 @@ pub(crate) struct Rollback {
 }
 
 /// A replacement of officers without their quorum.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Recovery {
     pub(crate) change: Change,
     pub(crate) appointment: Hash,
@@ -44,10 +46,12 @@ pub(crate) struct Recovery {
     pub(crate) needed: usize,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct LoggedProposal {
+    entry: u64,
     kind: LoggedName,
     /// `None` if it names chats or an account, and its disclosed field is gone.
+    #[serde(with = "crate::stored::as_json")]
     action: Option<Action>,
     reason: String,
     approvals: BTreeSet<OfficerId>,
@@ -57,17 +61,19 @@ struct LoggedProposal {
 }
 
 /// A permission that waits for cosignatures.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Waiting {
+    #[serde(with = "crate::stored::as_json")]
     action: Option<Action>,
     approvals: BTreeSet<OfficerId>,
     /// Index into `Governance::changes`.
     change: usize,
     /// The deciding entry, with its fields.
+    #[serde(with = "crate::stored::as_json")]
     decided: (Entry, DisclosedFields),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Governance {
     pub(crate) changes: Vec<Change>,
     pub(crate) names: Names,
@@ -85,6 +91,7 @@ pub(crate) struct Governance {
     /// The custodians that the officers have ever declared lost.
     declared_lost: BTreeSet<CustodianId>,
     /// The revisions of the charter that the officers accepted, and when.
+    #[serde(with = "crate::stored::as_json")]
     pub(crate) revisions: Vec<(CharterRevision, WallMs)>,
     /// The entry in which the officers decided to leave.
     pub(crate) left: Option<u64>,
@@ -185,7 +192,7 @@ impl Governance {
                     other => other.to_string(),
                 })?;
                 self.propose(
-                    logged,
+                    (entry.index, logged),
                     (p.act.name().into(), p.reason),
                     (Some(p.act), state),
                     signers,
@@ -209,7 +216,7 @@ impl Governance {
                 .find(|kind| logged.acts.contains(kind));
                 let kind = kind.ok_or("the entry lacks the signed proposal")?;
                 self.propose(
-                    logged,
+                    (entry.index, logged),
                     (kind, entry.reason.clone().unwrap_or_default()),
                     (None, None),
                     signers,
@@ -295,7 +302,7 @@ impl Governance {
 
     fn propose(
         &mut self,
-        logged: &OfficersStatement,
+        (entry, logged): (u64, &OfficersStatement),
         (kind, reason): (LoggedName, String),
         (action, state): (Option<Action>, Option<ProposalState>),
         mut approvals: BTreeSet<OfficerId>,
@@ -307,8 +314,8 @@ impl Governance {
         }
         approvals.iter().try_for_each(|officer| self.require_officer(officer))?;
 
-        self.proposals
-            .insert(id, LoggedProposal { kind, action, reason, approvals, decided: false, state });
+        let new = LoggedProposal { entry, kind, action, reason, approvals, decided: false, state };
+        self.proposals.insert(id, new);
         Ok(())
     }
 
@@ -587,13 +594,20 @@ impl Governance {
         self.moves.extend(sources.map(|from| ((from, to.id()), to.custodians())));
     }
 
-    /// Records a lost checkpoint. `kept` entries are known to have survived, the last from `kept_ms`.
-    pub(super) fn lose(
-        &mut self,
-        entry: &Entry,
-        checkpoint: &CheckpointRef,
-        (kept, kept_ms): (u64, Option<WallMs>),
-    ) {
+    /// Forgets the chats and accounts that old proposals name.
+    pub(super) fn forget_before(&mut self, kept: u64) {
+        for (id, proposal) in self.proposals.iter_mut().filter(|(_, p)| p.entry < kept) {
+            if proposal.action.take_if(|action| action.is_private()).is_some() {
+                proposal.state = None;
+                if let Some(waiting) = self.waiting.get_mut(id) {
+                    (waiting.action, waiting.decided.1) = Default::default();
+                }
+            }
+        }
+    }
+
+    /// Records a lost checkpoint. `kept` entries are known to have survived.
+    pub(super) fn lose(&mut self, entry: &Entry, checkpoint: &CheckpointRef, kept: u64) {
         if !self.lost.insert((checkpoint.size, checkpoint.root.0)) {
             return;
         }
@@ -601,13 +615,15 @@ impl Governance {
         match self.rollbacks.last_mut().filter(|rollback| rollback.accepted.is_none()) {
             Some(open) => {
                 open.size = open.size.max(size);
-                (open.kept, open.kept_ms) = (open.kept, open.kept_ms).min((kept, kept_ms));
+                if kept < open.kept {
+                    (open.kept, open.kept_ms) = (kept, None);
+                }
             }
             None => self.rollbacks.push(Rollback {
                 entry: entry.index,
                 noticed_ms: entry.time_ms,
                 kept,
-                kept_ms,
+                kept_ms: None,
                 size,
                 accepted: None,
             }),

@@ -1,16 +1,17 @@
 //! What a custodian's log says about homes: their history, their shares and their chats.
 
 use super::disclosed_fields::DisclosedFields;
-use super::{Replay, ReplayedLogs, Share};
+use super::{Dated, Replay, ReplayedLogs, Share};
 use crate::finding::{Code, Findings};
 use quorate_core::types::{ChatId, HomeId, KeyId, WallMs};
 use quorate_log::{Entry, Event};
 use quorate_protocol::erasure::ERASE_DELAY_MS;
+use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A custodian's record of an entry in a home's register.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RegisterRecord {
     pub(crate) home: HomeId,
     pub(crate) number: u64,
@@ -33,7 +34,7 @@ pub(crate) struct DestroyedShare<'a> {
 }
 
 /// A step of a takeover that a custodian accepted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TakeoverRecord {
     pub(crate) home: HomeId,
     pub(crate) number: u64,
@@ -43,22 +44,29 @@ pub(crate) struct TakeoverRecord {
 }
 
 /// The home of each chat by one log, and the homes that its shares came from or went to.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct ChatHomes {
-    named: BTreeMap<ChatId, HomeId>,
+    /// The home that a chat's genesis names, and the entry of that genesis.
+    named: BTreeMap<ChatId, (HomeId, u64)>,
     /// The first entry that stored a share of a chat for a home.
-    stored: BTreeMap<(ChatId, u16), u64>,
+    stored: BTreeMap<(ChatId, u16), Dated>,
     /// The first entry that released one to a home.
-    released: BTreeMap<(ChatId, u16), u64>,
+    released: BTreeMap<(ChatId, u16), Dated>,
 }
 
 impl ChatHomes {
+    pub(super) fn forget_before(&mut self, kept: u64) {
+        self.named.retain(|_, (_, entry)| *entry >= kept);
+        self.stored.retain(|_, (entry, _)| *entry >= kept);
+        self.released.retain(|_, (entry, _)| *entry >= kept);
+    }
+
     /// Applies an accepted statement. The entry of a chat's genesis has the home that it names.
     pub(super) fn statement(&mut self, entry: &Entry, fields: &DisclosedFields) {
         let is_genesis = matches!(&entry.event, Event::ChatStatement(link) if link.number == 0);
         let Some((home, chat)) = entry.home.as_ref().zip(fields.chat(0)) else { return };
         if is_genesis && !self.named.contains_key(&chat) {
-            self.named.insert(chat, home.clone());
+            self.named.insert(chat, (home.clone(), entry.index));
             // Until now, the custodian could not know the chat's home.
             let earlier = self.stored.range((chat, 0)..=(chat, u16::MAX)).map(|(key, _)| *key);
             for key in Vec::from_iter(earlier) {
@@ -70,12 +78,12 @@ impl ChatHomes {
     /// Counts a share only after the chat's genesis, which a pruned log may have had.
     pub(super) fn stored(&mut self, entry: &Entry, chat: ChatId, home: u16, is_pruned: bool) {
         if is_pruned || self.named.contains_key(&chat) {
-            self.stored.entry((chat, home)).or_insert(entry.index);
+            self.stored.entry((chat, home)).or_insert((entry.index, entry.time_ms));
         }
     }
 
     pub(super) fn released(&mut self, entry: &Entry, chat: ChatId, home: u16) {
-        self.released.entry((chat, home)).or_insert(entry.index);
+        self.released.entry((chat, home)).or_insert((entry.index, entry.time_ms));
     }
 }
 
@@ -104,17 +112,15 @@ impl Replay {
 
     /// Lists the homes that this custodian has served. A refused request does not count.
     pub(crate) fn served_homes(&self) -> BTreeSet<&HomeId> {
-        let released = self.releases.values().filter(|release| release.released);
         let indexes = self.shares.values().map(|share| share.home);
-        let indexes = BTreeSet::from_iter(indexes.chain(released.map(|release| release.home)));
+        let indexes = BTreeSet::from_iter(indexes.chain(self.last_releases.keys().copied()));
         let with_shares = indexes.into_iter().filter_map(|index| self.home_at(index));
         with_shares.chain(self.registers.iter().map(|record| &record.home)).collect()
     }
 
     /// Returns when a share was last released to `home`.
     pub(crate) fn last_release_ms(&self, home: &HomeId) -> Option<WallMs> {
-        let last = self.releases.values().rfind(|r| r.released && self.is_to(r, home));
-        last.map(|release| release.time_ms)
+        self.last_releases.get(&self.index_of(home)?).copied()
     }
 
     /// Lists the shares that were destroyed although no share of a new key arrived.
@@ -129,9 +135,9 @@ impl Replay {
 
 /// Returns a chat's home as most logs state it. One other log is not enough to contradict `own`.
 fn home_of_chat<'a>(chat: &ChatId, own: &'a Replay, logs: &ReplayedLogs<'a>) -> Option<&'a HomeId> {
-    let stated = own.chat_homes.named.get(chat);
+    let stated = own.chat_homes.named.get(chat).map(|(home, _)| home);
     let mut votes = BTreeMap::<&HomeId, usize>::new();
-    for home in logs.values().filter_map(|&(log, _)| log.chat_homes.named.get(chat)) {
+    for (home, _) in logs.values().filter_map(|&(log, _)| log.chat_homes.named.get(chat)) {
         *votes.entry(home).or_default() += 1;
     }
     votes.retain(|home, count| *count > 1 || Some(*home) == stated);
@@ -152,7 +158,7 @@ pub(crate) fn find_wrong_homes(logs: &ReplayedLogs<'_>, found: &mut Findings) {
                     let what = format!(
                         "it {action} home {other}, but the chat's genesis names home {own}"
                     );
-                    found.add_at(Code::WrongHome, custodian.as_str(), log.dated(*entry), what);
+                    found.add_at(Code::WrongHome, custodian.as_str(), *entry, what);
                 }
             }
         }

@@ -1,4 +1,7 @@
 //! Replays a custodian's log, and checks each release against the state recorded before it.
+//!
+//! A replay is saved after an audit, and continued by the next one. So it keeps nothing for an
+//! ordinary release once the grant has ended, and it drops names when the log does: see `forget`.
 
 mod accounts;
 pub(crate) mod alarms;
@@ -11,6 +14,7 @@ pub(crate) mod deletions;
 pub(crate) mod devices;
 pub(crate) mod disclosed_fields;
 mod evidence;
+mod forget;
 pub(crate) mod governance;
 pub(crate) mod homes;
 pub(crate) mod moves;
@@ -28,6 +32,7 @@ use crate::input::Period;
 use accounts::Accounts;
 use changes::{Change, list};
 use disclosed_fields::{DisclosedFields, lacks_commitment};
+pub(crate) use evidence::Verified;
 use governance::{Governance, completes_quorum};
 pub(crate) use homes::RegisterRecord;
 use homes::TakeoverRecord;
@@ -39,20 +44,24 @@ use quorate_authz::officers::Order;
 use quorate_authz::orders::EPOCH_RUN_MS_MAX;
 use quorate_core::types::{
     AccountId, ChatId, CheckpointRef, CustodianId, Dates, DeploymentId, DeviceId, HomeId, KeyAge,
-    KeyEpoch, KeyId, KeyTerms, OrderId, PolicyId, RequestId, WallMs,
+    KeyEpoch, KeyId, KeyTerms, OrderId, PolicyId, WallMs,
 };
 use quorate_log::{
-    DisclosedField, Entry, EntryKind, Event, Hash, HexBytes, KeyLine, KeyOutcome, LoggedName,
+    DisclosedField, Entry, EntryKind, Event, HexBytes, KeyLine, KeyOutcome, LoggedName,
     OfficersStatement, RESTORE_DRILL, Release, Subject,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use quorate_protocol::erasure::DELETION_EVIDENCE_MS;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tally::Tally;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Share {
     /// Index into `Replay::homes`.
     home: u16,
     pub(crate) chat: Option<ChatId>,
+    /// The newest entry that stored or erased it, and named its chat.
+    named: u64,
     pub(crate) stored_ms: WallMs,
     /// The entry that destroyed it.
     pub(crate) destroyed: Option<u64>,
@@ -80,36 +89,26 @@ pub(crate) struct Share {
     pub(crate) moved_ms: Option<WallMs>,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReleaseRecord {
-    pub(crate) leaf: Hash,
-    pub(crate) request: RequestId,
-    pub(crate) time_ms: WallMs,
-    /// Whether at least one share was released.
-    pub(crate) released: bool,
-    /// Whether it went to a restore drill, whose receipts the home does not have.
-    pub(crate) is_drill: bool,
-    /// The order that shares were released under.
-    pub(crate) order: Option<OrderId>,
-    /// Index into `Replay::homes`.
-    home: u16,
-}
+/// The index and time of an entry. The time tells it from an entry after a rollback.
+pub(crate) type Dated = (u64, WallMs);
 
-fn is_drill_release(entry: &Entry) -> bool {
+pub(crate) fn is_drill_release(entry: &Entry) -> bool {
     entry.kind() == EntryKind::Release && entry.reason.as_deref() == Some(RESTORE_DRILL)
 }
 
 /// The use of one grant or mandate so far.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct AuthorityUse {
     first_ms: WallMs,
+    /// From this time on, an entry can use it only if it shows the signed statement again.
+    until_ms: WallMs,
     who: (AccountId, DeviceId),
-    /// The lease keys that each share was released to on each day. Tracked only for mandates.
+    /// The lease keys that each share was released to on the last day. Tracked only for mandates.
     served: BTreeMap<(KeyId, u64), BTreeSet<[u8; 32]>>,
 }
 
 /// A freeze or thaw of one chat, or of all chats if `chat` is `None`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FreezeEvent {
     pub(crate) at_ms: WallMs,
     pub(crate) chat: Option<ChatId>,
@@ -120,16 +119,22 @@ pub(crate) struct FreezeEvent {
 pub(crate) type ReplayedLogs<'a> = BTreeMap<&'a CustodianId, (&'a Replay, u64)>;
 
 /// A custodian's state, rebuilt from the entries read so far.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Replay {
     name: String,
     deployment: DeploymentId,
     pub(crate) governance: Governance,
-    /// The time of each entry that was read.
-    times: Vec<WallMs>,
+    /// The time of the first entry that was read.
+    pub(crate) first_ms: Option<WallMs>,
+    /// The first entry of each day whose names are not yet forgotten.
+    days: VecDeque<Dated>,
+    #[serde(with = "crate::stored::as_json")]
     pub(crate) found: Findings,
     pub(crate) shares: BTreeMap<KeyId, Share>,
-    pub(crate) releases: BTreeMap<u64, ReleaseRecord>,
+    /// When a share was last released to each home.
+    last_releases: BTreeMap<u16, WallMs>,
+    /// The order and the home of each entry that released shares under an order.
+    pub(crate) order_releases: BTreeMap<u64, (OrderId, HomeId)>,
     /// The keys whose shares were released under each order, by the home that got them.
     pub(crate) order_keys: BTreeMap<(OrderId, HomeId), BTreeSet<KeyId>>,
     /// The shares released to restore drills, and the line that lists them, by day and home.
@@ -140,9 +145,11 @@ pub struct Replay {
     /// The log keys of the periods that began in this log.
     pub(crate) log_keys: Vec<[u8; 32]>,
     pub(crate) starts: Vec<NodeStart>,
+    #[serde(with = "tally::with_hidden_fields")]
     pub(crate) tally: Tally,
     pub(crate) time_ms: WallMs,
     /// Whether this is the kept copy of a former custodian's log, which may lack its last entries.
+    #[serde(skip)]
     pub(crate) is_former: bool,
     /// Index of the first available entry.
     pub(crate) from: u64,
@@ -174,7 +181,7 @@ pub struct Replay {
     /// The hash of each batch of new shares, by entry.
     stored_batches: BTreeMap<u64, HexBytes<32>>,
     /// An entry that destroyed old shares, a new custodian, that custodian's entry, and the batch.
-    confirmations: Vec<(u64, CustodianId, u64, HexBytes<32>)>,
+    confirmations: Vec<(Dated, CustodianId, u64, HexBytes<32>)>,
     /// For each custodian and key, the newest entry that sent it parts for a repair, and its time.
     repairs: BTreeMap<(CustodianId, KeyId), (u64, WallMs)>,
     /// The policies that each home's move has ended here.
@@ -186,6 +193,8 @@ pub struct Replay {
     statements: evidence::Statements,
     devices: devices::Devices,
     orders: BTreeMap<OrderId, OrderState>,
+    /// Each audit brings them anew. They name chats and accounts.
+    #[serde(skip)]
     signed_orders: BTreeMap<OrderId, Order>,
     accounts: Accounts,
     chats: chats::Chats,
@@ -196,7 +205,8 @@ pub struct Replay {
     frozen: BTreeSet<ChatId>,
     budgets: budgets::Budgets,
     /// Entries whose disclosed fields are missing without a recorded erasure.
-    withheld: BTreeSet<u64>,
+    withheld: BTreeMap<u64, WallMs>,
+    has_false_field: bool,
     period: Period,
 }
 
@@ -209,6 +219,28 @@ impl Replay {
         period: Period,
     ) -> Self {
         Self { name: custodian.to_string(), deployment, signed_orders, period, ..Self::default() }
+    }
+
+    /// Prepares a saved replay for another audit.
+    ///
+    /// Returns `false` if that audit would have judged the entries so far in another way.
+    pub(crate) fn resume(
+        &mut self,
+        (deployment, custodian): (&DeploymentId, &CustodianId),
+        signed_orders: &BTreeMap<OrderId, Order>,
+        period: Period,
+    ) -> bool {
+        self.signed_orders.clone_from(signed_orders);
+        let has_same_text = |(id, order): (_, &OrderState)| {
+            order.had_text.iter().all(|had| *had == signed_orders.contains_key(id))
+        };
+        (&self.deployment, &*self.name, self.period) == (deployment, custodian.as_str(), period)
+            && self.orders.iter().all(has_same_text)
+    }
+
+    /// Whether the custodian could clear a finding by serving other disclosed fields.
+    pub(crate) fn lacks_fields(&self) -> bool {
+        self.has_false_field || !self.withheld.is_empty()
     }
 
     /// Skips to entry `from`, and disables the checks that need earlier entries.
@@ -232,12 +264,6 @@ impl Replay {
         self.found.add_at(code, &self.name, (entry.index, entry.time_ms), what);
     }
 
-    /// Returns an entry's index with its time, which tell it from an entry after a rollback.
-    pub(crate) fn dated(&self, entry: u64) -> (u64, WallMs) {
-        let at = entry.checked_sub(self.from).and_then(|at| usize::try_from(at).ok());
-        (entry, at.and_then(|at| self.times.get(at)).copied().unwrap_or(0))
-    }
-
     /// Interns the entry's home. An entry without a home has no keys and gets an unused index.
     fn home(&mut self, entry: &Entry) -> u16 {
         let Some(home) = &entry.home else { return u16::MAX };
@@ -247,34 +273,34 @@ impl Replay {
         })
     }
 
-    pub(crate) fn is_to(&self, release: &ReleaseRecord, home: &HomeId) -> bool {
-        self.homes.get(usize::from(release.home)) == Some(home)
+    /// Applies the next entry. `disclosed_fields` is `None` if the auditor did not get them.
+    pub fn entry(&mut self, entry: &Entry, disclosed_fields: Option<&[DisclosedField]>) {
+        let verified = Verified::new(entry, disclosed_fields.unwrap_or_default());
+        self.apply(entry, verified, disclosed_fields.is_none());
     }
 
-    /// Applies the next entry. `disclosed_fields` is `None` if the auditor did not get them.
+    /// Applies the next entry. With `is_expired`, the auditor has erased its fields.
     #[deny(clippy::wildcard_enum_match_arm)]
-    pub fn entry(
-        &mut self,
-        entry: &Entry,
-        leaf: &Hash,
-        disclosed_fields: Option<&[DisclosedField]>,
-    ) {
-        let (fields, valid) = DisclosedFields::verify(entry, disclosed_fields.unwrap_or_default());
-        if !valid {
+    pub(crate) fn apply(&mut self, entry: &Entry, verified: Verified, is_expired: bool) {
+        let Verified { fields, is_valid, signed } = verified;
+        if !is_valid {
+            self.has_false_field = true;
             self.find(Code::FieldFalse, entry, "a disclosed field does not match its commitment");
-        } else if disclosed_fields.is_some() && fields.is_incomplete() {
-            self.withheld.insert(entry.index);
+        } else if !is_expired && fields.is_incomplete() {
+            self.withheld.insert(entry.index, entry.time_ms);
         }
         if lacks_commitment(entry) {
             let what = "the entry leaves out an account, device or chat that it must name";
             self.find(Code::FieldWithheld, entry, what);
         }
-        self.time_ms = self.time_ms.max(entry.time_ms);
-        self.devices.entry(entry, &fields, self.from > 0 && self.times.is_empty());
-        if self.from > 0 && self.times.is_empty() {
+        self.advance(entry);
+        let follows_pruned = self.from > 0 && self.first_ms.is_none();
+        self.devices.entry(entry, &fields, follows_pruned);
+        if follows_pruned {
             self.unknown_stores_ms = Some(entry.time_ms);
         }
-        self.times.push(entry.time_ms);
+        self.first_ms.get_or_insert(entry.time_ms);
+        self.statements.shown = signed;
         self.tally.entry(&self.period, entry);
         let home_of =
             |key: &KeyId| self.homes.get(usize::from(self.shares.get(key)?.home)).cloned();
@@ -289,7 +315,7 @@ impl Replay {
             Event::Release(release)
             | Event::OrderRelease(release)
             | Event::MandateRelease(release) => {
-                self.release(entry, release, leaf, &fields);
+                self.release(entry, release, &fields);
             }
             Event::Abandon {} | Event::Expire {} => self.destroy_due(entry),
             Event::Erase { cause, .. } => self.erase(entry, cause, &fields),
@@ -357,9 +383,7 @@ impl Replay {
                 self.change(entry, "recovered without a majority of its nodes".to_owned());
             }
             Event::CheckpointLost { checkpoint: Some(checkpoint), kept } => {
-                let last = kept.and_then(|kept| kept.checked_sub(self.from + 1));
-                let kept_ms = last.and_then(|at| self.times.get(usize::try_from(at).ok()?));
-                self.governance.lose(entry, checkpoint, (kept.unwrap_or(0), kept_ms.copied()));
+                self.governance.lose(entry, checkpoint, kept.unwrap_or(0));
             }
             Event::RotateAuthority { identity_authority: authority, signed } => {
                 self.rotate_authority(entry, authority, signed.as_deref());
@@ -397,7 +421,10 @@ impl Replay {
                 let verb = if *is_on { "started" } else { "stopped" };
                 self.change(entry, format!("{verb} to keep old entries in a bucket"));
             }
-            Event::FieldsExpired { kept_from } => self.expire_fields(entry, *kept_from),
+            Event::FieldsExpired { kept_from } => {
+                self.expire_fields(entry, *kept_from);
+                self.forget_expired(entry, *kept_from);
+            }
             Event::Pruned { kept_from, checkpoint } => {
                 self.prune(entry, *kept_from, checkpoint.as_ref());
             }
@@ -437,23 +464,23 @@ impl Replay {
         self.governance.changes.push(Change::of(entry, what));
     }
 
-    /// Ends the replay and returns its findings.
-    pub fn findings(mut self) -> Vec<Finding> {
-        self.end(true);
-        self.found.sorted()
+    /// Returns the findings of a log that was read to its end.
+    pub fn findings(&self) -> Vec<Finding> {
+        self.conclude(true).0.sorted()
     }
 
-    /// Runs the checks that need the whole log, if it was read to its end.
-    pub(crate) fn end(&mut self, complete: bool) {
-        for entry in std::mem::take(&mut self.withheld).into_iter().filter(|_| complete) {
-            let what = "disclosed fields are missing, but no entry records their erasure";
-            self.found.add_at(Code::FieldWithheld, &self.name, self.dated(entry), what);
-        }
+    /// Returns the findings and statistics so far. Some checks need a `complete` log.
+    pub(crate) fn conclude(&self, complete: bool) -> (Findings, Tally) {
+        let mut found = self.found.clone();
         if complete {
-            self.find_timer_mismatches();
+            for (entry, time_ms) in &self.withheld {
+                let what = "disclosed fields are missing, but no entry records their erasure";
+                found.add_at(Code::FieldWithheld, &self.name, (*entry, *time_ms), what);
+            }
+            self.find_timer_mismatches(&mut found);
         }
-        let fates = self.orders.iter().map(|(id, o)| (*id, o.fate));
-        self.tally.orders = fates.collect();
+        let orders = self.orders.iter().map(|(id, o)| (*id, o.fate)).collect();
+        (found, self.tally.with_orders(orders))
     }
 
     fn store(&mut self, entry: &Entry, fields: &DisclosedFields) {
@@ -489,6 +516,7 @@ impl Replay {
             let share = Share {
                 home,
                 chat,
+                named: entry.index,
                 stored_ms: entry.time_ms,
                 destroyed: None,
                 destroyed_ms: None,
@@ -509,6 +537,7 @@ impl Replay {
                 self.chat_homes.stored(entry, chat, home, self.from > 0);
                 let stored = StoredKey {
                     key: line.key,
+                    entry: entry.index,
                     home,
                     epoch,
                     at_ms: line
@@ -603,31 +632,24 @@ impl Replay {
         }
     }
 
-    fn release(&mut self, entry: &Entry, release: &Release, leaf: &Hash, fields: &DisclosedFields) {
+    fn release(&mut self, entry: &Entry, release: &Release, fields: &DisclosedFields) {
         let given = |l: &&KeyLine| l.outcome == KeyOutcome::Released;
         let lines: Vec<&KeyLine> = entry.keys.iter().filter(given).collect();
-        let seen = ReleaseRecord {
-            leaf: *leaf,
-            request: release.request,
-            time_ms: entry.time_ms,
-            released: !lines.is_empty(),
-            is_drill: is_drill_release(entry),
-            order: entry.event.order().filter(|_| !lines.is_empty()),
-            home: self.home(entry),
-        };
-        if let Some(to) = seen.order.zip(entry.home.clone()) {
-            self.order_keys.entry(to).or_default().extend(lines.iter().map(|line| line.key));
-        }
-        self.releases.insert(entry.index, seen);
+        let (home, order) = (self.home(entry), entry.event.order());
         if lines.is_empty() {
             return;
         }
-        if seen.is_drill {
-            self.list_drill(entry, seen.home, lines.len());
+        self.last_releases.insert(home, entry.time_ms);
+        if let Some(to) = order.zip(entry.home.clone()) {
+            self.order_releases.insert(entry.index, to.clone());
+            self.order_keys.entry(to).or_default().extend(lines.iter().map(|line| line.key));
+        }
+        if is_drill_release(entry) {
+            self.list_drill(entry, home, lines.len());
         }
         for line in &lines {
             self.check_share(entry, line, fields);
-            let is_counted = seen.order.is_none() && self.period.has(entry.time_ms);
+            let is_counted = order.is_none() && self.period.has(entry.time_ms);
             let age = self.age_of(line, entry.time_ms).filter(|_| is_counted);
             self.tally.released_old += u64::from(age == Some(KeyAge::Old));
             self.tally.released_undated += u64::from(age == Some(KeyAge::Undated));
@@ -739,15 +761,19 @@ impl Replay {
         self.charge((entry, release), (account, device), lines);
         let fresh = AuthorityUse {
             first_ms: entry.time_ms,
+            until_ms: 0,
             who: (account, device),
             served: BTreeMap::new(),
         };
         let used = self.used.entry(release.authority.0).or_insert(fresh);
         let (stolen, mut exceeded) = (used.who != (account, device), false);
+        used.until_ms =
+            entry.time_ms.saturating_add(if mandate { DELETION_EVIDENCE_MS } else { life_ms });
         if mandate {
+            let day = entry.time_ms / tally::DAY_MS;
+            used.served.retain(|(_, served_on), _| *served_on >= day);
             for line in lines {
-                let served =
-                    used.served.entry((line.key, entry.time_ms / tally::DAY_MS)).or_default();
+                let served = used.served.entry((line.key, day)).or_default();
                 exceeded |=
                     !served.insert(release.lease_key.0) || served.len() > MANDATE_RELEASES_MAX;
             }
@@ -774,6 +800,7 @@ impl Replay {
             return;
         };
         let signed = self.signed_orders.get(&id);
+        order.had_text = Some(signed.is_some());
         let first = order.fate.executed_ms.is_none();
         order.fate.executed_ms.get_or_insert(entry.time_ms);
         let mut find = |code, what: String| {

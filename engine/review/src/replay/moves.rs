@@ -26,7 +26,8 @@ impl Replay {
             }
             self.end_policy(entry, (batch.from, batch.to));
             for (by, at) in confirmed {
-                self.confirmations.push((entry.index, by.clone(), *at, batch.hash));
+                let dated = (entry.index, entry.time_ms);
+                self.confirmations.push((dated, by.clone(), *at, batch.hash));
             }
         }
         if entry.kind() == EntryKind::MoveStore {
@@ -96,12 +97,7 @@ pub(crate) fn compare(logs: &ReplayedLogs<'_>, now_ms: WallMs, found: &mut Findi
                 let what = format!(
                     "old shares were destroyed, but entry {at} of {by} does not store the new ones"
                 );
-                found.add_at(
-                    Code::DestroyedWithoutCause,
-                    custodian.as_str(),
-                    log.dated(*entry),
-                    what,
-                );
+                found.add_at(Code::DestroyedWithoutCause, custodian.as_str(), *entry, what);
             }
         }
         for ((absent, key), (entry, time_ms)) in &log.repairs {

@@ -12,10 +12,11 @@ use crate::words::{counted, time};
 use quorate_authz::officers::{CharterRevision, MOVE_MS};
 use quorate_core::types::{HomeId, KeyId, PolicyId, WallMs};
 use quorate_log::{Entry, KeyLine, KeyOutcome};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The move that ended a policy at one custodian.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct PolicyEnd {
     entry: u64,
     time_ms: WallMs,

@@ -34,7 +34,7 @@ pub struct OrderProgress {
     pub beyond: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct OrderState {
     submitter: Option<OfficerId>,
     /// The chats in scope at submission, or `None` if some are not disclosed.
@@ -42,6 +42,8 @@ pub(super) struct OrderState {
     pub(super) approvals: BTreeMap<OfficerId, WallMs>,
     rejections: BTreeMap<OfficerId, String>,
     pub(super) fate: OrderProgress,
+    /// Whether the audit had its signed text for the releases. `None` until the first one.
+    pub(super) had_text: Option<bool>,
 }
 
 impl OrderState {
@@ -55,6 +57,7 @@ impl OrderState {
             chats: fields.chats().collect(),
             approvals: BTreeMap::new(),
             rejections: BTreeMap::new(),
+            had_text: None,
             fate: OrderProgress { received_ms: entry.time_ms, ..OrderProgress::default() },
         }
     }
@@ -145,14 +148,20 @@ impl OrderState {
         }
     }
 
+    pub(super) fn forget_before(&mut self, kept_ms: WallMs) {
+        self.chats.take_if(|_| self.fate.received_ms < kept_ms);
+    }
+
     pub(super) fn excludes(&self, chat: &ChatId) -> bool {
         self.chats.as_ref().is_some_and(|all| !all.contains(chat))
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct StoredKey {
     pub(super) key: KeyId,
+    /// The entry that stored it.
+    pub(super) entry: u64,
     /// The home's number in the replay.
     pub(super) home: u16,
     pub(super) epoch: KeyEpoch,
@@ -218,6 +227,7 @@ mod tests {
             chats: None,
             approvals: [1, 2].map(|n| (kit::id(n), end_ms)).into(),
             rejections: BTreeMap::new(),
+            had_text: None,
             fate: OrderProgress { received_ms: end_ms, ..OrderProgress::default() },
         };
         let now_ms = end_ms + 2 * COOL_OFF_MS_MIN;
@@ -230,6 +240,7 @@ mod tests {
     fn only_a_key_of_the_same_home_ends_an_epoch() {
         let stored = |number: u8, home| StoredKey {
             key: KeyId([number; 16]),
+            entry: 0,
             home,
             epoch: KeyEpoch::Content(number.into()),
             at_ms: number.into(),

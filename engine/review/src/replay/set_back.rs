@@ -5,10 +5,11 @@ use crate::finding::Code;
 use quorate_authz::officers::{Action, HOLD_MS};
 use quorate_core::types::WallMs;
 use quorate_log::{Entry, Hash};
-use quorate_protocol::erasure::ERASE_DELAY_MS;
+use quorate_protocol::erasure::{DELETION_EVIDENCE_MS, ERASE_DELAY_MS};
+use serde::{Deserialize, Serialize};
 
 /// An entry that lowered the time. Its cosignatures have yet to be checked.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SetBack {
     pub(crate) entry: u64,
     pub(crate) time_ms: WallMs,
@@ -52,6 +53,8 @@ impl Replay {
         // A hold that is over by the false time may be one that officers have ended.
         self.holds.values_mut().filter(|ms| **ms <= self.time_ms).for_each(cap);
         self.time_ms = to_ms;
+        self.days.iter_mut().for_each(|(_, ms)| cap(ms));
+        self.used.values_mut().for_each(|used| end(&mut used.until_ms, DELETION_EVIDENCE_MS));
         for share in self.shares.values_mut() {
             cap(&mut share.stored_ms);
             if let (true, Some(due_ms)) = (share.erased, &mut share.due_ms) {

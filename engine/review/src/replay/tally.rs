@@ -63,6 +63,7 @@ impl AuthorityTally {
 }
 
 /// One custodian's statistics. `refused`, `stored` and `destroyed` count shares.
+// A field with `serde(skip)` must be in `with_hidden_fields`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Tally {
@@ -113,7 +114,29 @@ pub struct Tally {
     voters: BTreeSet<NodeId>,
 }
 
+/// Encodes a [`Tally`] for a saved replay, with the fields that its JSON leaves out.
+pub(super) mod with_hidden_fields {
+    use super::Tally;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+
+    pub(crate) fn serialize<S: Serializer>(t: &Tally, s: S) -> Result<S::Ok, S::Error> {
+        let json = serde_json::to_string(t).map_err(ser::Error::custom)?;
+        (json, &t.deletions, &t.deletions_seen, &t.shredded, &t.alarms, &t.voters).serialize(s)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(d: D) -> Result<Tally, D::Error> {
+        let (json, deletions, deletions_seen, shredded, alarms, voters): (String, _, _, _, _, _) =
+            Deserialize::deserialize(d)?;
+        let shown = serde_json::from_str(&json).map_err(de::Error::custom)?;
+        Ok(Tally { deletions, deletions_seen, shredded, alarms, voters, ..shown })
+    }
+}
+
 impl Tally {
+    pub(super) fn with_orders(&self, orders: BTreeMap<OrderId, OrderProgress>) -> Self {
+        Self { orders, ..self.clone() }
+    }
+
     pub(super) fn entry(&mut self, period: &Period, entry: &Entry) {
         if entry.is_done() && entry.time_ms < period.to_ms {
             self.nodes(entry);

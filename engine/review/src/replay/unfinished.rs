@@ -16,6 +16,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, HomeId, KeyId, WallMs};
 use quorate_log::{Entry, Event, HexBytes, KeyOutcome, LoggedName, Subject};
 use quorate_protocol::erasure::RENEW_MS;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How far the clocks of a signing device and a home may differ.
@@ -25,7 +26,7 @@ const CLOCKS_MS_MAX: u64 = 3 * 60 * 60 * 1000;
 type StatementId = HexBytes<32>;
 
 /// The first entry of one log that shows a deletion statement.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Sighting {
     home: Option<HomeId>,
     entry: u64,
@@ -34,10 +35,12 @@ struct Sighting {
 }
 
 /// A share that deletions cover.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct DueShare {
     statements: BTreeSet<StatementId>,
     chat: Option<ChatId>,
+    /// The newest entry that covered it.
+    named: u64,
     expires_ms: Option<WallMs>,
     /// When the home last asked for its erasure, and had to wait for the budget.
     asked_ms: Option<WallMs>,
@@ -46,7 +49,7 @@ struct DueShare {
 }
 
 /// What one log says about deletions.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Deletions {
     statements: BTreeMap<StatementId, Sighting>,
     cancelled: BTreeSet<StatementId>,
@@ -58,6 +61,12 @@ pub(crate) struct Deletions {
 }
 
 impl Deletions {
+    /// Forgets the chats of old deletions, and returns the inherited freezes, which also name some.
+    pub(super) fn forget_before(&mut self, kept: u64) -> &mut Vec<FreezeEvent> {
+        self.shares.values_mut().filter(|s| s.named < kept).for_each(|share| share.chat = None);
+        &mut self.inherited_freezes
+    }
+
     pub(super) fn is_cancelled(&self, statement: [u8; 32]) -> bool {
         self.cancelled.contains(&HexBytes(statement))
     }
@@ -122,6 +131,7 @@ impl Deletions {
             let share = self.shares.entry(line.key).or_default();
             share.statements.insert(id);
             share.chat = share.chat.or(fields.chat(line.chat.into()));
+            share.named = entry.index;
             share.expires_ms = share.expires_ms.or(line.due_ms);
             // Officers have cancelled the earlier erasure, and this statement begins another.
             share.is_settled &= outcome != KeyOutcome::Due;
@@ -130,7 +140,8 @@ impl Deletions {
 
     /// Lets a pending deletion cover a key that another deletion brought about during its day.
     fn pass_on(&mut self, old: &KeyId, next: KeyId) {
-        let Some(DueShare { statements, chat, expires_ms, .. }) = self.shares.get(old) else {
+        let Some(DueShare { statements, chat, named, expires_ms, .. }) = self.shares.get(old)
+        else {
             return;
         };
         let is_pending = |id: &&StatementId| {
@@ -139,7 +150,12 @@ impl Deletions {
         };
         let pending = Vec::from_iter(statements.iter().filter(is_pending).copied());
         if !pending.is_empty() {
-            let new = DueShare { chat: *chat, expires_ms: *expires_ms, ..DueShare::default() };
+            let new = DueShare {
+                chat: *chat,
+                named: *named,
+                expires_ms: *expires_ms,
+                ..DueShare::default()
+            };
             self.shares.entry(next).or_insert(new).statements.extend(pending);
         }
     }
@@ -175,7 +191,7 @@ impl Replay {
         fields: &DisclosedFields,
         id: &StatementId,
     ) {
-        let why = match self.signed_deletion(entry, fields, id.0).0 {
+        let why = match self.signed_deletion(entry, id.0).0 {
             Evidence::Valid(proven)
                 if !entry.keys.iter().all(|line| self.covers(&proven.statement, line, fields)) =>
             {

@@ -61,7 +61,7 @@ fn a_release_that_the_log_itself_forbids_is_found() {
         }),
         [""; 0]
     );
-    let cases: [Case; 13] = [
+    let cases: [Case; 14] = [
         ("release_while_frozen", &|l| {
             l.freeze(LATE, EntryKind::Freeze);
             l.read(LATE, 7, &[1]);
@@ -88,6 +88,11 @@ fn a_release_that_the_log_itself_forbids_is_found() {
             l.read(LATE, 7, &[1]);
         }),
         ("authority_outlived", &|l| {
+            l.read(LATE, 7, &[1]);
+            l.read(LATE + HOUR, 7, &[1]);
+        }),
+        // The replay has dropped this grant of some days ago, and the entry does not show it again.
+        ("release_unjustified", &|l| {
             l.read(LATE, 1, &[1]);
         }),
         ("release_unjustified", &|l| {
@@ -358,6 +363,7 @@ fn shown(w: &World, by: &[&str]) -> Vec<&'static str> {
         files.0.insert(file, note.to_string().into());
     }
     let examined = examine(&AuditRequest {
+        threads: 2,
         files: &files,
         parties: &w.parties,
         trust: &both_others(),
@@ -459,6 +465,7 @@ fn a_result_contradicts_a_log_only_after_the_time_for_publishing_its_entry() {
         let releases = [(custodian("ch"), entry as u64)].into();
         let results = [ResultPart { made_ms, releases, ..w.result() }];
         let audit = examine(&AuditRequest {
+            threads: 2,
             files: &w.files(),
             parties: &w.parties,
             trust: &w.trust(),
@@ -541,7 +548,7 @@ fn releases_are_judged_by_the_budgets_that_officers_decided() {
         let mut replay = Replay::new(D, &custodian(log.name), [].into(), Period::default());
         replay.begin_at(from);
         for line in &log.lines[from as usize..] {
-            replay.entry(&line.entry, &[0; 32], Some(&line.disclosed_fields));
+            replay.entry(&line.entry, Some(&line.disclosed_fields));
         }
         let findings = replay.findings();
         assert!(findings.iter().all(|f| f.code != Code::DecisionUnauthorised), "{findings:?}");

@@ -8,7 +8,7 @@ use quorate_protocol::receipt_proof::ReceiptProof;
 
 fn pack(files: &Named) -> Vec<u8> {
     let listed = files.0.iter().map(|(name, b)| ManifestEntry::of(name.clone(), b));
-    let (mut packer, mut out) = Packer::begin(listed.collect()).unwrap();
+    let (mut packer, mut out) = Packer::begin(listed.collect(), None).unwrap();
     while let Some(name) = packer.next_name().map(str::to_owned) {
         packer.file(&files.0[&name]).unwrap();
         out.extend(&files.0[&name]);
@@ -69,14 +69,14 @@ fn one_byte_changed_and_all_hashes_made_anew_is_found() {
 
 #[test]
 fn what_is_no_bundle_is_refused() {
-    let odd = |name: &str| Packer::begin(vec![ManifestEntry::of(name.into(), b"")]).is_err();
+    let odd = |name: &str| Packer::begin(vec![ManifestEntry::of(name.into(), b"")], None).is_err();
     for name in ["", "/etc/passwd", "a/../b", "a//b", "A", "a b", "./a"] {
         assert!(odd(name), "{name:?}");
     }
     assert!(!odd("logs/ch/tile/0/x001/000.p/5"));
     let twice = vec![ManifestEntry::of("a".into(), b""), ManifestEntry::of("a".into(), b"")];
-    assert!(Packer::begin(twice).is_err());
-    let (mut packer, _) = Packer::begin(vec![ManifestEntry::of("a".into(), b"1")]).unwrap();
+    assert!(Packer::begin(twice, None).is_err());
+    let (mut packer, _) = Packer::begin(vec![ManifestEntry::of("a".into(), b"1")], None).unwrap();
     assert!(packer.file(b"2").is_err() && packer.file(b"1").is_err());
 }
 

@@ -27,7 +27,7 @@ fn replay(act: impl FnOnce(&mut Made)) -> (Vec<Finding>, UncheckedStatements) {
     act(&mut log);
     let mut replay = Replay::new(D, &custodian("ch"), [].into(), Period::ALL);
     for Line { entry, disclosed_fields: fields, .. } in &log.lines {
-        replay.entry(entry, &[0; 32], (!fields.is_empty()).then_some(&fields[..]));
+        replay.entry(entry, (!fields.is_empty()).then_some(&fields[..]));
     }
     let unchecked = replay.tally.unchecked;
     let mut findings = replay.findings();

@@ -134,7 +134,7 @@ fn the_auditors_expiry_covers_the_grants() {
     let w = world_after(|l| read_under(l, |c| c.chats = vec![CHAT, OTHER]));
     let (line, size) = (w.logs[0].lines.last().unwrap(), w.logs[0].lines.len() as u64);
     let expiry = Expiry { before_ms: NOW, size, ..Expiry::default() };
-    let expired = expiry.commitments(&w.files(), &custodian("ch"));
+    let expired = expiry.commitments(&w.files(), (&custodian("ch"), size), 0).unwrap();
     assert!(expired.contains(&line.entry.evidence.unwrap().0));
 }
 

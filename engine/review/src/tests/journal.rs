@@ -73,10 +73,10 @@ fn only_requests_that_are_12_months_old_may_lack_their_fields() {
     assert_eq!(w.audit().keep_until_ms(), Some(read_ms + 365 * DAY));
     let size = w.logs[0].lines.len() as u64;
     let expiry = Expiry { before_ms: read_ms + 1, size, ..Expiry::default() };
-    let expired = expiry.commitments(&w.files(), &custodian("ch"));
+    let expired = expiry.commitments(&w.files(), (&custodian("ch"), size), 0).unwrap();
     assert_eq!(expired.len(), 4, "account, device, chat and grant of the first read");
     let cited = Expiry { evidence: (0..size).collect(), ..expiry.clone() };
-    assert!(cited.commitments(&w.files(), &custodian("ch")).is_empty());
+    assert!(cited.commitments(&w.files(), (&custodian("ch"), size), 0).unwrap().is_empty());
     for line in &mut w.logs[0].lines {
         line.disclosed_fields.retain(|field| !expired.contains(&field.commitment()));
     }

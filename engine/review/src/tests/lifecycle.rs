@@ -156,6 +156,7 @@ fn the_report_counts_its_period_and_each_order_once() {
     let files = w.files();
     let of = |from_ms, to_ms| {
         let asked = AuditRequest {
+            threads: 2,
             files: &files,
             parties: &w.parties,
             trust: &w.trust(),
@@ -211,8 +212,15 @@ fn the_report_says_what_nodes_say_that_they_run() {
         let period = Period { from_ms: 0, to_ms };
         let (trust, results) = (&w.trust(), None);
         let (files, parties) = (&files, &w.parties[..]);
-        let asked =
-            AuditRequest { files, parties, trust, results, registers: &registers(&[]), period };
+        let asked = AuditRequest {
+            threads: 2,
+            files,
+            parties,
+            trust,
+            results,
+            registers: &registers(&[]),
+            period,
+        };
         let all = report(&examine(&asked).unwrap(), parties, files).logs;
         let runs = all[&custodian(w.logs[0].name)].running.clone().into_iter();
         let one = |(node, r): (u64, NodeSoftware)| (node, r.binary.0[0], r.entry);

@@ -4,6 +4,8 @@ mod alarms;
 mod attacks;
 mod bundles;
 mod chains;
+mod continued;
+mod daily_cost;
 mod deletions;
 mod evidence;
 mod first_page;

@@ -128,6 +128,7 @@ fn a_result_that_withheld_content_counts_once() {
     let files = w.files();
     let count = |results: &[ResultPart]| {
         let asked = AuditRequest {
+            threads: 2,
             files: &files,
             parties: &w.parties,
             trust: &w.trust(),

@@ -30,7 +30,7 @@ fn world(terms: [Option<KeyTerms>; 3], act: impl FnOnce(&mut Made)) -> World {
 fn replay(terms: KeyTerms, act: impl FnOnce(&mut Made)) -> Vec<&'static str> {
     let mut replay = Replay::new(D, &custodian("ch"), [].into(), Period::default());
     for line in &world([Some(terms); 3], act).logs[0].lines {
-        replay.entry(&line.entry, &[0; 32], Some(&line.disclosed_fields));
+        replay.entry(&line.entry, Some(&line.disclosed_fields));
     }
     let codes = replay.findings().into_iter().map(|finding| finding.code);
     codes.filter(|code| *code != Code::SignedOrderMissing).map(Code::name).collect()

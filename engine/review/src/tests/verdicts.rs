@@ -23,6 +23,7 @@ fn a_result_that_lacks_an_opened_key_is_inconclusive() {
     let mut part = w.result();
     part.keys.pop_last().unwrap();
     let audit = examine(&AuditRequest {
+        threads: 2,
         files: &w.files(),
         parties: &w.parties,
         trust: &w.trust(),

@@ -48,6 +48,8 @@ pub(super) const OTHER: ChatId = ChatId([
     0x39, 0x12, 0xbc, 0xf3, 0xab, 0x1b, 0x45, 0x45, 0xf7, 0xb9, 0x42, 0x73, 0x27, 0x5a, 0x57, 0x67,
 ]);
 
+pub(super) type SavedBytes = BTreeMap<CustodianId, Vec<u8>>;
+
 /// Files in memory.
 #[derive(Clone, Default)]
 pub(super) struct Named(pub(super) BTreeMap<String, Vec<u8>>);
@@ -61,6 +63,20 @@ impl Files for Named {
 pub(super) fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
     serde_json::to_vec(value).unwrap()
 }
+
+/// Returns the batches of a home's receipts, and their index.
+pub(super) fn receipt_files(home: &HomeId, all: &BTreeSet<ReceiptLine>) -> Vec<(String, Vec<u8>)> {
+    let (mut out, mut index) = (Vec::new(), ReceiptIndex::new());
+    let batch_of = |line: &ReceiptLine| (line.custodian.clone(), line.entry / BATCH_ENTRIES);
+    for lines in Vec::from_iter(all).chunk_by(|a, b| batch_of(a) == batch_of(b)) {
+        let (custodian, batch) = batch_of(lines[0]);
+        out.push((receipts_file(home, &custodian, batch), json(&lines)));
+        index.entry(custodian).or_default().insert(batch, lines.len() as u64);
+    }
+    out.push((home_file(home, RECEIPTS), json(&index)));
+    out
+}
+
 pub(super) fn key(n: u8) -> KeyId {
     KeyId([n; 16])
 }
@@ -534,7 +550,7 @@ impl World {
                 parties: self.parties.iter().map(|p| p.name.clone()).collect(),
                 ended: BTreeSet::new(),
                 journals_ms: [(home(), NOW)].into(),
-                inputs: former.chain([(receipts_file(&home(), 0), Check::Receipts)]).collect(),
+                inputs: former.chain([(home_file(&home(), RECEIPTS), Check::Receipts)]).collect(),
                 missing: Vec::new(),
             }),
         );
@@ -548,7 +564,7 @@ impl World {
         let policies = vec![line];
         let home_policies = HomePolicies { home: home(), policies };
         out.insert(home_file(&home(), HOME_POLICIES), json(&home_policies));
-        out.insert(receipts_file(&home(), 0), json(&self.receipts));
+        out.extend(receipt_files(&home(), &self.receipts));
         let served = Document { hash: DocumentHash([1; 32]), name: "ruling.pdf".into() };
         out.insert(DOCUMENTS.into(), json(&[served]));
         let answers = self.logs.iter().map(Made::empty_answer).collect();
@@ -585,8 +601,47 @@ impl World {
         named
     }
 
+    /// Runs an audit, and checks that those which continue an earlier one have the same result.
     pub(super) fn audit(&self) -> Audit {
-        self.audit_of(&self.files()).unwrap()
+        let files = self.files();
+        let audit = self.audit_of(&files).unwrap();
+        let mut saved = SavedBytes::new();
+        for left_out in [6, 2, 1, 0] {
+            self.without_last(left_out).continued(&mut saved);
+        }
+        let mut continued = self.continue_with(&files, &mut saved);
+        continued.logs.values_mut().for_each(|log| log.continued_at = None);
+        assert_eq!(continued, audit);
+        audit
+    }
+
+    /// Returns the world before the last `count` entries of each log.
+    pub(super) fn without_last(&self, count: usize) -> Self {
+        let mut out = self.clone();
+        for log in &mut out.logs {
+            log.lines.truncate(log.lines.len().saturating_sub(count));
+            let is_later = |r: &ReceiptLine| count > 0 && r.entry >= log.lines.len() as u64;
+            out.receipts.retain(|r| r.custodian.as_str() != log.name || !is_later(r));
+        }
+        out
+    }
+
+    pub(super) fn continued(&self, saved: &mut SavedBytes) -> Audit {
+        self.continue_with(&self.files(), saved)
+    }
+
+    /// Runs an audit from the `saved` states, and updates them.
+    pub(super) fn continue_with(&self, files: &dyn Files, saved: &mut SavedBytes) -> Audit {
+        let decoded =
+            saved.iter().map(|(id, bytes)| (id.clone(), SavedLog::decode(bytes).unwrap()));
+        let (audit, changes) = self.examine_after(files, decoded.collect()).unwrap();
+        for (id, state) in changes {
+            match state {
+                Some(state) => _ = saved.insert(id, state.encode()),
+                None => _ = saved.remove(&id),
+            }
+        }
+        audit
     }
 
     pub(super) fn trust(&self) -> TlogPolicy {
@@ -628,14 +683,24 @@ impl World {
     }
 
     fn examine(&self, files: &dyn Files) -> Result<Audit, String> {
-        examine(&AuditRequest {
+        self.examine_after(files, SavedLogs::new()).map(|(audit, _)| audit)
+    }
+
+    fn examine_after(
+        &self,
+        files: &dyn Files,
+        saved: SavedLogs,
+    ) -> Result<(Audit, SavedChanges), String> {
+        let request = AuditRequest {
+            threads: std::thread::available_parallelism().unwrap().get(),
             files,
             parties: &self.parties,
             trust: &self.trust(),
             results: Some(&[self.result()]),
             registers: &registers(&[]),
             period: Period::ALL,
-        })
+        };
+        examine_after(&request, saved)
     }
 
     /// The codes of all findings except notes.

@@ -154,7 +154,7 @@ mod tests {
         let bundle = encode_bundle([entry.to_string().as_bytes()]);
         dir.write("audit/kept/logs/ch/tile/entries/000.p/1", bundle);
         let receipts = json!([{"custodian": "ch", "entry": 7, "time_ms": time_ms}]);
-        dir.write("audit/kept/homes/ae/receipts/000000.json", receipts.to_string());
+        dir.write("audit/kept/homes/ae/receipts/ch/000000.json", receipts.to_string());
     }
 
     /// Judges an audit after a fault that hit `node` in the first 10 s of the run.

@@ -112,7 +112,8 @@ impl<'a> Causes<'a> {
             }
         }
         let list = |dir| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|f| f.path());
-        for file in list(kept.join("homes")).flat_map(|home| list(home.join("receipts"))) {
+        let folders = list(kept.join("homes")).flat_map(|home| list(home.join("receipts")));
+        for file in folders.flat_map(list) {
             self.receipts.extend(read_json::<Vec<LogEntry>>(&file)?);
         }
         Ok(())

@@ -12,7 +12,7 @@ use quorate_home::moves::state;
 use quorate_home::rows::ServiceRow;
 use quorate_home::{Command, moderation, read, register};
 use quorate_protocol::api::journal::{
-    HomePolicies, JournalPage, PageHeader, PolicyLine, RECEIPTS_PER_FILE, ReceiptLine, SignedHeader,
+    HomePolicies, JournalPage, PageHeader, PolicyLine, RECEIPTS_PER_PAGE, ReceiptLine, SignedHeader,
 };
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::api::register::register_hash;
@@ -80,7 +80,7 @@ fn journal_page(cx: &Context, shard: &Shard, after: &[u8]) -> Result<JournalPage
     let (policies, (receipts, last), in_use) = shard.view(|kv| {
         Ok((
             read::policies(kv)?,
-            read::receipts_after(kv, after, RECEIPTS_PER_FILE)?,
+            read::receipts_after(kv, after, RECEIPTS_PER_PAGE)?,
             read::meta(kv)?.policy,
         ))
     })?;
@@ -90,9 +90,10 @@ fn journal_page(cx: &Context, shard: &Shard, after: &[u8]) -> Result<JournalPage
         write_margin: row.margins.write_margin,
         in_use: in_use == Some(id),
     });
-    // The first cursor is one zero byte, and all others are longer.
-    let takedowns = (after.len() <= 1).then(|| shard.view(moderation::takedown_counts));
-    let full = receipts.len() == RECEIPTS_PER_FILE;
+    // A receipt's key begins with its time. The first cursor has no more than that.
+    let is_first = after.len() <= size_of::<u64>();
+    let takedowns = is_first.then(|| shard.view(moderation::takedown_counts));
+    let full = receipts.len() == RECEIPTS_PER_PAGE;
     let receipts = Vec::from_iter(receipts.iter().map(ReceiptLine::from));
     let header = PageHeader {
         made_ms,

@@ -133,7 +133,8 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
     // A journal replaces an earlier one, but no other file.
     world.quorate_ok(&["audit", "journal", "--out", text(&journal)]);
     assert_eq!(world.quorate(&["audit", "journal", "--out", text(&policy)]).code, Some(2));
-    let receipts = keep.join(quorate_review::receipts_file(&HOME.parse().unwrap(), 0));
+    let receipts = std::fs::read_dir(keep.join(format!("homes/{HOME}/receipts"))).unwrap();
+    let receipts = receipts.map(|of| of.unwrap().path()).min().unwrap().join("000000.json");
     let mut content: Value = serde_json::from_slice(&std::fs::read(&receipts).unwrap()).unwrap();
     let of = content[0]["custodian"].as_str().unwrap().to_owned();
     world.quorate_ok(&["receipt", "save", &of, "--out", text(&proof)]);

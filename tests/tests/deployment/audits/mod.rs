@@ -4,6 +4,7 @@ mod acknowledgements;
 mod advice;
 mod archive;
 pub(crate) mod audit;
+mod continued;
 mod first_page;
 mod forger;
 mod guide;

@@ -99,11 +99,11 @@ fn each_rollback_of_a_home_is_a_finding_of_its_own() {
     }
 }
 
-fn write_journal(world: &World) -> (PathBuf, Value) {
+fn write_journal(world: &World) -> (PathBuf, Vec<Value>) {
     let path = world.scratch().join("journal.json");
     world.quorate_ok(&["audit", "journal", "--out", text(&path)]);
-    let content = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    (path, content)
+    let text = std::fs::read_to_string(&path).unwrap();
+    (path, text.lines().map(|line| serde_json::from_str(line).unwrap()).collect())
 }
 
 #[test]
@@ -117,24 +117,25 @@ fn an_unsigned_or_edited_journal_is_refused() {
     let with = ["--journal", text(&path), "--read-only"];
     value(run(&world, &kept, &with), 0);
 
-    let refused = |words: &str, edit: fn(&mut Value)| {
+    let refused = |words: &str, edit: fn(&mut Vec<Value>)| {
         let mut journal = signed.clone();
         edit(&mut journal);
-        std::fs::write(&path, journal.to_string()).unwrap();
+        std::fs::write(&path, String::from_iter(journal.iter().map(|l| format!("{l}\n")))).unwrap();
         let ran = run(&world, &kept, &with);
         assert!(ran.code == Some(2) && format!("{ran:?}").contains(words), "{words}: {ran:?}");
     };
-    refused("no node of home", |j| j["pages"][0]["header"]["signature"] = json!(""));
+    refused("no node of home", |j| j[0]["page"]["header"]["signature"] = json!(""));
     refused("no node of home", |j| {
-        let payload = &mut j["pages"][0]["header"]["payload"];
+        let payload = &mut j[0]["page"]["header"]["payload"];
         *payload = json!(payload.as_str().unwrap().replace("\"in_use\":true", "\"in_use\":false"));
     });
     refused("its receipts are not", |j| {
-        j["pages"].as_array_mut().unwrap().iter_mut().for_each(|page| page["receipts"] = json!([]));
+        let pages = j.iter_mut().filter_map(|line| line.get_mut("page"));
+        pages.for_each(|page| page["receipts"] = json!([]));
     });
-    refused("page is missing", |j| drop(j["pages"].as_array_mut().unwrap().pop()));
-    refused("its register is not", |j| drop(j["register"].as_array_mut().unwrap().pop()));
-    refused("does not follow", |j| j["register"][0]["time_ms"] = json!(1));
+    refused("page is missing", |j| drop(j.remove(j.len() - 2)));
+    refused("its register is not", |j| drop(j.pop()));
+    refused("does not follow", |j| j.last_mut().unwrap()["register"][0]["time_ms"] = json!(1));
 
     let bundle = world.scratch().join("audit.bundle");
     let export =

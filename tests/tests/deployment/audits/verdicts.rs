@@ -240,7 +240,7 @@ pub(super) fn verify_edited(
     let mut files: BundleFiles = open.names().map(file).collect();
     edit(&mut files);
     let listed = files.iter().map(|(name, bytes)| ManifestEntry::of(name.clone(), bytes));
-    let (mut packer, mut out) = Packer::begin(listed.collect()).unwrap();
+    let (mut packer, mut out) = Packer::begin(listed.collect(), None).unwrap();
     for bytes in files.values() {
         packer.file(bytes).unwrap();
         out.extend(bytes);

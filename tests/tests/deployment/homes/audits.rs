@@ -110,7 +110,7 @@ fn an_audit_is_clean_only_with_one_journal_of_each_home() {
     }
 
     // A receipt that the second home loses is reported, and the finding names that home.
-    std::fs::write(keep.join("homes/us/receipts/000000.json"), "[]").unwrap();
+    std::fs::write(keep.join("homes/us/receipts.json"), "{}").unwrap();
     let found = value(quorate(&["audit", "verify", text(&keep)]), 1);
     let hidden = select(&found["findings"], "code", "release_without_receipt");
     let names_us = |f: &&Value| f["what"].as_str().unwrap().starts_with("home us");

@@ -90,6 +90,7 @@ impl Home {
         let mut files = self.w.files();
         files.0.insert(home_file(&home(), TAKEDOWNS), b"{}".into());
         examine(&AuditRequest {
+            threads: 2,
             files: &files,
             parties: &self.w.parties,
             trust: &self.w.trust(),

@@ -108,10 +108,10 @@ impl Two {
             (ABOUT.into(), json(&about)),
             (home_file(&us(), HOME_POLICIES), json(&policies)),
             (home_file(&us(), DRILL), json(&DrillReport { home: us(), chat: THEIRS, ..drill })),
-            (receipts_file(&us(), 0), json(&self.receipts)),
             (home_file(&us(), TAKEDOWNS), json(&BTreeMap::from([(LATE, 2)]))),
             (home_file(&home(), TAKEDOWNS), json(&BTreeMap::from([(LATE, 1)]))),
         ]);
+        files.0.extend(receipt_files(&us(), &self.receipts));
         files
     }
 
@@ -122,6 +122,7 @@ impl Two {
 
     fn audit_of(&self, files: &Named) -> Audit {
         let request = AuditRequest {
+            threads: 2,
             files,
             parties: &self.w.parties,
             trust: &self.w.trust(),

@@ -677,8 +677,8 @@ fn lose_keys(w: &mut World, chat: ChatNo) {
 /// One of them may lose its log later, and a finding needs two.
 fn recorded_checkpoint(w: &mut World, home: &str) -> Option<u64> {
     let reply = w.at_home(home, "audit journal --out journal.json");
-    let file = std::fs::read("journal.json").ok().filter(|_| reply.is_done)?;
-    let journal: serde_json::Value = serde_json::from_slice(&file).unwrap();
+    let file = std::fs::read_to_string("journal.json").ok().filter(|_| reply.is_done)?;
+    let journal: serde_json::Value = serde_json::from_str(file.lines().last()?).unwrap();
     let home = home.parse().unwrap();
     let number = |at| {
         let row = w.custodian_state(at, |kv| quorate_custody::register_row(kv, &home).unwrap());
