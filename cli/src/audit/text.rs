@@ -258,6 +258,9 @@ pub fn tracked(k: &TrackedFinding) -> String {
         FindingState::Open => "open".to_owned(),
         FindingState::Acknowledged => "acknowledged".to_owned(),
         FindingState::Remedied { at_ms } => format!("resolved at {}", time(*at_ms)),
+        FindingState::Expired { at_ms } => {
+            format!("not checked since {}, because its evidence has expired", time(*at_ms))
+        }
     };
     let (first, last) = (time(k.first_ms), time(k.last_ms));
     format!("{}\n    first found at {first}, last at {last}; {state}", finding(&k.finding))

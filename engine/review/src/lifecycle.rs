@@ -20,6 +20,10 @@ pub enum FindingState {
     Remedied {
         at_ms: WallMs,
     },
+    /// A later audit could not check it again, because the fields of its entries had expired.
+    Expired {
+        at_ms: WallMs,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,9 +61,16 @@ fn would_find(audit: &Audit, finding: &Finding) -> bool {
         && !audit.inconclusive.iter().any(|u| is_needed(u.check))
 }
 
+/// Whether the finding cites an entry whose disclosed fields `audit` may have lacked.
+fn cites_expired(audit: &Audit, finding: &Finding) -> bool {
+    let log = audit.logs.iter().find(|(id, _)| id.as_str() == finding.whom);
+    log.is_some_and(|(_, log)| finding.entries.iter().any(|entry| *entry < log.fields_from))
+}
+
 /// Merges a new audit into the tracked findings.
 ///
-/// A finding does not become remedied while a check that it depends on is inconclusive.
+/// A finding does not become remedied while a check that it depends on is inconclusive, or because
+/// its evidence has expired.
 pub fn renew(mut kept: Vec<TrackedFinding>, audit: &Audit) -> Vec<TrackedFinding> {
     let now_ms = audit.about.made_ms;
     let seen = |finding: &Finding, first_ms| TrackedFinding {
@@ -74,10 +85,14 @@ pub fn renew(mut kept: Vec<TrackedFinding>, audit: &Audit) -> Vec<TrackedFinding
     };
     let mut found: BTreeMap<_, _> = audit.findings.iter().map(|f| (f.id.as_str(), f)).collect();
     for one in &mut kept {
+        let is_pending = matches!(one.state, FindingState::Open | FindingState::Acknowledged);
         if let Some(finding) = found.remove(one.finding.id.as_str()) {
             *one = seen(finding, one.first_ms);
-        } else if !one.is_remedied() && would_find(audit, &one.finding) {
-            one.state = FindingState::Remedied { at_ms: now_ms };
+        } else if is_pending && would_find(audit, &one.finding) {
+            one.state = match cites_expired(audit, &one.finding) {
+                true => FindingState::Expired { at_ms: now_ms },
+                false => FindingState::Remedied { at_ms: now_ms },
+            };
         }
     }
     let new = audit.findings.iter().filter_map(|f| found.remove(f.id.as_str()));

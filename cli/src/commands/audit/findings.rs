@@ -277,6 +277,7 @@ fn write_findings(csv: &CsvArgs, all: &[TrackedFinding]) -> Result<(), Failure> 
             FindingState::Open => "open",
             FindingState::Acknowledged => "acknowledged",
             FindingState::Remedied { .. } => "resolved",
+            FindingState::Expired { .. } => "expired",
         };
         [
             f.id.clone(),

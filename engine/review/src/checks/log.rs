@@ -43,6 +43,8 @@ pub struct LogView {
     pub read: bool,
     /// Index of the first entry that was read. Earlier ones were pruned.
     pub from: u64,
+    /// The entries before this one are so old that their disclosed fields may have expired.
+    pub fields_from: u64,
     /// The entries before this one were checked by an earlier audit, whose state this one took over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continued_at: Option<u64>,
@@ -113,7 +115,8 @@ pub(crate) fn read(
     // A saved state that turns out to be outdated must leave no trace in the notes.
     let continued = saved.and_then(|saved| source.read(Some(saved), &mut Notes::default()));
     let progress = continued.or_else(|| source.read(None, notes))?;
-    let Progress { saved, continued_at, is_intact: intact, is_read: read, own } = progress;
+    let Progress { saved, continued_at, first_young, is_intact: intact, is_read: read, own } =
+        progress;
     let SavedLog { position, replay, receipts } = saved;
     let is_sound = intact && !own.is_damaged && !replay.lacks_fields();
     let is_fetched = current && !notes.is_inconclusive(Check::Entries, whom);
@@ -148,6 +151,7 @@ pub(crate) fn read(
         since,
         read,
         from: replay.from,
+        fields_from: first_young.min(checkpoint.size),
         continued_at,
         shares: replay.shares.values().filter(|s| s.destroyed.is_none()).count() as u64,
         tally,
@@ -183,6 +187,8 @@ struct LogSource<'a> {
 struct Progress {
     saved: SavedLog,
     continued_at: Option<u64>,
+    /// From [`Replay::excuse_expiring`].
+    first_young: u64,
     /// Whether the hashes match the checkpoint.
     is_intact: bool,
     /// Whether the replay has reached the checkpoint.
@@ -237,7 +243,7 @@ impl LogSource<'_> {
         }
         (saved.position.size, saved.position.root) = (size, self.checkpoint.root);
         saved.position.losses = losses.map_or(0, |all| all.len());
-        Some(Progress { saved, continued_at, is_intact, is_read, own })
+        Some(Progress { saved, continued_at, first_young, is_intact, is_read, own })
     }
 
     fn has(&self, tile: &Tile) -> bool {

@@ -13,6 +13,7 @@ fn states(kept: &[TrackedFinding]) -> Vec<(&str, &'static str)> {
         FindingState::Open => "open",
         FindingState::Acknowledged => "acknowledged",
         FindingState::Remedied { .. } => "remedied",
+        FindingState::Expired { .. } => "expired",
     };
     let all = kept.iter().map(|k| (k.finding.code.name(), name(&k.state)));
     all.collect()
@@ -117,6 +118,24 @@ fn a_finding_is_open_acknowledged_remedied_and_open_again() {
     w.receipts.remove(&receipt);
     let kept = renew(kept, &w.audit());
     assert_eq!(states(&kept), [("release_without_receipt", "open")]);
+}
+
+#[test]
+fn a_finding_is_not_remedied_by_the_expiry_of_its_evidence() {
+    let mut w = World::honest();
+    let receipt = w.receipts.pop_first().unwrap();
+    let kept = renew(Vec::new(), &w.audit());
+    w.receipts.insert(receipt.clone());
+    let (mut files, mut later) = (w.files(), w.audit());
+    assert_eq!(states(&renew(kept.clone(), &later)), [("release_without_receipt", "remedied")]);
+
+    let about: AuditInfo = read_json(&files, ABOUT).unwrap().unwrap();
+    files.0.insert(ABOUT.into(), json(&AuditInfo { made_ms: NOW + 365 * DAY, ..about }));
+    later.logs = w.audit_of(&files).unwrap().logs;
+    assert!(later.logs[&receipt.custodian].fields_from > receipt.entry);
+    let kept = renew(kept, &later);
+    assert_eq!(states(&kept), [("release_without_receipt", "expired")]);
+    assert_eq!(renew(kept.clone(), &w.audit()), kept, "a clock that is set back changes nothing");
 }
 
 #[test]
