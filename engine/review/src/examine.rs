@@ -251,9 +251,11 @@ pub fn examine_after(
         }
     }
     let (mut all, mut changes, mut saved) = (BTreeMap::new(), Vec::new(), SavedChanges::new());
+    let parties = homes.all.len() + read.len();
     for (custodian, mut log) in read {
         let replay = log.replay;
         homes.excuse_custodian(&custodian, &replay, &mut log.found);
+        log.found.limit_to_one_of(parties);
         notes.found.absorb(log.found);
         changes.extend(replay.governance.changes.iter().cloned());
         changes.extend(replay.drills.values().map(|(_, change)| change.clone()));

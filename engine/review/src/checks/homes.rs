@@ -174,7 +174,7 @@ impl Homes {
     /// Compares each home's journal with the logs.
     pub(crate) fn check_journals(&mut self, evidence: Evidence<'_>, notes: &mut Notes) {
         let Evidence { charter, logs, now_ms, .. } = evidence;
-        let (replaced, count) = (charter.replaced_policies(), self.all.len());
+        let (replaced, count) = (charter.replaced_policies(), self.all.len() + logs.len());
         let chartered = Vec::from_iter(charter.policies());
         for (home, one) in &mut self.all {
             let earlier = std::mem::take(&mut notes.found);
@@ -187,7 +187,7 @@ impl Homes {
                 find_unfinished((home, own), &chartered, logs, now_ms, &mut notes.found);
                 self.losses.push(check_journal(home, one, evidence, notes));
             }
-            // Invented receipts of one home must not crowd out the findings about another.
+            // Invented receipts of one home must not crowd out the findings about others.
             let mut own = std::mem::replace(&mut notes.found, earlier);
             own.limit_to_one_of(count);
             notes.found.absorb(own);

@@ -139,6 +139,17 @@ fn a_finding_is_not_remedied_by_the_expiry_of_its_evidence() {
 }
 
 #[test]
+fn invented_receipts_do_not_crowd_out_the_findings_about_a_custodian() {
+    let mut w = World::honest();
+    w.logs[0].last().disclosed_fields.clear();
+    let real = w.receipts.first().unwrap().clone();
+    let invented = |entry| ReceiptLine { entry, custodian: custodian("sg"), ..real.clone() };
+    w.receipts.extend((1_000..11_000).map(invented));
+    let audit = w.audit_of(&w.files()).unwrap();
+    assert!(audit.more > 0 && audit.findings.iter().any(|f| f.code == Code::FieldWithheld));
+}
+
+#[test]
 fn what_is_missing_is_inconclusive_and_never_clean() {
     let w = World::honest();
     for left_out in [
