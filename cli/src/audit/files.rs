@@ -50,8 +50,10 @@ impl<'a> PrivateFile<'a> {
     }
 
     pub fn finish(self) -> Result<(), Failure> {
-        let placed = self.temporary.map_or(Ok(()), |temporary| temporary.persist(self.path));
-        placed.map_err(|e| Failure::file("write", self.path, &e.error))
+        let Some(temporary) = self.temporary else { return Ok(()) };
+        // Otherwise a power cut could leave an empty file in place of the evidence.
+        self.file.sync_all().map_err(|e| Failure::file("write", self.path, &e))?;
+        temporary.persist(self.path).map_err(|e| Failure::file("write", self.path, &e.error))
     }
 }
 

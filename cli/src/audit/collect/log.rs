@@ -6,11 +6,11 @@ use crate::audit::files::{Dir, damaged, to_json};
 use crate::audit::retention::{erase_from, read_expiry};
 use crate::audit::saved::Audited;
 use quorate_client::exit::Failure;
-use quorate_log::Event;
 use quorate_log::publish::{
     BundleFields, Checkpoint, LogRange, PublishedLog, Tile, TileKind, TileReader, WIDTH,
-    check_entries, check_growth, check_log_from, tiles_of,
+    check_entries, check_growth, check_log_from, decode_bundle, tiles_of,
 };
+use quorate_log::{Event, leaf_hash};
 use quorate_protocol::api::audit::{DISCLOSED_FIELDS, ORDERS, SubmittedOrders};
 use quorate_review::{
     Expiry, Files, Refetched, entry_tiles, fields_file, log_file, read_json, refetched_file,
@@ -107,6 +107,12 @@ impl KeptLog<'_> {
         let is_wanted =
             |t: &Tile| t.index >= new.bundles().start && !fields.lost.contains(&t.index);
         let wanted = Vec::from_iter(entry_tiles(size).filter(is_wanted));
+        for tile in wanted.iter().filter(|tile| is_damaged(&tiles, tile)) {
+            // If the custodian no longer has it, the audit reports the damage.
+            if let Ok(served) = self.client.get(&tile.to_string(), true).await {
+                self.dir.replace(&self.name(&tile.to_string()), &served)?;
+            }
+        }
         self.client.download(&tiles, wanted.into_iter()).await?;
         let mut erased = BTreeSet::new();
         if from > 0 {
@@ -142,6 +148,15 @@ impl KeptLog<'_> {
             _ => self.dir.replace(&name, &bytes),
         }
     }
+}
+
+/// Whether `dir` has this bundle of entries, and they differ from their hashes.
+fn is_damaged(dir: &Dir, tile: &Tile) -> bool {
+    let hashes = || {
+        let bytes = dir.tile(tile).ok()?;
+        Some(Vec::from_iter(decode_bundle(tile, &bytes).ok()?.into_iter().flat_map(leaf_hash)))
+    };
+    dir.has_tile(tile) && hashes() != dir.tile(&Tile { kind: TileKind::Hashes(0), ..*tile }).ok()
 }
 
 /// Fetches disclosed fields, and records for the audit which of the kept ones are gone.

@@ -184,7 +184,7 @@ impl Releases<'_> {
                 || !entries.first().filter(is_old).is_none_or(is_included)
             {
                 return Err(format!(
-                    "bundle {bundle} of the copy of {custodian} is damaged; `quorate audit run --from-start` locates the damage"
+                    "bundle {bundle} of the copy of {custodian} is damaged; `quorate audit run --from-start` fetches it again"
                 ));
             }
             for CheckedEntry { index, entry, leaf } in entries {

@@ -54,6 +54,21 @@ fn an_audit_continues_only_from_its_own_state() {
 }
 
 #[test]
+fn an_audit_from_the_start_fetches_damaged_entries_again() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let (_, kept) = audited_with_full_bundle(&world);
+    let path = kept.join("logs/ch/tile/entries/000");
+    let whole = fs::read(&path).unwrap();
+    let flipped = [&whole[..50], &[whole[50] ^ 1], &whole[51..]].concat();
+    for damaged in [flipped, Vec::new()] {
+        fs::write(&path, damaged).unwrap();
+        assert_eq!(world.quorate(&["audit", "verify", text(&kept)]).code, Some(1));
+        value(run(&world, &kept, &["--read-only", "--from-start"]), 0);
+        assert_eq!(fs::read(&path).unwrap(), whole);
+    }
+}
+
+#[test]
 fn journals_and_bundles_leave_out_what_the_auditor_has() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, kept) = audited_with_full_bundle(&world);
