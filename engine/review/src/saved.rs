@@ -68,11 +68,13 @@ impl ReleaseRecord {
     }
 }
 
+/// A batch's number of receipts, and how many of its entries the log had.
+pub(crate) type BatchVersion = (u64, u64);
+
 /// What is left of one batch once each receipt is matched with its release.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Remainder {
-    /// The batch's number of receipts, and how many of its entries the log had.
-    pub(crate) version: (u64, u64),
+    pub(crate) version: BatchVersion,
     /// The receipts that match no release, each with the release that the log has at its entry.
     pub(crate) receipts: Vec<(ReceiptLine, Option<ReleaseRecord>)>,
     /// The releases to the home that no receipt matches, with their times.

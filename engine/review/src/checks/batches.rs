@@ -13,7 +13,7 @@ use crate::input::{
     home_file, receipts_file,
 };
 use crate::parallel::map_in_order;
-use crate::saved::{ReleaseRecord, Remainder, Unmatched};
+use crate::saved::{BatchVersion, ReleaseRecord, Remainder, Unmatched};
 use quorate_core::types::{CustodianId, HomeId, WallMs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -46,7 +46,7 @@ impl Batches<'_> {
         for custodian in BTreeSet::from_iter(listed.chain(self.logs.keys().copied())) {
             let kept = unmatched.entry(custodian.clone()).or_default();
             let due = self.outdated(custodian, &indexes, kept);
-            let work = |(&batch, homes): (&u64, &Vec<(&HomeId, (u64, u64))>)| {
+            let work = |(&batch, homes): (&u64, &Vec<(&HomeId, BatchVersion)>)| {
                 let start = batch.saturating_mul(BATCH_ENTRIES);
                 let log = self.logs.get(custodian).map(|(releases, _)| releases);
                 let releases = log.map(|log| log.among(start..start.saturating_add(BATCH_ENTRIES)));
@@ -77,7 +77,7 @@ impl Batches<'_> {
         custodian: &CustodianId,
         indexes: &'i BTreeMap<HomeId, ReceiptIndex>,
         kept: &Unmatched,
-    ) -> BTreeMap<u64, Vec<(&'i HomeId, (u64, u64))>> {
+    ) -> BTreeMap<u64, Vec<(&'i HomeId, BatchVersion)>> {
         let size = self.logs.get(custodian).map(|(log, _)| log.read.1);
         let mut due = BTreeMap::<_, Vec<_>>::new();
         for (home, index) in indexes {
@@ -100,7 +100,7 @@ impl Batches<'_> {
     fn remainder(
         &self,
         (home, custodian, batch): (&HomeId, &CustodianId, u64),
-        version: (u64, u64),
+        version: BatchVersion,
         releases: &BTreeMap<u64, ReleaseRecord>,
     ) -> Result<Remainder, String> {
         let name = receipts_file(home, custodian, batch);
