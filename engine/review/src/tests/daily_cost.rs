@@ -1,12 +1,13 @@
 //! Measures what one more day costs an audit after 10⁵ and after 10⁶ entries.
 //!
-//! `cargo test --release -p quorate-review daily_cost -- --ignored --nocapture`
+//! `cargo test --profile nightly -p quorate-review --lib daily_cost -- --ignored --nocapture`
 //!
 //! A day has 10,000 entries in three logs, in the proportions of docs/operations/plan.md: two
 //! custodians release any earlier key, half of the time for a new grant, and all three store the
 //! new keys. Each measured audit is a process of its own, which reads and writes its saved state.
 
-#![allow(clippy::print_stdout)]
+// Only the benchmark uses files and a clock. The audit gets both from its caller.
+#![allow(clippy::print_stdout, clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::super::*;
 use super::signing::claims;
@@ -65,6 +66,11 @@ impl Files for Disk {
     }
 }
 
+enum Signed {
+    Grant(String),
+    Receipt(Box<ReceiptLine>),
+}
+
 /// Writes a log that is too long for memory.
 struct Writer {
     made: Made,
@@ -75,7 +81,7 @@ struct Writer {
     batch: Vec<ReceiptLine>,
     counts: BTreeMap<u64, u64>,
     /// The grants and receipts of the newest day.
-    signed: Vec<Result<String, ReceiptLine>>,
+    signed: Vec<Signed>,
 }
 
 impl NodeSource for Writer {
@@ -107,9 +113,9 @@ impl Writer {
         });
         if line.entry.event.release().is_some() {
             self.batch.push(self.made.receipt(&line));
-            self.signed.extend(self.batch.last().cloned().map(Err));
+            self.signed.extend(self.batch.last().cloned().map(Box::new).map(Signed::Receipt));
             let grant = line.disclosed_fields.iter().find(|f| f.kind == DisclosedKind::Evidence);
-            self.signed.extend(grant.map(|field| Ok(field.text.clone())));
+            self.signed.extend(grant.map(|field| Signed::Grant(field.text.clone())));
         }
         self.bundle
             .push((bytes, EntryFields { entry: index, disclosed_fields: line.disclosed_fields }));
@@ -215,9 +221,11 @@ fn verify_signatures(logs: &[Writer]) -> f64 {
     let (began, threads) = (Instant::now(), std::thread::available_parallelism().unwrap().get());
     for log in logs {
         let key = log.made.key().public();
-        let verify = |signed: &Result<String, ReceiptLine>| match signed {
-            Ok(grant) => quorate_authz::evidence::read_grant(grant).is_ok(),
-            Err(r) => Receipt::from(r).verify(&D, &r.custodian, &r.request, &key).is_ok(),
+        let verify = |signed: &Signed| match signed {
+            Signed::Grant(grant) => quorate_authz::evidence::read_grant(grant).is_ok(),
+            Signed::Receipt(r) => {
+                Receipt::from(&**r).verify(&D, &r.custodian, &r.request, &key).is_ok()
+            }
         };
         let work = |chunk: &[_]| assert!(chunk.iter().all(verify));
         map_in_order(log.signed.chunks(256), threads, work, |()| ControlFlow::Continue(()));
