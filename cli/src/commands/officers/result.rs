@@ -531,7 +531,7 @@ fn withheld((chat, made_ms): (&ChatId, WallMs), epochs: &[WithheldEpoch], what: 
                 "a legal hold has preserved them; the custodians with that hold must approve the order, and be neither down nor frozen"
             }
             Withheld::OutsideThere => {
-                "the custodians' records place it outside the order's dates or accounts"
+                "the custodians' records place it outside the order's dates or accounts; if a custodian got its share late, an order with a later end gets them"
             }
         };
         format!("\n  chat {chat}, epoch {}: {} {what} withheld at {at}: {why}", w.epoch, w.records)

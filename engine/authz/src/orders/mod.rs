@@ -32,6 +32,8 @@ pub const TEXT_BYTES_MAX: usize = 1024;
 pub const RECIPIENT_BYTES_MAX: usize = 2048;
 /// The longest period that an epoch is assumed to cover.
 pub const EPOCH_RUN_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
+/// The longest delay after which a share still counts from the date in its key's id.
+pub const SHARE_LATE_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 
 pub fn order_id(envelope: &Envelope) -> OrderId {
     OrderId(blake3::derive_key(labels::ORDER_ID, envelope.payload.as_bytes()))
@@ -249,13 +251,16 @@ pub struct StoredEpoch {
     pub key: KeyId,
 }
 
+/// When a custodian first stored a key of an epoch, and that key. The least one is the first.
+pub type FirstStore = (WallMs, KeyId);
+
 /// A key epoch that an order's scope includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScopedEpoch {
     pub epoch: EpochNo,
     pub key: KeyId,
-    /// The assumed start: when its share was stored here.
+    /// The assumed start: when its share was stored here, or when a late share's key was made.
     pub from_ms: WallMs,
     /// The assumed end: when its successor was stored, at most seven days later.
     pub to_ms: WallMs,
@@ -263,13 +268,18 @@ pub struct ScopedEpoch {
 
 /// Returns `epoch` with its period, if that overlaps the dates of `scope`.
 ///
-/// `epoch.stored_ms` must be of the epoch's first key, so that a deletion does not move its dates.
+/// The epoch's first key dates it, so that a deletion does not move its dates.
 /// `next_ms` is when the chat's next epoch was stored, even if it was shredded since. If a share
 /// arrived after its successor's, its start is unknown and taken as seven days before `next_ms`.
+///
+/// If the first key arrived after the dates, the epoch starts at the date in that key's id. The home
+/// chooses this date, so it counts only for a share that was stored before `submitted_ms`, when the
+/// order was submitted here. A key that is added to the epoch later cannot change the date.
 pub fn in_scope(
     epoch: &StoredEpoch,
+    (at, first_key): FirstStore,
     next_ms: Option<WallMs>,
-    scope: &OrderScope,
+    (scope, submitted_ms): (&OrderScope, WallMs),
 ) -> Option<ScopedEpoch> {
     let number = match epoch.epoch {
         // The profile has no date, and its key opens no message. Each edit is soon followed by a
@@ -283,12 +293,18 @@ pub fn in_scope(
         // Admin keys open only deleted texts, which no order covers.
         KeyEpoch::Admin(_) => return None,
     };
-    let at = epoch.stored_ms;
     let longest = at.saturating_add(EPOCH_RUN_MS_MAX);
     let (from_ms, to_ms) = match next_ms {
         None => (at, longest),
         Some(next) if next < at => (next.saturating_sub(EPOCH_RUN_MS_MAX), next),
         Some(next) => (at, next.max(at + 1).min(longest)),
+    };
+    let made_ms = first_key.made_ms();
+    let is_late = from_ms >= scope.to_ms && at.saturating_sub(made_ms) <= SHARE_LATE_MS_MAX;
+    let (from_ms, to_ms) = if is_late && epoch.stored_ms < submitted_ms {
+        (made_ms, to_ms.min(made_ms.saturating_add(EPOCH_RUN_MS_MAX)))
+    } else {
+        (from_ms, to_ms)
     };
     let overlaps = from_ms < scope.to_ms && to_ms > scope.from_ms;
     overlaps.then_some(ScopedEpoch { epoch: number, key: epoch.key, from_ms, to_ms })

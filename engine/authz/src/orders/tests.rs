@@ -188,7 +188,7 @@ fn hits(times: &[u64], from_ms: u64, to_ms: u64) -> Vec<u8> {
             stored_ms: *at,
             key: KeyId([n as u8; 16]),
         };
-        in_scope(&epoch, times.get(n + 1).copied(), &scope)
+        in_scope(&epoch, (*at, epoch.key), times.get(n + 1).copied(), (&scope, 0))
     };
     let found = times.iter().enumerate().filter_map(one);
     found.map(|e| e.key.0[0]).collect()
@@ -223,12 +223,51 @@ fn a_share_that_came_late_ran_before_its_successor() {
     assert_eq!(hits(&t, 3 * week, 4 * week), [0u8; 0]);
 }
 
+const END_MS: u64 = 10 * EPOCH_RUN_MS_MAX;
+
+/// Whether an order for the 100 ms before [`END_MS`] covers the key `own` of an epoch.
+///
+/// Each key is given as the date in its id, and the time of its store.
+fn covers(first: (u64, u64), own: (u64, u64), submitted_ms: u64) -> bool {
+    let (from_ms, to_ms) = (END_MS - 100, END_MS);
+    let scope = OrderScope { chats: BTreeSet::new(), accounts: BTreeSet::new(), from_ms, to_ms };
+    let key = |made_ms: u64| KeyId((u128::from(made_ms) << 80).to_be_bytes());
+    let epoch = StoredEpoch { epoch: KeyEpoch::Content(1), stored_ms: own.1, key: key(own.0) };
+    in_scope(&epoch, (first.1, key(first.0)), None, (&scope, submitted_ms)).is_some()
+}
+
+#[test]
+fn a_share_that_arrived_between_the_dates_and_the_order_counts_from_its_keys_date() {
+    let (late, submitted_ms) = ((END_MS - 1, END_MS + 10), END_MS + 50);
+    assert!(covers(late, late, submitted_ms));
+    let replacement = (END_MS + 20, END_MS + 20);
+    assert!(covers(late, replacement, submitted_ms));
+    let after_the_dates = (END_MS, END_MS + 10);
+    assert!(!covers(after_the_dates, after_the_dates, submitted_ms));
+}
+
+#[test]
+fn a_backdated_key_brings_no_later_key_into_an_order() {
+    let submitted_ms = END_MS + 50;
+    let backdated = |stored_ms| (END_MS - 1, stored_ms);
+    // It was stored once the order was known.
+    assert!(!covers(backdated(submitted_ms), backdated(submitted_ms), submitted_ms));
+    // It took the number of an epoch that began after the order.
+    assert!(!covers(backdated(END_MS + 10), (submitted_ms, submitted_ms), submitted_ms));
+    // It was added to an epoch that began after the dates.
+    assert!(!covers((END_MS + 5, END_MS + 5), backdated(END_MS + 10), submitted_ms));
+    // Its date is too long before its store.
+    let last_ms = END_MS - 1 + SHARE_LATE_MS_MAX;
+    let is_covered = |stored_ms| covers(backdated(stored_ms), backdated(stored_ms), u64::MAX);
+    assert_eq!([last_ms, last_ms + 1].map(is_covered), [true, false]);
+}
+
 #[test]
 fn a_key_of_the_profile_is_covered_unless_it_was_made_long_after_the_dates() {
     let is_covered = |made_ms: u64| {
         let key = KeyId((u128::from(made_ms) << 80).to_be_bytes());
         let epoch = StoredEpoch { epoch: KeyEpoch::Content(PROFILE_EPOCH), stored_ms: 0, key };
-        in_scope(&epoch, None, &order().scope).is_some()
+        in_scope(&epoch, (0, key), None, (&order().scope, 0)).is_some()
     };
     let end = T0 + EPOCH_RUN_MS_MAX;
     assert_eq!([0, end - 1, end].map(is_covered), [true, true, false]);

@@ -64,8 +64,8 @@ impl Permission for ValidOrder {
 
     /// Allows the keys of an epoch that overlaps the order's dates.
     fn charge(&mut self, kv: &dyn KvRead, id: KeyId, row: &ShareRow) -> Result<(), Denial> {
-        let scoped =
-            view::scoped_epoch(kv, (&row.home, &row.chat), (row.epoch, id), &self.order.scope)?;
+        let dates = (&self.order.scope, self.state.submitted_ms);
+        let scoped = view::scoped_epoch(kv, (&row.home, &row.chat), (row.epoch, id), dates)?;
         let covered = scoped.is_some() && !self.order.scope.ends_before(&row.terms);
         if covered { Ok(()) } else { Err(Denial::Key(Refusal::NotAuthorised)) }
     }

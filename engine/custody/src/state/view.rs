@@ -288,33 +288,37 @@ pub fn orders(kv: &dyn KvRead) -> Result<Vec<OrderState>, KvError> {
     tables::ORDER.all().values(kv, ORDERS_LISTED_MAX)
 }
 
-/// Returns when the first key of `epoch`, or else of the next known epoch, was stored.
+/// Returns the keys of `epoch`, or else of the next known epoch.
 ///
 /// Every deletion adds a key to an epoch, and the rows of destroyed keys stay. Only one home's keys
 /// count, because any approved home can store keys under any chat's id.
-fn first_store_ms(
+fn keys_from(
     kv: &dyn KvRead,
     chat: HomeChat<'_>,
     epoch: EpochNo,
-) -> Result<Option<WallMs>, KvError> {
+) -> Result<Vec<StoredEpoch>, KvError> {
     let Some(first) = epochs::scan(kv, chat, epochs::in_time_from(epoch), 1, false)?.pop() else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
-    let keys = epochs::scan(kv, chat, first.epoch..=first.epoch, EPOCHS_READ_MAX, false)?;
-    Ok(keys.iter().map(|e| e.stored_ms).min())
+    epochs::scan(kv, chat, first.epoch..=first.epoch, EPOCHS_READ_MAX, false)
 }
 
-/// Returns the period of a key's epoch, if it overlaps the dates of `scope`.
+/// Returns the period of a key's epoch, if it overlaps the dates of an order.
+///
+/// `dates` has the order's scope, and the time of its submission.
 pub(crate) fn scoped_epoch(
     kv: &dyn KvRead,
     chat: HomeChat<'_>,
     (epoch, key): (KeyEpoch, KeyId),
-    scope: &OrderScope,
+    dates: (&OrderScope, WallMs),
 ) -> Result<Option<ScopedEpoch>, KvError> {
     let Some(number) = epoch.content() else { return Ok(None) };
-    let Some(stored_ms) = first_store_ms(kv, chat, number)? else { return Ok(None) };
-    let next_ms = number.checked_add(1).map_or(Ok(None), |next| first_store_ms(kv, chat, next))?;
-    Ok(in_scope(&StoredEpoch { epoch, stored_ms, key }, next_ms, scope))
+    let keys = keys_from(kv, chat, number)?;
+    let Some(first) = keys.iter().map(|e| (e.stored_ms, e.key)).min() else { return Ok(None) };
+    let stored_ms = keys.iter().find(|e| e.key == key).map_or(WallMs::MAX, |e| e.stored_ms);
+    let next = number.checked_add(1).map_or(Ok(Vec::new()), |next| keys_from(kv, chat, next))?;
+    let next_ms = next.iter().map(|e| e.stored_ms).min();
+    Ok(in_scope(&StoredEpoch { epoch, stored_ms, key }, first, next_ms, dates))
 }
 
 /// The epochs of one chat that an order covers.
@@ -395,6 +399,7 @@ pub fn order_scope(
     order: &Order,
 ) -> Result<Vec<ChatEpochs>, KvError> {
     let scope = &order.scope;
+    let submitted_ms = tables::ORDER.get(kv, id)?.map_or(0, |state| state.submitted_ms);
     let mut chats = order_chats(kv, id)?;
     chats.extend(&scope.chats);
     let mut out = Vec::with_capacity(chats.len());
@@ -406,7 +411,8 @@ pub fn order_scope(
             None => epochs::homes(kv, chat)?,
         };
         for home in homes {
-            let (of_home, is_truncated) = epochs_in_scope(kv, (&home, chat), scope)?;
+            let (of_home, is_truncated) =
+                epochs_in_scope(kv, (&home, chat), (scope, submitted_ms))?;
             epochs.extend(of_home);
             more |= is_truncated;
         }
@@ -419,7 +425,7 @@ pub fn order_scope(
 fn epochs_in_scope(
     kv: &dyn KvRead,
     chat: HomeChat<'_>,
-    scope: &OrderScope,
+    dates @ (scope, _): (&OrderScope, WallMs),
 ) -> Result<(Vec<ScopedEpoch>, bool), KvError> {
     // Newest first, because most orders ask for recent messages.
     let mut found = epochs::scan(kv, chat, epochs::content_from(0), EPOCHS_READ_MAX, true)?;
@@ -427,9 +433,9 @@ fn epochs_in_scope(
     let (mut epochs, mut more) = (Vec::new(), found.len() == EPOCHS_READ_MAX);
     let profile = KeyEpoch::Content(PROFILE_EPOCH);
     // Looking up each epoch again would cost two more seeks.
-    let first_ms = |at: usize| {
+    let first_store = |at: usize| {
         let keys = found[at..].chunk_by(|a, b| a.epoch == b.epoch).next()?;
-        keys.iter().filter(|e| e.epoch != profile).map(|e| e.stored_ms).min()
+        keys.iter().filter(|e| e.epoch != profile).map(|e| (e.stored_ms, e.key)).min()
     };
     for stored in found.iter().rev() {
         // Only old epochs can be ruled out here: a share may arrive long after its epoch.
@@ -445,9 +451,9 @@ fn epochs_in_scope(
         if matches!(share(kv, &stored.key)?, Held::Share(row) if !scope.ends_before(&row.terms)) {
             let own = found.partition_point(|e| e.epoch < stored.epoch);
             let next = found.partition_point(|e| e.epoch <= stored.epoch);
-            let stored_ms = first_ms(own).unwrap_or(stored.stored_ms);
-            let first = StoredEpoch { stored_ms, ..*stored };
-            epochs.extend(in_scope(&first, first_ms(next), scope));
+            let first = first_store(own).unwrap_or((stored.stored_ms, stored.key));
+            let next_ms = first_store(next).map(|(at_ms, _)| at_ms);
+            epochs.extend(in_scope(stored, first, next_ms, dates));
         }
     }
     epochs.reverse();

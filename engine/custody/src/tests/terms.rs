@@ -64,7 +64,8 @@ fn an_order_ignores_early_dates_and_covers_the_profile_which_ends_no_epoch() {
     let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms, to_ms };
     let week_later_ms = from_ms + quorate_authz::orders::EPOCH_RUN_MS_MAX;
     for (epoch, k, end_ms) in [(PROFILE_EPOCH, 1, to_ms), (0, 2, to_ms), (1, 3, week_later_ms)] {
-        let scoped = scoped_epoch(&b.kv, (&home("ae"), &chat(1)), (Content(epoch), key(k)), &scope);
+        let scoped =
+            scoped_epoch(&b.kv, (&home("ae"), &chat(1)), (Content(epoch), key(k)), (&scope, 0));
         assert_eq!(scoped.unwrap().map(|e| e.to_ms), Some(end_ms), "{epoch}");
     }
 }

@@ -181,21 +181,28 @@ pub(super) enum DateMatch {
 
 /// Compares the epoch of `key` with an order's dates. `stored` lists the chat's shares.
 ///
-/// As at a custodian, only keys of the same home date an epoch.
-pub(super) fn dates(stored: &[StoredKey], key: &KeyId, scope: &OrderScope) -> DateMatch {
-    let Some(&StoredKey { key, home, epoch, .. }) = stored.iter().find(|s| s.key == *key) else {
+/// As at a custodian, only keys of the same home date an epoch. `order` has the order's scope, and
+/// the time of its submission.
+pub(super) fn dates(
+    stored: &[StoredKey],
+    key: &KeyId,
+    order @ (scope, _): (&OrderScope, WallMs),
+) -> DateMatch {
+    let Some(&StoredKey { key, home, epoch, at_ms, .. }) = stored.iter().find(|s| s.key == *key)
+    else {
         return DateMatch::Outside;
     };
-    let first_store_ms = |from: EpochNo| {
+    let first_store = |from: EpochNo| {
         let of_home = stored.iter().filter(|s| s.home == home && !s.abandoned);
         // The profile's epoch follows no other.
         let epochs = Some(from)..=Some(from.max(PROFILE_EPOCH - 1));
         let later = of_home.filter(|s| epochs.contains(&s.epoch.content()));
-        later.map(|s| (s.epoch, s.at_ms)).min().map(|(_, at_ms)| at_ms)
+        later.map(|s| (s.epoch, (s.at_ms, s.key))).min().map(|(_, first)| first)
     };
     let scoped = epoch.content().and_then(|number| {
-        let own = StoredEpoch { epoch, stored_ms: first_store_ms(number)?, key };
-        in_scope(&own, number.checked_add(1).and_then(first_store_ms), scope)
+        let own = StoredEpoch { epoch, stored_ms: at_ms, key };
+        let next_ms = number.checked_add(1).and_then(first_store).map(|(at_ms, _)| at_ms);
+        in_scope(&own, first_store(number)?, next_ms, order)
     });
     scoped.map_or(DateMatch::Outside, |e| DateMatch::Overlaps {
         beyond: e.from_ms < scope.from_ms || e.to_ms > scope.to_ms,
@@ -237,6 +244,16 @@ mod tests {
     }
 
     #[test]
+    fn a_late_share_is_in_scope_only_if_it_was_stored_before_the_order() {
+        let key = KeyId((5u128 << 80).to_be_bytes());
+        let epoch = KeyEpoch::Content(1);
+        let stored = [StoredKey { key, entry: 0, home: 0, epoch, at_ms: 20, abandoned: false }];
+        let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: 9 };
+        assert_eq!(dates(&stored, &key, (&scope, 21)), DateMatch::Overlaps { beyond: true });
+        assert_eq!(dates(&stored, &key, (&scope, 20)), DateMatch::Outside);
+    }
+
+    #[test]
     fn only_a_key_of_the_same_home_ends_an_epoch() {
         let stored = |number: u8, home| StoredKey {
             key: KeyId([number; 16]),
@@ -247,13 +264,14 @@ mod tests {
             abandoned: false,
         };
         let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: 9 };
-        let with_next = |home| dates(&[stored(1, 0), stored(2, home)], &KeyId([1; 16]), &scope);
+        let with_next =
+            |home| dates(&[stored(1, 0), stored(2, home)], &KeyId([1; 16]), (&scope, 9));
         assert_eq!(with_next(0), DateMatch::Overlaps { beyond: false });
         assert_eq!(with_next(1), DateMatch::Overlaps { beyond: true });
 
         // An order covers the profile's key unless that is much later. It ends no epoch.
         let profile = |n| StoredKey { epoch: KeyEpoch::Content(PROFILE_EPOCH), ..stored(n, 0) };
-        let of = |n| dates(&[stored(1, 0), profile(0), profile(99)], &KeyId([n; 16]), &scope);
+        let of = |n| dates(&[stored(1, 0), profile(0), profile(99)], &KeyId([n; 16]), (&scope, 9));
         assert_eq!(of(1), DateMatch::Overlaps { beyond: true });
         assert_ne!(of(0), DateMatch::Outside);
         assert_eq!(of(99), DateMatch::Outside);

@@ -60,9 +60,19 @@ fn signed_order(chats: &[ChatId], from_ms: u64, to_ms: u64) -> Envelope {
 ///
 /// These custodians then regard all grants as expired.
 async fn approve(w: &World, order: &Envelope, names: &[&str]) {
+    submit(w, order, names).await;
+    approve_submitted(w, order, names).await;
+}
+
+async fn submit(w: &World, order: &Envelope, names: &[&str]) {
+    for name in names {
+        w.net.get(name).submit_officer_statement(order.clone()).await;
+    }
+}
+
+async fn approve_submitted(w: &World, order: &Envelope, names: &[&str]) {
     for name in names {
         let custodian = w.net.get(name);
-        custodian.submit_officer_statement(order.clone()).await;
         for n in [1, 2] {
             let decision = officers::decision(Subject::Order(order_id(order)), Verdict::Approve, n);
             let decision = Statement::Decision(Decision { custodian: id(name), ..decision });
@@ -111,6 +121,10 @@ fn key_of(w: &World, chat: ChatId, epoch: EpochNo) -> KeyRef {
 /// A chat with two messages in its first epoch and one in its second; when each was sent.
 async fn written(w: &World) -> (ChatId, Vec<u64>) {
     let chat = w.chat("a").await;
+    (chat, write_two_epochs(w, chat).await)
+}
+
+async fn write_two_epochs(w: &World, chat: ChatId) -> Vec<u64> {
     let pause = || tokio::time::sleep(Duration::from_millis(5));
     for text in ["m1", "m2"] {
         pause().await;
@@ -123,7 +137,7 @@ async fn written(w: &World) -> (ChatId, Vec<u64>) {
     next_epoch(w, chat).await;
     let sent = w.all(chat).await.iter().map(|m| m.sent_ms).collect();
     w.drop_leases();
-    (chat, sent)
+    sent
 }
 
 /// Has the chat's second epoch opened, with one message in it. Nothing is leased then.
@@ -186,7 +200,10 @@ async fn what_is_not_disclosed_is_named() {
     let w = World::new().await;
     let blocking = ["br", "ch", "is"];
     blocking.iter().for_each(|name| w.net.get(name).advance_clock(120_000));
-    let (chat, sent) = written(&w).await;
+    let chat = w.chat("a").await;
+    let early = signed_order(&[chat], 0, wall() + 120_000);
+    submit(&w, &early, &ALL).await;
+    let sent = write_two_epochs(&w, chat).await;
     let elsewhere = ChatId([0xff; 32]);
     // Only the clocks that are ahead have seen these dates end. The others allow for that.
     let signed_order = signed_order(&[chat, elsewhere], 0, wall() + 120_000);
@@ -203,10 +220,14 @@ async fn what_is_not_disclosed_is_named() {
     };
     assert!(!of(chat).is_incomplete(), "{manifests:?}");
 
-    // These dates end before the first epoch began, by the clocks that are ahead.
+    // By the clocks that are ahead, the shares arrived after these dates, but before the order.
     let until_now = self::signed_order(&[chat], 0, wall());
     approve(&w, &until_now, &ALL).await;
-    let (manifests, records) = result(&w, &until_now).await;
+    assert!(!result(&w, &until_now).await.0[0].is_incomplete());
+
+    // By those clocks, they arrived after the dates of this order, and after its submission.
+    approve_submitted(&w, &early, &ALL).await;
+    let (manifests, records) = result(&w, &early).await;
     assert!(records.iter().map(|r| r.message).eq([0]), "the profile's key has no date");
     assert!(named(&manifests[0]).contains(&(0, Withheld::OutsideThere, 2)), "{manifests:?}");
 

@@ -50,12 +50,17 @@ fn pass(time: Duration) {
 
 /// Submits an order for `scope` under this name, and has these custodians approve it.
 fn order(world: &World, name: &str, scope: &str, approvers: &[&str]) {
+    order_until(world, name, (scope, quorate_client::now_ms()), approvers);
+}
+
+/// Like [`order`], with dates that end at `to_ms`.
+fn order_until(world: &World, name: &str, (scope, to_ms): (&str, u64), approvers: &[&str]) {
     let served = world.scratch().join("served");
     if std::fs::create_dir(&served).is_ok() {
         ok(world, "order recipient-key --out @/court.key");
     }
     std::fs::write(served.join(name), name).unwrap();
-    let (key, to_ms) = (world.officer_key("ch", "anna"), quorate_client::now_ms());
+    let key = world.officer_key("ch", "anna");
     let opened = ok(
         world,
         &format!(
@@ -164,6 +169,23 @@ fn a_holder_that_was_down_still_gets_the_key_of_a_cleared_chat() {
     start(&mut world);
     sleep(Duration::from_secs(60));
     order(&world, "order", &format!("--chat {chat}"), &["ch", "is"]);
+    assert_eq!(result(&world, ("order", "result"), 0).1, json!(["cleared*"]));
+}
+
+#[test]
+fn a_holder_releases_a_share_that_arrived_after_the_dates_of_the_order() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = own_chat(&world);
+    decide(&world, &["ch", "is"], &chat, 1.0);
+    world.d.kill(&node("is", 1));
+    world.send(&chat, &["cleared".into()]);
+    ok(&world, &format!("chat clear {chat} --yes"));
+    sleep(Duration::from_secs(10));
+    let to_ms = quorate_client::now_ms();
+    sleep(Duration::from_secs(20));
+    start(&mut world);
+    sleep(Duration::from_secs(60));
+    order_until(&world, "order", (&format!("--chat {chat}"), to_ms), &["ch", "is"]);
     assert_eq!(result(&world, ("order", "result"), 0).1, json!(["cleared*"]));
 }
 

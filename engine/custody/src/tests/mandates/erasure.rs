@@ -205,7 +205,8 @@ fn an_order_covers_the_same_dates_after_any_number_of_new_keys() {
     assert_eq!(kept(&mut b, erase(&good(), 200, Some(0))), None);
     let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: u64::MAX };
     let dates = |epoch, k| {
-        let scoped = scoped_epoch(&b.kv, (&home("ae"), &chat(1)), (epoch, key(k)), &scope).unwrap();
+        let scoped =
+            scoped_epoch(&b.kv, (&home("ae"), &chat(1)), (epoch, key(k)), (&scope, 0)).unwrap();
         scoped.map(|e| (e.from_ms, e.to_ms))
     };
     assert_eq!(dates(Content(EPOCH), 0), Some((T0, T0 + DAY)));
