@@ -24,11 +24,15 @@ pub(crate) fn changes(
 
 pub(super) async fn follow((cx, shard): LedShard) -> WorkResult {
     let latest = |id: &CustodianId| cx.custodians.state(id).holds.as_deref().cloned();
+    let has_all_feeds = cx.transport.custodians().keys().all(|id| latest(id).is_some());
     for (chat, holders) in changes(&cx, &shard, latest)? {
         match shard.propose(Command::Deletion(DeletionStep::Hold(chat, holders))).await?.1 {
             Reply::Done => {}
             other => return Err(rejected("legal hold", other).into()),
         }
+    }
+    if has_all_feeds {
+        shard.set_knows_holds(true);
     }
     Ok(Next::Idle)
 }

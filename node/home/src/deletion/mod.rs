@@ -64,8 +64,17 @@ pub fn sweep_time(cx: &Context) -> Option<u64> {
     cx.clock.undisputed().filter(|_| cx.replaced().is_none())
 }
 
+/// Like [`sweep_time`], but first lets a new leader learn which chats are under a legal hold.
+pub async fn sweep_time_after_holds(cx: &Context, shard: &Shard) -> Option<u64> {
+    // Until the time is known, custodians may be out of reach, and the wait would be in vain.
+    sweep_time(cx)?;
+    shard.await_holds().await;
+    sweep_time(cx)
+}
+
 async fn end_timers((cx, shard): LedShard) -> WorkResult {
-    if let Some(now) = sweep_time(&cx)
+    // Waiting even if nothing is due keeps later timers on time.
+    if let Some(now) = sweep_time_after_holds(&cx, &shard).await
         && shard.view(|kv| any_due(kv, None, now))?
     {
         let began_ms = cx.clock.mono();

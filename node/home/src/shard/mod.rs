@@ -26,7 +26,7 @@ use quorate_protocol::peer::KeyRef;
 use quorate_raft::store::View;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// After an outage, reads of a chat wait for those of its timers that are later than this.
 const TIMER_LATE_MS_MAX: u64 = 1_000;
@@ -94,6 +94,11 @@ pub trait ShardGroup: Send + Sync + 'static {
     fn avoid_leading(&self, _avoid: bool) {}
 }
 
+/// How long a new leader's timers wait for the custodians' legal holds.
+const HOLDS_WAIT_MS_MAX: u64 = 3_000;
+/// Pause between two looks at whether that wait is over.
+const HOLDS_POLL_MS: u64 = 20;
+
 /// A numbered [`ShardGroup`] with typed commands and replies.
 #[derive(Clone)]
 pub struct Shard {
@@ -105,6 +110,8 @@ pub struct Shard {
     held_until: Arc<AtomicU64>,
     /// Lets one reader of each chat end its overdue timers, while the others wait.
     ending_timers: Arc<LockMap<ChatId, (), LOCKS_MAX>>,
+    /// Whether timers no longer wait for the custodians' legal holds in this term.
+    knows_holds: Arc<AtomicBool>,
     clock: Clock,
 }
 
@@ -118,6 +125,7 @@ impl Shard {
             marks: Arc::default(),
             held_until: Arc::default(),
             ending_timers: Arc::default(),
+            knows_holds: Arc::default(),
         }
     }
 
@@ -181,12 +189,33 @@ impl Shard {
         self.view(read::meta).map_or(true, |meta| meta.backup.restoring)
     }
 
+    /// Sets whether the shard has applied the legal holds of all custodians in this term.
+    pub(crate) fn set_knows_holds(&self, knows: bool) {
+        self.knows_holds.store(knows, Ordering::Relaxed);
+    }
+
+    /// Waits until the shard has the holds that were decided before this node began to lead.
+    ///
+    /// Call it before a command that ends timers. A custodian that does not answer delays them
+    /// once in a term, by [`HOLDS_WAIT_MS_MAX`].
+    pub(crate) async fn await_holds(&self) {
+        let until_ms = self.clock.mono() + HOLDS_WAIT_MS_MAX;
+        // No worker follows the holds during a restore or a drill.
+        while !self.knows_holds.load(Ordering::Relaxed) && !self.is_restoring() {
+            if self.clock.mono() >= until_ms {
+                return self.set_knows_holds(true);
+            }
+            sleep_ms(HOLDS_POLL_MS).await;
+        }
+    }
+
     /// Ends a chat's overdue timers, before a read. Does nothing while the time is disputed.
     pub async fn end_late_timers(&self, chat: ChatId) -> Result<()> {
         let Some(now_ms) = self.clock.undisputed() else { return Ok(()) };
         let late_ms = now_ms.saturating_sub(TIMER_LATE_MS_MAX);
         let is_late = || self.view(|kv| any_due(kv, Some(&chat), late_ms));
         if is_late()? {
+            self.await_holds().await;
             let _turn = self.ending_timers.get(chat).lock_owned().await;
             while is_late()? {
                 let command = Command::Timer(TimerStep::EndDue { chat, now_ms });

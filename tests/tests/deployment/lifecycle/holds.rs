@@ -190,6 +190,25 @@ fn a_holder_releases_a_share_that_arrived_after_the_dates_of_the_order() {
 }
 
 #[test]
+fn a_hold_that_was_decided_while_the_home_was_down_preserves_what_expired_meanwhile() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = own_chat(&world);
+    ok(&world, &format!("chat ttl {chat} 1h"));
+    ok(&world, &format!("message send {chat} expired"));
+    sleep(Duration::from_secs(20));
+    world.d.kill(&node(HOME, 1));
+    for custodian in ["ch", "is"] {
+        ok(&world, &format!("custodian hold {custodian} --reason file-7 --chat {chat}"));
+    }
+    sleep(Duration::from_secs(60));
+    pass(3 * HOUR);
+    start(&mut world);
+    decide(&world, &[], &chat, 1.0);
+    order(&world, "order", &format!("--chat {chat}"), &["ch", "is"]);
+    assert_eq!(result(&world, ("order", "result"), 0).1, json!(["expired*"]));
+}
+
+#[test]
 fn a_hold_outlasts_timers_and_the_closing_of_the_account() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = own_chat(&world);

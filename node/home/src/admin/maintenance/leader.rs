@@ -60,6 +60,7 @@ impl Worker for Leadership {
         }
         if let Some(term) = &self.term {
             term.stop().await;
+            shard.set_knows_holds(false);
         }
         if !leading.here {
             cx.leases.remove_if(|key| cx.shard(&key.chat).number == shard.number);
@@ -181,7 +182,7 @@ async fn resume_intents((data_keys, shard): LedShard<DataKeys>) -> WorkResult {
 /// Deletes expired rows.
 async fn sweep_rows((cx, shard): LedShard) -> WorkResult {
     let mut has_keys = false;
-    if let Some(now) = crate::deletion::sweep_time(&cx) {
+    if let Some(now) = deletion::sweep_time_after_holds(&cx, &shard).await {
         shard.propose_at(now, Command::Sweep).await?;
         has_keys = shard.view(|kv| read::has_expired_results(kv, now))?;
     }
