@@ -196,7 +196,7 @@ impl Shard {
 
     /// Waits until the shard has the holds that were decided before this node began to lead.
     ///
-    /// Call it before a command that ends timers. A custodian that does not answer delays them
+    /// Call it before a command that ends timers or closes an account. A custodian that does not answer delays them
     /// once in a term, by [`HOLDS_WAIT_MS_MAX`].
     pub(crate) async fn await_holds(&self) {
         let until_ms = self.clock.mono() + HOLDS_WAIT_MS_MAX;

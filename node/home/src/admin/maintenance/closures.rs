@@ -72,6 +72,8 @@ async fn catch_up(
             let agreed = others.map(|(id, _)| id).chain([custodian]).cloned().collect();
             let mut done = is_done(&account)?;
             while !done && agree_to_close(&cx.current_policy(), &agreed) {
+                // A hold may have been decided while the home was down.
+                shard.await_holds().await;
                 // Time 0 leaves the entry time unchanged.
                 let now = cx.clock.undisputed().unwrap_or(0);
                 shard.propose_at(now, Command::CloseAccount(account)).await?;
