@@ -260,7 +260,10 @@ fn one_more_day() {
     }
     let root = std::env::temp_dir().join(format!("quorate-daily-cost-{}", std::process::id()));
     let (disk, world) = (Disk(root.join("growing")), World::honest());
-    world.files().0.iter().for_each(|(name, bytes)| disk.write(name, bytes));
+    let mut files = world.files().0;
+    // Its answers name the next entry of each log, which will be another one here.
+    files.remove(&possession_file(0));
+    files.iter().for_each(|(name, bytes)| disk.write(name, bytes));
     let mut logs = Vec::from_iter(world.logs.into_iter().map(|made| Writer::new(made, &disk)));
     let (mut day, mut copies) = (0, Vec::new());
     for days in [10, 100] {
