@@ -202,7 +202,7 @@ pub(crate) fn read(
     for (whom, (log, _)) in logs {
         let held = |s: &Share| s.destroyed.is_none() && s.stored_ms < out.made_ms;
         let answered = reports.iter().flat_map(|p| &p.answers).any(|a| a.custodian == **whom);
-        if !answered && log.shares.values().any(held) {
+        if !answered && log.shares.values().any(|share| held(share)) {
             notes.missing(Check::Possession, whom.as_str(), "its answers are not here");
         }
     }

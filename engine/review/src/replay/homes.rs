@@ -102,12 +102,13 @@ impl Replay {
 
     /// Returns the share of a key, if `home` stored it. Another home can choose the same key id.
     pub(crate) fn share_of(&self, home: &HomeId, key: &KeyId) -> Option<&Share> {
-        self.shares.get(key).filter(|share| self.home_of(share) == Some(home))
+        self.shares.get(key).map(Box::as_ref).filter(|share| self.home_of(share) == Some(home))
     }
 
     pub(crate) fn shares_of(&self, home: &HomeId) -> impl Iterator<Item = (&KeyId, &Share)> {
         let index = self.index_of(home);
-        self.shares.iter().filter(move |(_, share)| Some(share.home) == index)
+        let all = self.shares.iter().map(|(key, share)| (key, share.as_ref()));
+        all.filter(move |(_, share)| Some(share.home) == index)
     }
 
     /// Lists the homes that this custodian has served. A refused request does not count.

@@ -130,7 +130,8 @@ pub struct Replay {
     days: VecDeque<Dated>,
     #[serde(with = "crate::stored::as_json")]
     pub(crate) found: Findings,
-    pub(crate) shares: BTreeMap<KeyId, Share>,
+    /// Keys arrive in order, which leaves each node of the map half empty. Boxes keep that waste small.
+    pub(crate) shares: BTreeMap<KeyId, Box<Share>>,
     /// When a share was last released to each home.
     last_releases: BTreeMap<u16, WallMs>,
     /// The order and the home of each entry that released shares under an order.
@@ -532,7 +533,7 @@ impl Replay {
                 generations: (generation, generation),
                 moved_ms: None,
             };
-            self.shares.insert(line.key, share);
+            self.shares.insert(line.key, Box::new(share));
             if let Some(chat) = chat {
                 self.chat_homes.stored(entry, chat, home, self.from > 0);
                 let stored = StoredKey {
@@ -702,7 +703,7 @@ impl Replay {
             let what = format!("a share of key {key} was released during a freeze");
             self.find(Code::ReleaseFrozen, entry, what);
         }
-        let wrong = match self.shares.get(&key) {
+        let wrong = match self.shares.get(&key).map(Box::as_ref) {
             None if self.from > 0 => None,
             None => Some("was never stored there"),
             Some(s) if s.home != home => Some("was stored by another home"),
