@@ -7,7 +7,7 @@ use crate::world::{
     run_within, topology,
 };
 use anyhow::ensure;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future::join_all, stream};
 use quorate_client::accounts::Signer;
 use quorate_client::client::{Client, ClientOptions, NewChat};
 use quorate_core::types::AccountId;
@@ -84,13 +84,16 @@ impl Reader {
         let ca = std::fs::read(&world.d.layout.home().ca).unwrap();
         Client::new(&endpoints, &ca, Some(self.signer.clone()), ClientOptions::default()).unwrap()
     }
+}
 
-    /// Reads the chats in turn, so that almost every read needs a release.
-    async fn read(&self, world: &World, reads: u64) {
-        let client = self.connect(world);
-        for chat in self.chats.iter().cycle().take(reads as usize) {
-            patiently(|| client.page(chat, 1, 1)).await;
-        }
+/// Has all readers read their chats in turn, so that almost every read needs a release.
+///
+/// They wait for each other. Otherwise one who has leases could finish before any of them is evicted.
+async fn read_in_step(world: &World, readers: &[Reader], reads: u64) {
+    let clients = Vec::from_iter(readers.iter().map(|reader| reader.connect(world)));
+    for n in (0..CHATS).cycle().take(reads as usize) {
+        let each = clients.iter().zip(readers);
+        join_all(each.map(|(client, r)| patiently(move || client.page(&r.chats[n], 1, 1)))).await;
     }
 }
 
@@ -121,8 +124,9 @@ impl Scene {
                 world.wait(stream::iter(0..count).map(new).buffered(at_once).collect());
             // Without the third custodian, every release goes into the first two logs.
             world.d.stop(&node(names[2], 1)).unwrap();
-            let read = |reader| Reader::read(reader, &world, reads.div_ceil(count));
-            world.wait(stream::iter(&readers).for_each_concurrent(at_once, read));
+            for some in readers.chunks(at_once) {
+                world.wait(read_in_step(&world, some, reads.div_ceil(count)));
+            }
             world.d.start_node(&node(names[2], 1)).unwrap();
             world.wait_ready();
             first.get_or_insert_with(|| (readers[0].connect(&world), readers[0].signer.account()));
