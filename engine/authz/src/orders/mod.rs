@@ -269,16 +269,16 @@ pub struct ScopedEpoch {
 /// Returns `epoch` with its period, if that overlaps the dates of `scope`.
 ///
 /// The epoch's first key dates it, so that a deletion does not move its dates.
-/// `next_ms` is when the chat's next epoch was stored, even if it was shredded since. If a share
-/// arrived after its successor's, its start is unknown and taken as seven days before `next_ms`.
+/// `next` is the first key of the chat's next epoch, even if it was shredded since. If a share
+/// arrived after its successor's, its start is unknown and taken as seven days before that one.
 ///
-/// If the first key arrived after the dates, the epoch starts at the date in that key's id. The home
-/// chooses this date, so it counts only for a share that was stored before `submitted_ms`, when the
-/// order was submitted here. A key that is added to the epoch later cannot change the date.
+/// If the first key arrived after the dates, the ids of that key and of `next` date the epoch. The
+/// home chooses these ids, so they count only for a share that was stored before `submitted_ms`, when
+/// the order was submitted here. A key that is added to the epoch later cannot change the dates.
 pub fn in_scope(
     epoch: &StoredEpoch,
     (at, first_key): FirstStore,
-    next_ms: Option<WallMs>,
+    next: Option<FirstStore>,
     (scope, submitted_ms): (&OrderScope, WallMs),
 ) -> Option<ScopedEpoch> {
     let number = match epoch.epoch {
@@ -294,7 +294,7 @@ pub fn in_scope(
         KeyEpoch::Admin(_) => return None,
     };
     let longest = at.saturating_add(EPOCH_RUN_MS_MAX);
-    let (from_ms, to_ms) = match next_ms {
+    let (from_ms, to_ms) = match next.map(|(next_ms, _)| next_ms) {
         None => (at, longest),
         Some(next) if next < at => (next.saturating_sub(EPOCH_RUN_MS_MAX), next),
         Some(next) => (at, next.max(at + 1).min(longest)),
@@ -302,7 +302,9 @@ pub fn in_scope(
     let made_ms = first_key.made_ms();
     let is_late = from_ms >= scope.to_ms && at.saturating_sub(made_ms) <= SHARE_LATE_MS_MAX;
     let (from_ms, to_ms) = if is_late && epoch.stored_ms < submitted_ms {
-        (made_ms, to_ms.min(made_ms.saturating_add(EPOCH_RUN_MS_MAX)))
+        // The successor may be late, too.
+        let ended_ms = next.map_or(to_ms, |(_, key)| to_ms.min(key.made_ms().max(made_ms + 1)));
+        (made_ms, ended_ms.min(made_ms.saturating_add(EPOCH_RUN_MS_MAX)))
     } else {
         (from_ms, to_ms)
     };

@@ -188,7 +188,7 @@ fn hits(times: &[u64], from_ms: u64, to_ms: u64) -> Vec<u8> {
             stored_ms: *at,
             key: KeyId([n as u8; 16]),
         };
-        in_scope(&epoch, (*at, epoch.key), times.get(n + 1).copied(), (&scope, 0))
+        in_scope(&epoch, (*at, epoch.key), times.get(n + 1).map(|ms| (*ms, epoch.key)), (&scope, 0))
     };
     let found = times.iter().enumerate().filter_map(one);
     found.map(|e| e.key.0[0]).collect()
@@ -244,6 +244,19 @@ fn a_share_that_arrived_between_the_dates_and_the_order_counts_from_its_keys_dat
     assert!(covers(late, replacement, submitted_ms));
     let after_the_dates = (END_MS, END_MS + 10);
     assert!(!covers(after_the_dates, after_the_dates, submitted_ms));
+}
+
+#[test]
+fn a_late_epoch_ends_when_its_successor_was_made() {
+    let (from_ms, to_ms) = (END_MS - 100, END_MS);
+    let scope = OrderScope { chats: BTreeSet::new(), accounts: BTreeSet::new(), from_ms, to_ms };
+    let key = |made_ms: u64| KeyId((u128::from(made_ms) << 80).to_be_bytes());
+    let late = StoredEpoch { epoch: KeyEpoch::Content(1), stored_ms: to_ms, key: key(to_ms - 500) };
+    let is_covered = |next_ms| {
+        let next = Some((to_ms + 1, key(next_ms)));
+        in_scope(&late, (late.stored_ms, late.key), next, (&scope, to_ms + 50)).is_some()
+    };
+    assert_eq!([from_ms, from_ms + 1].map(is_covered), [false, true]);
 }
 
 #[test]

@@ -315,10 +315,12 @@ pub(crate) fn scoped_epoch(
     let Some(number) = epoch.content() else { return Ok(None) };
     let keys = keys_from(kv, chat, number)?;
     let Some(first) = keys.iter().map(|e| (e.stored_ms, e.key)).min() else { return Ok(None) };
-    let stored_ms = keys.iter().find(|e| e.key == key).map_or(WallMs::MAX, |e| e.stored_ms);
+    // A list that was cut off may lack the first key, so no id in it may date the epoch.
+    let own = keys.iter().find(|e| e.key == key).filter(|_| keys.len() < EPOCHS_READ_MAX);
+    let stored_ms = own.map_or(WallMs::MAX, |e| e.stored_ms);
     let next = number.checked_add(1).map_or(Ok(Vec::new()), |next| keys_from(kv, chat, next))?;
-    let next_ms = next.iter().map(|e| e.stored_ms).min();
-    Ok(in_scope(&StoredEpoch { epoch, stored_ms, key }, first, next_ms, dates))
+    let next = next.iter().map(|e| (e.stored_ms, e.key)).min();
+    Ok(in_scope(&StoredEpoch { epoch, stored_ms, key }, first, next, dates))
 }
 
 /// The epochs of one chat that an order covers.
@@ -452,8 +454,7 @@ fn epochs_in_scope(
             let own = found.partition_point(|e| e.epoch < stored.epoch);
             let next = found.partition_point(|e| e.epoch <= stored.epoch);
             let first = first_store(own).unwrap_or((stored.stored_ms, stored.key));
-            let next_ms = first_store(next).map(|(at_ms, _)| at_ms);
-            epochs.extend(in_scope(stored, first, next_ms, dates));
+            epochs.extend(in_scope(stored, first, first_store(next), dates));
         }
     }
     epochs.reverse();

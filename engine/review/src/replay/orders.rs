@@ -201,8 +201,8 @@ pub(super) fn dates(
     };
     let scoped = epoch.content().and_then(|number| {
         let own = StoredEpoch { epoch, stored_ms: at_ms, key };
-        let next_ms = number.checked_add(1).and_then(first_store).map(|(at_ms, _)| at_ms);
-        in_scope(&own, first_store(number)?, next_ms, order)
+        let next = number.checked_add(1).and_then(first_store);
+        in_scope(&own, first_store(number)?, next, order)
     });
     scoped.map_or(DateMatch::Outside, |e| DateMatch::Overlaps {
         beyond: e.from_ms < scope.from_ms || e.to_ms > scope.to_ms,
