@@ -44,7 +44,7 @@ use quorate_authz::officers::Order;
 use quorate_authz::orders::EPOCH_RUN_MS_MAX;
 use quorate_core::types::{
     AccountId, ChatId, CheckpointRef, CustodianId, Dates, DeploymentId, DeviceId, HomeId, KeyAge,
-    KeyEpoch, KeyId, KeyTerms, OrderId, PolicyId, WallMs,
+    KeyEpoch, KeyId, KeyTerms, OrderId, PROFILE_EPOCH, PolicyId, WallMs,
 };
 use quorate_log::{
     DisclosedField, Entry, EntryKind, Event, HexBytes, KeyLine, KeyOutcome, LoggedName,
@@ -87,6 +87,15 @@ pub(crate) struct Share {
     pub(crate) generations: (u64, u64),
     /// When a move last concerned it.
     pub(crate) moved_ms: Option<WallMs>,
+}
+
+impl Share {
+    /// Describes a profile's key, which stays in use after the entry that stored it is forgotten.
+    fn as_profile(&self, key: KeyId) -> Option<StoredKey> {
+        let Self { home, named: entry, stored_ms: at_ms, epoch, .. } = *self;
+        let stored = StoredKey { key, entry, home, epoch, at_ms, abandoned: false };
+        (epoch == KeyEpoch::Content(PROFILE_EPOCH)).then_some(stored)
+    }
 }
 
 /// The index and time of an entry. The time tells it from an entry after a rollback.
@@ -547,7 +556,12 @@ impl Replay {
                         .unwrap_or(entry.time_ms),
                     abandoned: false,
                 };
-                self.stored.entry(chat).or_default().push(stored);
+                let all = self.stored.entry(chat).or_default();
+                // A key that moved away and back has only its new date at the custodian.
+                if entry.kind() == EntryKind::MoveStore {
+                    all.retain(|other| other.key != line.key);
+                }
+                all.push(stored);
             } else {
                 self.unknown_stores_ms = Some(entry.time_ms);
             }
@@ -825,7 +839,9 @@ impl Replay {
                 find(Code::OrderWider, format!("key {key} belongs to a chat outside order {id}"));
                 continue;
             }
-            let all = self.stored.get(&chat).map(Vec::as_slice);
+            let profile = self.shares.get(&key).and_then(|share| share.as_profile(key));
+            let all = profile.as_ref().map(std::slice::from_ref);
+            let all = all.or(self.stored.get(&chat).map(Vec::as_slice));
             // The epoch's first key may have been stored by an entry that is no longer readable.
             let known = |order: &&Order| {
                 let after = |at: WallMs| at.saturating_add(EPOCH_RUN_MS_MAX) <= order.scope.from_ms;
