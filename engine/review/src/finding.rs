@@ -492,10 +492,11 @@ impl Findings {
         self.all.retain(keep);
     }
 
-    /// Keeps the first findings, as one of `parties` that share the limit, and counts the others.
+    /// Keeps the most severe findings, as one of `parties` that share the limit, and counts the others.
     pub(crate) fn limit_to_one_of(&mut self, parties: usize) {
         let most = FINDINGS_MAX / parties.max(1);
         self.more += self.all.len().saturating_sub(most) as u64;
+        self.all.sort_by_key(|finding| finding.severity);
         self.all.truncate(most);
     }
 

@@ -2,7 +2,7 @@
 
 use crate::checklist::Check;
 use crate::examine::Audit;
-use crate::finding::{Code, Finding};
+use crate::finding::{Claim, Code, Finding, Severity};
 use quorate_core::types::WallMs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -61,10 +61,14 @@ fn would_find(audit: &Audit, finding: &Finding) -> bool {
         && !audit.inconclusive.iter().any(|u| is_needed(u.check))
 }
 
-/// Whether the finding cites an entry whose disclosed fields `audit` may have lacked.
-fn cites_expired(audit: &Audit, finding: &Finding) -> bool {
+/// Whether `audit` may have lacked disclosed fields that showed the finding.
+fn needs_expired(audit: &Audit, finding: &Finding) -> bool {
     let log = audit.logs.iter().find(|(id, _)| id.as_str() == finding.whom);
-    log.is_some_and(|(_, log)| finding.entries.iter().any(|entry| *entry < log.fields_from))
+    let Some(fields_from) = log.map(|(_, log)| log.fields_from) else { return false };
+    // Nothing undoes what an entry proves. It may have depended on an older one, such as a removal.
+    let is_final = (finding.severity, finding.claim) == (Severity::Breach, Claim::Proven)
+        && !finding.code.is_of_logs();
+    finding.entries.iter().any(|entry| *entry < fields_from || (is_final && fields_from > 0))
 }
 
 /// Merges a new audit into the tracked findings.
@@ -89,7 +93,7 @@ pub fn renew(mut kept: Vec<TrackedFinding>, audit: &Audit) -> Vec<TrackedFinding
         if let Some(finding) = found.remove(one.finding.id.as_str()) {
             *one = seen(finding, one.first_ms);
         } else if is_pending && would_find(audit, &one.finding) {
-            one.state = match cites_expired(audit, &one.finding) {
+            one.state = match needs_expired(audit, &one.finding) {
                 true => FindingState::Expired { at_ms: now_ms },
                 false => FindingState::Remedied { at_ms: now_ms },
             };

@@ -136,6 +136,17 @@ fn a_finding_is_not_remedied_by_the_expiry_of_its_evidence() {
     let kept = renew(kept, &later);
     assert_eq!(states(&kept), [("release_without_receipt", "expired")]);
     assert_eq!(renew(kept.clone(), &w.audit()), kept, "a clock that is set back changes nothing");
+
+    // A young entry can depend on old ones, too.
+    let mut finding = Finding { entries: vec![u64::MAX], ..kept[0].finding.clone() };
+    let state_of = |finding: &Finding| {
+        let open =
+            TrackedFinding { finding: finding.clone(), state: FindingState::Open, ..kept[0] };
+        states(&renew(vec![open], &later))[0].1
+    };
+    assert_eq!(state_of(&finding), "remedied");
+    (finding.severity, finding.claim) = (Severity::Breach, Claim::Proven);
+    assert_eq!(state_of(&finding), "expired");
 }
 
 #[test]
