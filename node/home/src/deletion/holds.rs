@@ -24,7 +24,9 @@ pub(crate) fn changes(
 
 pub(super) async fn follow((cx, shard): LedShard) -> WorkResult {
     let latest = |id: &CustodianId| cx.custodians.state(id).holds.as_deref().cloned();
-    let has_all_feeds = cx.transport.custodians().keys().all(|id| latest(id).is_some());
+    // A node that was cut off has old lists.
+    let is_current = |id: &CustodianId| cx.custodians.answers(id) && latest(id).is_some();
+    let has_all_feeds = cx.transport.custodians().keys().all(is_current);
     for (chat, holders) in changes(&cx, &shard, latest)? {
         match shard.propose(Command::Deletion(DeletionStep::Hold(chat, holders))).await?.1 {
             Reply::Done => {}

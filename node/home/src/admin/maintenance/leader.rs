@@ -60,8 +60,8 @@ impl Worker for Leadership {
         }
         if let Some(term) = &self.term {
             term.stop().await;
-            shard.set_knows_holds(false);
         }
+        shard.set_knows_holds(false);
         if !leading.here {
             cx.leases.remove_if(|key| cx.shard(&key.chat).number == shard.number);
         }
