@@ -5,7 +5,7 @@ use super::statements::*;
 use super::world::*;
 use quorate_authz::standing::Role;
 use quorate_core::types::*;
-use quorate_log::{EntryKind, Event, FIELDS_KEEP_MS};
+use quorate_log::{EntryKind, Event, FIELDS_KEEP_MS, HexBytes, OfficersStatement};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
@@ -183,4 +183,26 @@ fn the_state_forgets_names_when_the_log_does() {
     let found = later(w.continue_with(&with_loss(&w), &mut saved));
     assert_eq!(Vec::from_iter(found.iter().map(|f| f.code)), [Code::ReleaseDestroyed]);
     assert_eq!(found, later(w.continue_with(&with_loss(&w), &mut SavedBytes::new())));
+}
+
+#[test]
+fn an_order_covers_a_profile_whose_store_is_forgotten_but_no_such_epoch() {
+    let (profile, year_later) = (KeyId(77u128.to_be_bytes()), LATE + FIELDS_KEEP_MS);
+    for (released, is_wider) in [(profile, false), (key(1), true)] {
+        let mut w = World::honest();
+        w.orders.push(order_after(year_later + 10 * DAY));
+        let (id, log) = (quorate_authz::orders::order_id(&w.orders[1]), &mut w.logs[0]);
+        log.store(LATE, CHAT, &[77]);
+        let line = &mut log.last().entry.keys[0];
+        (line.key, line.epoch) = (profile, Some(KeyEpoch::Content(PROFILE_EPOCH)));
+        log.put(Event::FieldsExpired { kept_from: log.lines.len() as u64 }, year_later, |_| {});
+        let submitted = OfficersStatement { order: Some(id), ..Default::default() };
+        log.put(Event::Order(submitted), year_later + 14 * DAY, |l| _ = l.chat(CHAT));
+        log.release(year_later + 16 * DAY, (EntryKind::OrderRelease, "order"), 0, (CHAT, &[1]));
+        let entry = &mut log.last().entry;
+        let Event::OrderRelease(release) = &mut entry.event else { unreachable!() };
+        (release.authority, entry.keys[0].key) = (HexBytes(id.0), released);
+        let found = w.audit_of(&w.files()).unwrap().findings;
+        assert_eq!(found.iter().any(|f| f.code == Code::OrderWider), is_wider, "{found:#?}");
+    }
 }

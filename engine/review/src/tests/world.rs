@@ -436,6 +436,11 @@ pub(super) fn policy() -> Policy {
 
 /// An order for the chat, from the second to the fourth day.
 fn order() -> Envelope {
+    order_after(T0)
+}
+
+/// Like [`order`], with days that count from `start_ms`.
+pub(super) fn order_after(start_ms: u64) -> Envelope {
     let order = Order {
         issuer: "a court".into(),
         legal_basis: "file 1".into(),
@@ -445,12 +450,12 @@ fn order() -> Envelope {
         scope: OrderScope {
             chats: BTreeSet::from([CHAT]),
             accounts: BTreeSet::new(),
-            from_ms: T0 + DAY,
-            to_ms: T0 + 3 * DAY,
+            from_ms: start_ms + DAY,
+            to_ms: start_ms + 3 * DAY,
         },
         reason: "served".into(),
         submitted_by: OfficerKey(kit::key(3).public()),
-        expires_ms: T0 + 15 * DAY,
+        expires_ms: start_ms + 15 * DAY,
         recipient: "ab".repeat(32),
     };
     kit::sign(&Statement::Order(order), &[3])
