@@ -151,6 +151,7 @@ part_speed() (
         DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends etcd-server nats-server postgresql-15 jq
     fi
     tests/bench/builds-test.sh
+    cargo test --locked --profile nightly -p quorate-review --lib daily_cost -- --ignored --nocapture
     use_package
     # The baseline needs its own tools, because formats can differ.
     baseline=$(git rev-parse --verify "${BASELINE:-$speed_baseline}^{commit}")
