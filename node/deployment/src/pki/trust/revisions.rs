@@ -393,7 +393,7 @@ mod tests {
             terms.policy_file = WITH_SG.replace("sg", "nz").replace("'is'", "'br'");
         });
         let third = revise(&second, |terms| {
-            terms.members.retain(|name, _| !["us", "is", "sg"].contains(&name.as_str()));
+            ["us", "is", "sg"].into_iter().for_each(|name| drop(terms.remove(name)));
         });
         for charter in [&second, &third] {
             ch.accept_charter(charter, &[]).unwrap();
