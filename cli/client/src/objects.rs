@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_core::crypto::blob::{BlobKey, Layout};
 use quorate_core::crypto::device_file::{self, PIECE_BYTES, PLAIN_BYTES};
+use quorate_core::crypto::labels::UPLOAD_KEY;
 use quorate_core::types::content::FILES;
 use quorate_core::types::{BlobId, Secret};
 use quorate_protocol::api::Content;
@@ -114,7 +115,7 @@ impl OpenFile {
 
 /// Derives an idempotency key from `what`. Only this client, with its `secret`, can link the two.
 pub fn key(secret: &Secret<32>, what: &str) -> String {
-    let key = blake3::derive_key("quorate 2026 object key", secret.expose());
+    let key = blake3::derive_key(UPLOAD_KEY, secret.expose());
     blake3::keyed_hash(&key, what.as_bytes()).to_hex()[..KEY_CHARS].to_owned()
 }
 

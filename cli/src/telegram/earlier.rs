@@ -9,6 +9,7 @@ use super::journal::{ImportJournal, JournalState, Receipt};
 use super::survey::{SourceChat, Survey};
 use parking_lot::Mutex;
 use quorate_client::exit::Failure;
+use quorate_core::crypto::labels::IMPORT_FINGERPRINT;
 use quorate_core::types::Secret;
 use quorate_deployment::pki::files::{self, Access};
 use serde_json::Value;
@@ -59,7 +60,7 @@ impl EarlierImports {
         journal: &mut ImportJournal,
     ) -> Result<Self, Failure> {
         let own = &mut journal.state;
-        let key = blake3::derive_key("quorate 2026 import fingerprint", secret.expose());
+        let key = blake3::derive_key(IMPORT_FINGERPRINT, secret.expose());
         let (known, candidates, stored) = Default::default();
         let mut this = Self { key, known, candidates, stored, path: path_of(dir, &own.import) };
         let sources: BTreeSet<u64> = survey.chats.iter().filter_map(|c| this.source(c)).collect();

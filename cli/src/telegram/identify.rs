@@ -7,6 +7,7 @@
 use super::survey::{Survey, SurveyError, survey};
 use crate::progress::Progress;
 use quorate_client::exit::Failure;
+use quorate_core::crypto::labels::IMPORT_ID;
 use quorate_core::types::Secret;
 use std::fs::File;
 use std::io::Read;
@@ -41,7 +42,7 @@ pub fn survey_file(
     }
     let suffix = if copy == 0 { String::new() } else { format!("-{copy}") };
     let id_of = |hash: &blake3::Hasher| hash.finalize().to_hex()[..ID_CHARS].to_owned() + &suffix;
-    let key = blake3::derive_key("quorate 2026 import id", secret.expose());
+    let key = blake3::derive_key(IMPORT_ID, secret.expose());
     let (mut hash, mut continued) = (blake3::Hasher::new_keyed(&key), None);
     let reader = Inspect(file, |chunk: &[u8]| {
         for (id, length) in truncated {

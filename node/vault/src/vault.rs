@@ -36,7 +36,7 @@ use subtle::ConstantTimeEq;
 /// Exists from an operator's lock until the next unlock.
 const LOCKED_FILE: &str = "keys.locked";
 pub const VERSIONS_MAX: usize = 1024;
-const FORMAT: u8 = 2;
+const FORMAT: u8 = 1;
 
 #[derive(Debug, thiserror::Error)]
 pub enum VaultProblem {

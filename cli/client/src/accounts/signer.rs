@@ -23,6 +23,7 @@ use quorate_authz::membership::{
 use quorate_authz::names;
 use quorate_core::crypto::blob::BlobKey;
 use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
+use quorate_core::crypto::labels::{CHAT_FILE_NAME, NAME_CACHE};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{
     AccountId, ChatId, Dates, DeploymentId, DeviceId, EpochNo, HomeId, Nonce, PublicKey, Round,
@@ -148,7 +149,7 @@ impl Signer {
 
     /// Derives the key of the name cache, which a keystore's passphrase thereby protects too.
     pub(crate) fn cache_key(&self) -> BlobKey {
-        let mut key = blake3::derive_key("quorate 2026 name cache", self.key.seed().expose());
+        let mut key = blake3::derive_key(NAME_CACHE, self.key.seed().expose());
         BlobKey(Secret::take(&mut key))
     }
 
@@ -159,7 +160,7 @@ impl Signer {
 
     /// Returns a file name for a chat. Without the device's key, it does not show the chat.
     pub(crate) fn file_name_of(&self, chat: ChatId) -> String {
-        let mut hasher = blake3::Hasher::new_derive_key("quorate 2026 file name of a chat");
+        let mut hasher = blake3::Hasher::new_derive_key(CHAT_FILE_NAME);
         hasher.update(self.key.seed().expose()).update(&chat.0).finalize().to_hex()[..32].to_owned()
     }
 

@@ -6,7 +6,7 @@ import { type Of, hexOf, id, list, object, text } from "./shape.ts";
 
 export const ACCOUNT = "quorate/account/1";
 export const MEMBERSHIP = "quorate/membership/1";
-export const DELETION = "quorate/deletion/2";
+export const DELETION = "quorate/deletion/1";
 export const CANCELLATION = "quorate/cancellation/1";
 export const EXPORT = "quorate/export/1";
 export const SIGN_IN = "quorate/sign-in/1";

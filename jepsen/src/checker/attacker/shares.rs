@@ -17,7 +17,7 @@ use std::path::Path;
 
 /// Search radius around a chat id, in bytes. A row needs about 80, a log command may need more.
 const NEAR: usize = 512;
-const VAULT_FORMAT: u8 = 2;
+const VAULT_FORMAT: u8 = 1;
 
 #[derive(Deserialize)]
 struct VaultEntry {
