@@ -8,7 +8,7 @@ use crate::directory::Directory;
 use crate::exit::{Exit, Failure};
 use crate::objects::{self, Progress, Source};
 use futures::{StreamExt, TryStreamExt, stream};
-use quorate_core::crypto::device_file::{PIECE_BYTES, PieceReader};
+use quorate_core::crypto::device_file::{PIECE_BYTES, PieceError, PieceReader};
 use quorate_protocol::api::ChatKindName;
 use quorate_protocol::api::objects::Object;
 use std::io::Write;
@@ -83,11 +83,17 @@ pub async fn write(
     out: &mut (dyn Write + Send),
     progress: Progress<'_>,
 ) -> Result<(), Failure> {
-    let wrong = || {
-        let what = format!("cannot decrypt object {}: wrong key, or it was altered", object.id);
-        Failure::new(Exit::Failed, "wrong_file_key", what, "ask its sender for the key")
+    let wrong = |why: PieceError| {
+        let next = match why {
+            PieceError::Format => "get it with the version that encrypted it",
+            PieceError::Key => "ask its sender for the key",
+            PieceError::Piece => "ask its sender to send it again",
+        };
+        let what = format!("cannot decrypt object {}: {why}", object.id);
+        Failure::new(Exit::Failed, "wrong_file_key", what, next)
     };
-    let mut reader = PieceReader::new(key, object.length).ok_or_else(wrong)?;
+    let mut reader =
+        PieceReader::new(key, object.length).ok_or_else(|| wrong(PieceError::Piece))?;
     let mut pieces = stream::iter((0..object.length).step_by(PIECE_BYTES))
         .map(|at| {
             let to = at.saturating_add(PIECE_BYTES as u64).min(object.length);
@@ -95,7 +101,7 @@ pub async fn write(
         })
         .buffered(PIECES_AT_ONCE);
     while let Some(piece) = pieces.try_next().await? {
-        let plain = reader.open(&piece).map_err(|_| wrong())?;
+        let plain = reader.open(&piece).map_err(wrong)?;
         out.write_all(&plain).map_err(|e| objects::unwritable(object, &e))?;
         progress(piece.len() as u64);
     }

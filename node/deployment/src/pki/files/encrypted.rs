@@ -7,7 +7,7 @@ use super::{Access, FileError, content};
 use parking_lot::Mutex;
 use quorate_authz::unlock::{Passphrase, PassphraseParams};
 use quorate_core::crypto::blob::BlobKey;
-use quorate_core::crypto::device_file::{PieceReader, seal_piece};
+use quorate_core::crypto::device_file::{PieceError, PieceReader, seal_piece};
 use quorate_core::crypto::keyslot::KeyslotError;
 use quorate_core::types::BlobId;
 use serde::{Deserialize, Serialize};
@@ -123,7 +123,13 @@ fn open(
         None => DerivedKey::new(argon2id, &ask(path)?).map_err(|_| damaged())?,
     };
     let mut reader = PieceReader::new(&derived.key, sealed.len() as u64).ok_or_else(damaged)?;
-    let wrong = |_| content(path, "wrong passphrase, or the file is damaged; try again");
+    let wrong = |why| match why {
+        PieceError::Format => {
+            content(path, format!("{why}; remove its passphrase with that version"))
+        }
+        PieceError::Key => content(path, "wrong passphrase, or the file is damaged; try again"),
+        PieceError::Piece => damaged(),
+    };
     let secret = reader.open(&sealed).map_err(wrong)?;
     Ok((derived.remember(), secret))
 }
