@@ -2,7 +2,7 @@
 //!
 //! Decisions about grants, membership and deletions use these types instead of stored rows.
 
-use quorate_core::types::{EpochNo, KeyTerms, WallMs};
+use quorate_core::types::{EPOCHS_MAX, EpochNo, KeyTerms, WallMs};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +51,8 @@ pub enum MemberStanding {
     Forked,
     /// The account is not in the chat, but may read content within the same limits.
     Subscriber { from_epoch: EpochNo, since_ms: WallMs },
+    /// A member that may read no epoch.
+    Bot { role: Role },
 }
 
 impl MemberStanding {
@@ -60,10 +62,13 @@ impl MemberStanding {
     }
 
     /// Returns the first epoch and the earliest date that a member or subscriber may read.
+    ///
+    /// A bot has a history, because it is in the chat, but that has no epoch.
     pub fn history(self) -> Option<(EpochNo, WallMs)> {
         match self {
             Self::Member { from_epoch, since_ms, .. }
             | Self::Subscriber { from_epoch, since_ms } => Some((from_epoch, since_ms)),
+            Self::Bot { .. } => Some((EPOCHS_MAX, 0)),
             Self::NotMember | Self::UnknownChat | Self::Forked => None,
         }
     }

@@ -224,7 +224,7 @@ impl ChatPart {
             // Hiding a message counts as an edit.
             has_hidden: self.position.edits > 0 && hidden_range(kv, chat, account, 0)?.is_some(),
             from_epoch: member
-                .map_or(Ok(0), |m| read::first_epoch(kv, chat, m.from_epoch, m.since_ms))?,
+                .map_or(Ok(0), |m| read::first_epoch(kv, chat, m.reads.start(), m.since_ms))?,
             departed_ms: self.departed_ms,
         };
         if !self.needs_store(&own) {

@@ -117,7 +117,7 @@ pub fn first_readable_epoch(
     account: &AccountId,
 ) -> KvResult<Option<EpochNo>> {
     if let Some(member) = member(kv, id, account)? {
-        return first_epoch(kv, id, member.from_epoch, member.since_ms).map(Some);
+        return first_epoch(kv, id, member.reads.start(), member.since_ms).map(Some);
     }
     let first = chat(kv, id)?.map_or(Ok(None), |row| first_public_epoch(kv, &row))?;
     Ok(if first.is_some() && table::CLOSURES.is_closed(kv, account)? { None } else { first })

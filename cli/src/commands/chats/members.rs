@@ -210,7 +210,7 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
             let names = context.names().await;
             let rows = all.members.iter().cloned().map(|m| {
                 let name = m.account.parse().ok().and_then(|account| names.contact(&account));
-                let reads = if m.bot { "none (bot)".into() } else { m.from_epoch.to_string() };
+                let reads = m.from_epoch.map_or("none (bot)".into(), |epoch| epoch.to_string());
                 [m.account, m.role, reads, name.unwrap_or_default()]
             });
             let header = ["account", "role", "reads from epoch", "contact"];

@@ -61,7 +61,7 @@ const membersShape = s.object({
       account: s.id,
       role: s.text(32) as s.Shape<Member["role"]>,
       bot: s.flag,
-      from_epoch: s.count,
+      from_epoch: s.optional(s.count),
     }),
   ),
   next: s.optional(s.id),

@@ -25,7 +25,7 @@ export interface Item {
 }
 
 const membersShape = s.object({
-  members: s.list(s.object({ account: s.id, role: s.text(32), from_epoch: s.count })),
+  members: s.list(s.object({ account: s.id, role: s.text(32), from_epoch: s.optional(s.count) })),
 });
 const pageShape = s.object({
   messages: s.list(s.record, PAGE_ITEMS),

@@ -367,6 +367,7 @@ impl Mandate {
                 return Err(MandateRefusal::NotMember);
             }
             MemberStanding::Member { role, from_epoch, .. } => (role, from_epoch),
+            MemberStanding::Bot { role } => (role, NO_EPOCH),
         };
         require(role >= d.what.required_role(kind), MandateRefusal::RoleMissing)?;
         require(
@@ -397,7 +398,7 @@ impl Mandate {
         if !matches!(self.deletion.what, Own | Former | Rekey) {
             return Ok(from_epoch);
         }
-        let writes = matches!(member, MemberStanding::Member { role, .. }
+        let writes = matches!(member, MemberStanding::Member { role, .. } | MemberStanding::Bot { role }
             if kind.permits(Some(role), ChatAction::Write).is_ok());
         require(writes || wrote_from.is_some(), MandateRefusal::NeverWrote)?;
         Ok(from_epoch.min(wrote_from.unwrap_or(from_epoch)))

@@ -226,7 +226,7 @@ pub fn decide_key(
         MemberStanding::UnknownChat => Err(GrantRefusal::ChatUnknown),
         MemberStanding::Forked => Err(GrantRefusal::ChatForked),
         MemberStanding::NotMember => Err(GrantRefusal::NotMember),
-        MemberStanding::Member { role, .. } => {
+        MemberStanding::Member { role, .. } | MemberStanding::Bot { role } => {
             require(!for_admins || role >= Role::Admin, GrantRefusal::ActionNotGranted)
         }
         MemberStanding::Subscriber { .. } => require(!for_admins, GrantRefusal::NotMember),

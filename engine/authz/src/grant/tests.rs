@@ -3,7 +3,6 @@
 mod vectors;
 
 use super::*;
-use crate::membership::NO_EPOCH;
 use crate::standing::Role;
 use proptest::prelude::*;
 use quorate_core::types::KeyEpoch::{Admin, Content};
@@ -327,7 +326,12 @@ fn a_key_opens_within_the_grants_dates_and_the_members_history() {
         (admin, Admin(4), closed, Err(R::DateNotGranted)),
         (admin, Content(4), Some(since_ms - 1), Err(R::EpochBeforeMembership)),
         (admin, Content(PROFILE_EPOCH), None, Ok(Undated)),
-        (member(NO_EPOCH), Content(PROFILE_EPOCH), None, Err(R::EpochBeforeMembership)),
+        (
+            MemberStanding::Bot { role: Role::Admin },
+            Content(PROFILE_EPOCH),
+            None,
+            Err(R::EpochBeforeMembership),
+        ),
         (subscriber, Content(4), named, Ok(Old)),
         (subscriber, Content(4), Some(since_ms - 1), Err(R::EpochBeforeMembership)),
         (subscriber, Admin(4), recent, Err(R::NotMember)),

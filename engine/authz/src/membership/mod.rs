@@ -62,7 +62,7 @@ use std::collections::BTreeSet;
 pub const INVITES_MAX: u32 = 256;
 /// Epochs between two timers. A home names the first one, and must not use up all numbers with it.
 const TIMER_EPOCHS_MAX: EpochNo = 1 << 20;
-/// The first epoch of a bot. No key has this number or a higher one.
+/// The start of an empty range of epochs: no key has this number. It is never stored or sent.
 pub const NO_EPOCH: EpochNo = EPOCHS_MAX;
 /// How far back a member without history reads.
 ///
@@ -72,12 +72,42 @@ pub const WITHOUT_HISTORY_MS: u64 = (7 * 24 + 1) * 60 * 60 * 1000;
 pub const NEW_CHAT_MS: u64 = 24 * 60 * 60 * 1000;
 pub const INVITE_LIFE_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1000;
 
+/// The epochs that a member may read. A wider right sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ReadRight {
+    /// This epoch and all later ones.
+    From(EpochNo),
+    /// None. Only `add_bot` makes such a member.
+    Bot,
+}
+
+impl ReadRight {
+    pub fn first_epoch(self) -> Option<EpochNo> {
+        match self {
+            Self::From(epoch) => Some(epoch),
+            Self::Bot => None,
+        }
+    }
+
+    /// Returns the start of the range of readable epochs, which is empty for a bot.
+    pub fn start(self) -> EpochNo {
+        self.first_epoch().unwrap_or(NO_EPOCH)
+    }
+
+    /// Returns the standing of a member with this right.
+    pub fn standing(self, role: Role, since_ms: WallMs) -> MemberStanding {
+        match self {
+            Self::From(from_epoch) => MemberStanding::Member { role, from_epoch, since_ms },
+            Self::Bot => MemberStanding::Bot { role },
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub role: Role,
-    /// The first epoch that the member may read.
-    pub from_epoch: EpochNo,
-    /// The earliest date of a key that it may read. Unlike `from_epoch`, no home proposes it.
+    pub reads: ReadRight,
+    /// The earliest date of a key that it may read. Unlike the first epoch, no home proposes it.
     pub since_ms: WallMs,
     /// The invite that the member joined with.
     pub invite: Option<PublicKey>,
@@ -94,7 +124,7 @@ impl Member {
     pub fn new(role: Role, from_epoch: EpochNo) -> Self {
         Self {
             role,
-            from_epoch,
+            reads: ReadRight::From(from_epoch),
             since_ms: 0,
             invite: None,
             since: 0,
@@ -103,14 +133,17 @@ impl Member {
         }
     }
 
-    pub fn standing(&self) -> MemberStanding {
-        let Self { role, from_epoch, since_ms, .. } = *self;
-        MemberStanding::Member { role, from_epoch, since_ms }
+    /// Creates a member who may read no epoch.
+    pub fn bot() -> Self {
+        Self { reads: ReadRight::Bot, ..Self::new(Role::Member, 0) }
     }
 
-    /// Whether the member may read no epoch. Only `add_bot` makes such a member.
+    pub fn standing(&self) -> MemberStanding {
+        self.reads.standing(self.role, self.since_ms)
+    }
+
     pub fn is_bot(&self) -> bool {
-        self.from_epoch >= NO_EPOCH
+        self.reads == ReadRight::Bot
     }
 
     /// Whether its announcements allow no deletion yet. A thief can appoint an account of its own.
@@ -595,8 +628,8 @@ impl ChatStep<'_> {
                 self.add(account, member)?;
             }
             ChatChange::AddBot { account, from_epoch } => {
-                require_held(self.require_admin()?.from_epoch, from_epoch)?;
-                self.add(account, Member::new(Role::Member, NO_EPOCH))?;
+                require_held(self.require_admin()?.reads.start(), from_epoch)?;
+                self.add(account, Member::bot())?;
             }
             ChatChange::Remove { account } => {
                 let member = self.reads.member(&account)?.ok_or(Refusal::NotAMember(account))?;
@@ -638,7 +671,7 @@ impl ChatStep<'_> {
             ChatChange::SetPublic { public } => {
                 let admin = self.require_admin()?;
                 require(self.delta.summary.public_from.is_some() != public, Refusal::SamePublic)?;
-                self.delta.summary.public_from = public.then_some(admin.from_epoch);
+                self.delta.summary.public_from = public.then_some(admin.reads.start());
                 self.delta.summary.public_since_ms = admin.since_ms;
                 if !planted(Fault::SubscriberReadsPrivate) {
                     self.delta.summary.subscribers_from = None;
@@ -661,7 +694,7 @@ impl ChatStep<'_> {
     /// Returns a member that the actor may add.
     fn new_member(&self, role: Role, from_epoch: EpochNo, history: bool) -> Checked<Member> {
         let admin = self.require_admin()?;
-        require_held(admin.from_epoch, from_epoch)?;
+        require_held(admin.reads.start(), from_epoch)?;
         let since_ms = self.given_since_ms(admin.since_ms, history);
         Ok(Member { since_ms, ..Member::new(role, from_epoch) })
     }
@@ -737,9 +770,8 @@ impl ChatStep<'_> {
     }
 
     fn add(&mut self, account: AccountId, member: Member) -> Checked {
-        // The log tells a bot from a reader by the name of the change.
-        let adds_bot = matches!(self.statement.change, ChatChange::AddBot { .. });
-        require(member.is_bot() == adds_bot, Refusal::Expected("a first epoch below 2147483648"))?;
+        let is_epoch = member.reads.first_epoch().is_none_or(|first| first < EPOCHS_MAX);
+        require(is_epoch, Refusal::Expected("a first epoch that a key can have"))?;
         let chat = &mut self.delta.summary;
         require(self.reads.member(&account)?.is_none(), Refusal::AlreadyMember(account))?;
         require(chat.members < MEMBERS_MAX, Refusal::Full { what: "members", limit: MEMBERS_MAX })?;
@@ -797,7 +829,7 @@ impl ChatStep<'_> {
 
     fn invite(&mut self, key: PublicKey, invite: Invite) -> Checked {
         let admin = self.require_admin()?;
-        require_held(admin.from_epoch, invite.from_epoch)?;
+        require_held(admin.reads.start(), invite.from_epoch)?;
         require(self.reads.invite(&key)?.is_none(), Refusal::Invite("already exists"))?;
         let life_ms = invite.expires_ms.saturating_sub(self.statement.at_ms);
         let expires_in_time = (1..=INVITE_LIFE_MS_MAX).contains(&life_ms);

@@ -222,7 +222,7 @@ fn roles_decide_who_changes_whom() {
     assert_eq!(w.act(1, role(2, Role::Member)), "ok");
     assert_eq!(w.act(1, remove(2)), "ok");
     assert_eq!((w.role(2), w.role(3)), (None, Some(Role::Member)));
-    assert_eq!(w.rows.members[&account(3)].from_epoch, 4);
+    assert_eq!(w.rows.members[&account(3)].reads.start(), 4);
 }
 
 #[test]
@@ -575,7 +575,7 @@ fn add_many_skips_members_and_refuses_bad_lists() {
     assert_eq!(w.act(2, many(&[3], 3)), "epoch_not_held");
     assert_eq!(w.act(2, many(&[1, 2, 3], 5)), "ok");
     assert_eq!([1, 2, 3].map(|n| w.role(n).unwrap()), [Role::Creator, Role::Admin, Role::Member]);
-    assert_eq!([1, 2, 3].map(|n| w.rows.members[&account(n)].from_epoch), [0, 4, 5]);
+    assert_eq!([1, 2, 3].map(|n| w.rows.members[&account(n)].reads.start()), [0, 4, 5]);
     assert_eq!(w.act(3, many(&[4], 5)), "role");
     assert_eq!(w.act(2, many(&too_long[1..], 4)), "ok");
     assert_eq!(w.summary.members as usize, 3 + ADD_MANY_MAX);

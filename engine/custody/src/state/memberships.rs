@@ -7,7 +7,7 @@ use super::rows::MembershipPeriod;
 use crate::state::tables;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::membership::{
-    ChatAction, ChatChange, ChatStatement, Member, MembershipDelta, NO_EPOCH,
+    ChatAction, ChatChange, ChatStatement, Member, MembershipDelta, ReadRight,
 };
 use quorate_authz::officers::OrderScope;
 use quorate_authz::standing::{MemberStanding, Role};
@@ -59,9 +59,8 @@ pub(crate) fn keep_former_role(
     };
     let mut roles = tables::FORMER_ROLE.get(kv, (account, chat))?.unwrap_or_default();
     // Joining again with a later epoch must not void the statements of the earlier membership.
-    let from_epoch =
-        roles.get(&old.role).map_or(old.from_epoch, |(from, _)| old.from_epoch.min(*from));
-    roles.insert(old.role, (from_epoch, now_ms));
+    let reads = roles.get(&old.role).map_or(old.reads, |(reads, _)| old.reads.min(*reads));
+    roles.insert(old.role, (reads, now_ms));
     tables::FORMER_ROLE.put(kv, (account, chat), &roles).map(|()| true)
 }
 
@@ -81,7 +80,9 @@ pub(crate) fn keep_former_writers(kv: &mut dyn Kv, delta: &MembershipDelta) -> R
     for (account, _) in delta.members.iter().filter(|(_, next)| !next.as_ref().is_some_and(writes))
     {
         let Some(old) = stored_member(&*kv, (account, chat))?.filter(writes) else { continue };
-        keep_writer(kv, (account, chat), delta.summary.tip.number, old.from_epoch)?;
+        // A bot got its row when it was added.
+        let Some(from_epoch) = old.reads.first_epoch() else { continue };
+        keep_writer(kv, (account, chat), delta.summary.tip.number, from_epoch)?;
     }
     Ok(())
 }
@@ -136,7 +137,7 @@ pub(crate) fn former_role(
         roles.into_iter().rfind(|(_, (_, lost_ms))| at_ms <= lost_ms + STATEMENT_AHEAD_MS_MAX);
     // A device chooses `at_ms`, so this role must release no history.
     let since_ms = WallMs::MAX;
-    Ok(then.map(|(role, (from_epoch, _))| MemberStanding::Member { role, from_epoch, since_ms }))
+    Ok(then.map(|(role, (reads, _))| reads.standing(role, since_ms)))
 }
 
 /// Returns when the account last stopped being the creator, or an admin who is not a bot.
@@ -145,7 +146,7 @@ pub(crate) fn demoted_ms(
     (account, chat): (&AccountId, &ChatId),
 ) -> Result<Option<WallMs>, KvError> {
     let roles = tables::FORMER_ROLE.get(kv, (account, chat))?.unwrap_or_default();
-    let held = roles.range(Role::Admin..).filter(|(_, (from_epoch, _))| *from_epoch < NO_EPOCH);
+    let held = roles.range(Role::Admin..).filter(|(_, (reads, _))| *reads != ReadRight::Bot);
     Ok(held.map(|(_, (_, lost_ms))| *lost_ms).max())
 }
 

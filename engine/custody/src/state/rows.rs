@@ -9,6 +9,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::KeyFacts;
 use quorate_authz::identity::AccountState;
 use quorate_authz::membership::ChatSummary;
+use quorate_authz::membership::ReadRight;
 use quorate_authz::officers::{Action, ApprovedCustodian, DocumentHash, OrderScope, ProposalId};
 use quorate_authz::periods::KeyPeriod;
 use quorate_authz::standing::{MemberStanding, Role};
@@ -540,8 +541,8 @@ impl Expires for MembershipPeriod {
     }
 }
 
-/// The roles that an account lost in a chat, each with its first epoch and the time of the loss.
-pub(crate) type FormerRoles = BTreeMap<Role, (EpochNo, WallMs)>;
+/// The roles that an account lost in a chat, each with its right to read and the time of the loss.
+pub(crate) type FormerRoles = BTreeMap<Role, (ReadRight, WallMs)>;
 
 impl Expires for FormerRoles {
     fn remainder(mut self, age: Age) -> Option<Self> {

@@ -393,7 +393,7 @@ pub fn sample(
         && takedown(kv, &chat)?.is_none()
         && let Some(member) = read::member(kv, &chat, &reader)?
     {
-        is_readable = read::first_epoch(kv, &chat, member.from_epoch, member.since_ms)?
+        is_readable = read::first_epoch(kv, &chat, member.reads.start(), member.since_ms)?
             <= row.epoch
             && record_for(kv, &chat, &reader, id)?.is_some();
     }

@@ -56,7 +56,7 @@ impl Selection {
     /// Returns the first epoch that the account may read, or 0 if it is no member.
     pub(crate) fn first_epoch(&self, kv: &dyn KvRead) -> KvResult<EpochNo> {
         let member = read::member(kv, &self.chat, &self.account)?;
-        member.map_or(Ok(0), |m| read::first_epoch(kv, &self.chat, m.from_epoch, m.since_ms))
+        member.map_or(Ok(0), |m| read::first_epoch(kv, &self.chat, m.reads.start(), m.since_ms))
     }
 }
 

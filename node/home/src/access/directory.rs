@@ -490,7 +490,9 @@ fn denial(reply: &LookupReply, nth: usize) -> Option<GrantRefusal> {
         DeviceStanding::Unknown => return Some(GrantRefusal::DeviceUnknown),
     }
     match reply.chats.get(nth)? {
-        MemberStanding::Member { .. } | MemberStanding::Subscriber { .. } => None,
+        MemberStanding::Member { .. }
+        | MemberStanding::Subscriber { .. }
+        | MemberStanding::Bot { .. } => None,
         MemberStanding::NotMember => Some(GrantRefusal::NotMember),
         MemberStanding::UnknownChat => Some(GrantRefusal::ChatUnknown),
         MemberStanding::Forked => Some(GrantRefusal::ChatForked),

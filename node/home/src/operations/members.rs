@@ -46,7 +46,7 @@ impl LeaderOperation for ListMembers {
                 None => "closed",
             }
             .to_owned(),
-            from_epoch: row.from_epoch,
+            from_epoch: row.reads.first_epoch(),
             bot: row.is_bot(),
         };
         let members = rows.into_iter().map(member).collect();

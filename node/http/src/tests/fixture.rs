@@ -324,7 +324,7 @@ impl Perform<ListMembers> for FakeHome {
                 .map(|account| Member {
                     account: account.to_string(),
                     role: "member".into(),
-                    from_epoch: 0,
+                    from_epoch: Some(0),
                     bot: false,
                 })
                 .collect();

@@ -230,7 +230,10 @@ fn a_bot_gets_only_the_commands_for_it_and_answers_without_a_key() {
     let (chat, bot, credential) = (s.create(ANNA, "group"), s.cy.account, s.credential());
     s.ok(ANNA, &format!("bot add {chat} {bot}"));
     let members = s.ok(ANNA, &format!("chat members {chat}"))["members"].clone();
-    let is_marked = |member: &Value| member["bot"] == (member["account"] == json!(bot));
+    let is_marked = |member: &Value| {
+        let is_bot = member["account"] == json!(bot);
+        member["bot"] == is_bot && member["from_epoch"].is_null() == is_bot
+    };
     assert!(members.as_array().unwrap().iter().all(is_marked), "{members}");
     s.ok(ANNA, &format!("message send {chat} secret"));
     s.refused(CY, &format!("message get {chat} 1"), "epoch_before_membership");

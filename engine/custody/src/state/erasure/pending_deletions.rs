@@ -9,7 +9,6 @@ use crate::state::{chains, memberships, tables};
 use quorate_authz::deletion::pending::{Cancellation, PENDING_MS, is_shared, may_cancel};
 use quorate_authz::deletion::{Mandate, MandateContext};
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::NO_EPOCH;
 use quorate_authz::standing::MemberStanding;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
 use quorate_core::types::{DeploymentId, HomeId, WallMs};
@@ -66,7 +65,7 @@ pub(crate) fn cancel(
         device = account.device_then(&c.device, c.at_ms);
     }
     let role = match standings.member(&*kv, &c.chat, &c.account)? {
-        MemberStanding::Member { role, from_epoch, .. } if from_epoch < NO_EPOCH => Some(role),
+        MemberStanding::Member { role, .. } => Some(role),
         _ => None,
     };
     let demoted_ms = memberships::demoted_ms(&*kv, (&c.account, &c.chat))?;

@@ -163,7 +163,7 @@ fn check_ends(s: &Scene, n: u8, limit: usize) {
     let Some(member) = read::member(kv, chat, account).unwrap() else {
         return assert_eq!(row(s, n), None);
     };
-    let readable = Vec::from_iter(all.iter().filter(|(_, it)| it.epoch >= member.from_epoch));
+    let readable = Vec::from_iter(all.iter().filter(|(_, it)| it.epoch >= member.reads.start()));
     let expected = match (readable.first(), readable.last()) {
         (Some(first), Some(last)) => (first.0, last.0, last.1.sent_ms),
         _ => (0, 0, s.row().created_ms),

@@ -255,7 +255,7 @@ fn bots_keep_nobody_from_leaving_and_do_not_count_as_remaining_members() {
     for n in 0..1_100_u16 {
         let mut id = [0; 32];
         id[30..].copy_from_slice(&n.to_be_bytes());
-        let (bot, id) = (Member::new(Role::Member, NO_EPOCH), AccountId(id));
+        let (bot, id) = (Member::bot(), AccountId(id));
         table::CLOSURES.set_member(&mut s.shard.kv, (&s.chat, &id), Some(&bot)).unwrap();
     }
     let promote = ChatChange::SetRole { account: account(4), role: Role::Admin };

@@ -29,8 +29,9 @@ pub struct Member {
     /// `creator`, `admin` or `member`; `closed` for a closed account, which has no rights.
     #[schema(value_type = schema::MemberRole)]
     pub role: String,
-    /// First key epoch the account may read.
-    pub from_epoch: u32,
+    /// First key epoch the account may read. A bot has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_epoch: Option<u32>,
     /// Whether it is a bot, which may read no epoch.
     pub bot: bool,
 }
