@@ -8,7 +8,9 @@ use std::io::{self, Read};
 use std::path::Path;
 
 /// The field `format` of the JSON files that this crate writes.
-pub(crate) const FORMAT: u32 = 1;
+///
+/// It is the feature level that introduced the format.
+pub(crate) const FORMAT: u32 = 3;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads a file of at most 1 MiB.
@@ -49,6 +51,7 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
         |e: serde_json::Error| format!("invalid at line {} column {}", e.line(), e.column());
     match serde_json::from_slice::<Header>(text).map_err(invalid)?.format {
         FORMAT => serde_json::from_slice(text).map_err(invalid),
+        1 => Err("it is from 0.2.0-rc.1 or earlier, whose files this version cannot read".into()),
         other => Err(format!("it has format {other}, and this release reads format {FORMAT}")),
     }
 }

@@ -2,6 +2,7 @@
 
 use quorate_core::types::kv::Row;
 use quorate_core::types::{Kv, KvError, KvRead};
+use quorate_core::version::{NEWEST_LEVEL, OLDEST_LEVEL};
 use quorate_deployment::pki::files;
 use quorate_signin::Refusal;
 use redb::backends::FileBackend;
@@ -14,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 type Bytes = &'static [u8];
 
 const ROWS: TableDefinition<Bytes, Bytes> = TableDefinition::new("rows");
+/// Has `level`: the feature level of the rows.
+const META: TableDefinition<&str, u32> = TableDefinition::new("meta");
 const CACHE_BYTES: usize = 64 << 20;
 /// A copy commits after this many rows, to bound its memory.
 const COPY_ROWS: usize = 50_000;
@@ -70,6 +73,7 @@ impl Store {
     pub fn open(path: &Path) -> Result<Self, KvError> {
         let database = Database::builder().set_cache_size(CACHE_BYTES).open(path);
         let database = database.map_err(|e| failed(format!("{}: {e}", path.display())))?;
+        check_level(&database).map_err(|e| failed(format!("{}: {}", path.display(), e.0)))?;
         Ok(Self { database, broken: CancellationToken::new() })
     }
 
@@ -116,6 +120,20 @@ impl Store {
     }
 }
 
+fn check_level(database: &Database) -> Result<(), KvError> {
+    let level = match database.begin_read().map_err(failed)?.open_table(META) {
+        Err(redb::TableError::TableDoesNotExist(_)) => None,
+        meta => meta.map_err(failed)?.get("level").map_err(failed)?.map(|level| level.value()),
+    };
+    match level {
+        Some(level) if (OLDEST_LEVEL..=NEWEST_LEVEL).contains(&level) => Ok(()),
+        Some(level) => Err(failed(format!("it has feature level {level}; use a later version"))),
+        None => Err(failed(
+            "it is from 0.2.0-rc.1, which this version cannot read; set up a new deployment",
+        )),
+    }
+}
+
 fn fill(file: std::fs::File, source: &dyn KvRead) -> Result<(), KvError> {
     let database =
         Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(FileBackend::new(file));
@@ -126,6 +144,11 @@ fn fill(file: std::fs::File, source: &dyn KvRead) -> Result<(), KvError> {
         let mut rows = Rows(transaction.open_table(ROWS).map_err(failed)?, false);
         page.iter().try_for_each(|(key, value)| rows.put(key, value))?;
         drop(rows);
+        transaction
+            .open_table(META)
+            .map_err(failed)?
+            .insert("level", OLDEST_LEVEL)
+            .map_err(failed)?;
         transaction.commit().map_err(failed)?;
         let Some((last, _)) = page.last() else { return Ok(()) };
         from = [last, &[0][..]].concat();
@@ -137,6 +160,14 @@ mod tests {
     use super::*;
     use quorate_core::types::kv::MemKv;
     use quorate_signin::SignInCode;
+
+    #[test]
+    fn a_store_without_a_level_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("store");
+        drop(Database::create(&path).unwrap());
+        assert!(Store::open(&path).err().unwrap().0.contains("0.2.0-rc.1"));
+    }
 
     #[test]
     fn a_refusal_changes_nothing_and_a_copy_replaces_nothing() {

@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The first version of each feature level, from level 1 on.
-const FIRST_VERSIONS: &[Version] = &[Version(0, 1, 0), Version(0, 2, 0)];
+/// The first version of each feature level, from [`OLDEST_LEVEL`] on.
+const FIRST_VERSIONS: &[Version] = &[Version(0, 2, 0)];
 
-/// Lower levels belong to the preview 0.1.0, whose formats no later version reads.
-pub(crate) const OLDEST_LEVEL: u32 = 2;
+/// The level of 0.2.0. No later version reads the formats of 0.1.0 (1) or of 0.2.0-rc.1 (2).
+pub const OLDEST_LEVEL: u32 = 3;
 
 /// The highest real feature level. Higher ones exist only in [simulated](simulate_later) versions.
-pub const NEWEST_LEVEL: u32 = FIRST_VERSIONS.len() as u32;
+pub const NEWEST_LEVEL: u32 = OLDEST_LEVEL + FIRST_VERSIONS.len() as u32 - 1;
 
 /// Major, minor and patch number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub struct FeatureLevel {
 impl FeatureLevel {
     /// Looks a level up. A simulated one belongs to the version that simulates it.
     pub fn new(number: u32) -> Self {
-        let known = FIRST_VERSIONS.get(number.saturating_sub(1) as usize).copied();
+        let known = FIRST_VERSIONS.get(number.saturating_sub(OLDEST_LEVEL) as usize).copied();
         Self { number, since: known.unwrap_or_else(|| Build::later(number - NEWEST_LEVEL).version) }
     }
 }
@@ -75,6 +75,12 @@ pub enum VersionMismatch {
          (`quorate import telegram`), as docs/operations/upgrade.md describes"
     )]
     Preview,
+    #[error(
+        "it is from the release candidate 0.2.0-rc.1, which this version cannot read; export the chats \
+         with that program (`quorate export telegram`), and import them into a new deployment \
+         (`quorate import telegram`), as docs/operations/upgrade.md describes"
+    )]
+    Candidate,
 }
 
 impl Build {
@@ -98,7 +104,7 @@ impl Build {
     /// Checks that this build can work with data or peers at `level`.
     pub fn check(self, level: FeatureLevel) -> Result<(), VersionMismatch> {
         let (version, FeatureLevel { number: level, since }) = (self.version, level);
-        refuse_preview(level)?;
+        refuse_preview(level.min(self.level_max))?;
         if level > self.level_max {
             return Err(VersionMismatch::TooOld { version, level, needed: since });
         }
@@ -120,9 +126,13 @@ pub fn full_version() -> String {
     }
 }
 
-/// Fails if data at this feature level was written by the preview 0.1.0.
+/// Fails if data at this feature level was written by a build before 0.2.0.
 pub fn refuse_preview(level: u32) -> Result<(), VersionMismatch> {
-    if level < OLDEST_LEVEL { Err(VersionMismatch::Preview) } else { Ok(()) }
+    match level {
+        0 | 1 => Err(VersionMismatch::Preview),
+        2 => Err(VersionMismatch::Candidate),
+        OLDEST_LEVEL.. => Ok(()),
+    }
 }
 
 #[cfg(debug_assertions)]
@@ -157,6 +167,16 @@ mod tests {
             let checked = Build::later(steps).check(FeatureLevel::new(1));
             assert_eq!(checked, Err(VersionMismatch::Preview));
         }
+    }
+
+    #[test]
+    fn no_version_reads_the_release_candidate_or_accepts_its_nodes() {
+        for steps in 0..3 {
+            let checked = Build::later(steps).check(FeatureLevel::new(2));
+            assert_eq!(checked, Err(VersionMismatch::Candidate));
+        }
+        let node = Build { version: Version(0, 2, 0), level_min: 2, level_max: 2 };
+        assert_eq!(node.check(FeatureLevel::new(OLDEST_LEVEL)), Err(VersionMismatch::Candidate));
     }
 
     #[test]

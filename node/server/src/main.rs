@@ -142,7 +142,7 @@ async fn serve(config: Config, path: &Path) -> Result<(), Exit> {
         exit_without_handlers()
     }
     let node = started.map_err(|e| match e {
-        StartError::Storage(StorageError::Version { .. } | StorageError::Candidate { .. }) => {
+        StartError::Storage(StorageError::Version { .. }) => {
             Exit(EXIT_WRONG_VERSION as u8, e.to_string())
         }
         StartError::Disk { .. } => Exit(EXIT_DISK_FAILED as u8, e.to_string()),

@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(AccountCard::load(&path).unwrap(), card);
         let good = std::fs::read_to_string(&path).unwrap();
         for (from, to) in [
-            ("\"format\":1", "\"format\":2"),
+            ("\"format\":3", "\"format\":4"),
             ("\"number\":7", "\"number\":7,\"more\":1"),
             ("id-ee", "ID"),
             ("0303", "03"),

@@ -403,7 +403,7 @@ mod tests {
         assert_eq!(back.statement.payload, genesis.payload);
         let good = std::fs::read_to_string(&path).unwrap();
         let changes =
-            [("\"format\":1", "\"format\":2"), ("id-ee", "id-jp"), ("01010101", "02020202")];
+            [("\"format\":3", "\"format\":4"), ("id-ee", "id-jp"), ("01010101", "02020202")];
         for (from, to) in changes {
             std::fs::write(&path, good.replacen(from, to, 1)).unwrap();
             assert!(SigningRequest::load(&path).is_err(), "{from}");

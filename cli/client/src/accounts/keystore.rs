@@ -70,7 +70,6 @@ pub struct Keystore {
     /// The custodians have accepted the account and this device.
     pub enrolled: bool,
     /// The custodians have accepted the closing of the account.
-    #[serde(default)]
     pub closed: bool,
     /// The account's identity authorities.
     pub authorities: BTreeSet<AuthorityId>,

@@ -60,9 +60,11 @@ fn broken_files_are_refused_and_their_content_is_not_shown() {
     let good = std::fs::read_to_string(&path).unwrap();
     assert!(good.contains("a7a7"));
     let seed = "a7".repeat(32);
+    std::fs::write(&path, good.replacen("\"format\":3", "\"format\":1", 1)).unwrap();
+    assert!(Keystore::load(tmp.path()).unwrap_err().to_string().contains("0.2.0-rc.1"));
     let changes = [
-        ("\"format\":1", "\"format\":2"),
-        ("\"format\":1", &*format!("\"format\":\"{seed}\"")),
+        ("\"format\":3", "\"format\":4"),
+        ("\"format\":3", &*format!("\"format\":\"{seed}\"")),
         ("\"enrolled\":false", &*format!("\"enrolled\":\"{seed}\"")),
         ("\"name\":", "\"more\":1,\"name\":"),
         (&*seed, &seed[..60]),

@@ -160,7 +160,7 @@ mod tests {
         assert!(ServiceFile::load(&path).is_err());
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
-        std::fs::write(&path, text.replacen("\"format\":1", "\"format\":2", 1)).unwrap();
+        std::fs::write(&path, text.replacen("\"format\":3", "\"format\":4", 1)).unwrap();
         assert!(ServiceFile::load(&path).is_err());
     }
 }

@@ -37,7 +37,6 @@ pub(super) struct UsedNames {
     /// The last name that was refused because it had moved. Giving that chat's id confirms it.
     pub(super) moved: Option<UsedName>,
     /// The account behind each username, in lower case and without `@`.
-    #[serde(default)]
     usernames: BTreeMap<String, AccountId>,
 }
 

@@ -1,5 +1,6 @@
 import type { DeviceKey, Store } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
+import { invalid } from "../core/shape.ts";
 import { hasKind } from "../core/tasks.ts";
 import type { Trust } from "../core/trust.ts";
 import type { Clock } from "../net/clock.ts";
@@ -28,6 +29,8 @@ export interface Deployment {
 
 /** The account that the store's device belongs to. */
 export interface Identity {
+  /** The format of the whole store. */
+  format: typeof FORMAT;
   account: string;
   /** The home in the account's genesis. Undefined until this device has read that. */
   home?: string | undefined;
@@ -38,6 +41,18 @@ export interface Identity {
   isRefused?: boolean;
 }
 export const IDENTITY = "identity";
+/** The format of stores and keystores: the feature level that introduced it. */
+export const FORMAT = 3;
+
+/** Refuses a store or a keystore of another version, whose values could be misread. */
+export function requireFormat(format: unknown, what: string): void {
+  if (format === FORMAT) return;
+  const next =
+    typeof format === "number" && format > FORMAT
+      ? "a later version; update this program"
+      : "0.2.0-rc.1, which this version cannot read; delete it, and log in again";
+  throw invalid(`${what} is from ${next}`, "store_format");
+}
 
 /** A device of an account. */
 export interface Signer {
@@ -47,6 +62,7 @@ export interface Signer {
 
 export async function loadIdentity(store: Store): Promise<(Identity & Signer) | undefined> {
   const identity = (await store.get(IDENTITY)) as Identity | undefined;
+  if (identity) requireFormat(identity.format, "the stored data of this device");
   const key = identity && (await store.getKey(identity.keyName));
   return key && { ...identity, key };
 }

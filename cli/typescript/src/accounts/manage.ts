@@ -16,6 +16,7 @@ import { AccountChain } from "./chain.ts";
 import {
   type Connection,
   type Deployment,
+  FORMAT,
   IDENTITY,
   type Identity,
   type Signer,
@@ -182,7 +183,13 @@ export function manageAccount(
       const expiresMs = d.clock.now() + DEVICE_LIFE_MS;
       const genesis = await signGenesis(d, await botStore.createKey(keyName), home, undefined, []);
       const bot = await enrol(d, caller, genesis, "sign_for_bot");
-      await botStore.set(IDENTITY, { account: bot, home, keyName, expiresMs } satisfies Identity);
+      await botStore.set(IDENTITY, {
+        format: FORMAT,
+        account: bot,
+        home,
+        keyName,
+        expiresMs,
+      } satisfies Identity);
       return bot;
     },
   } satisfies Partial<Session>;

@@ -12,6 +12,7 @@ import type { Caller } from "../net/service.ts";
 import { AccountChain } from "./chain.ts";
 import {
   type Deployment,
+  FORMAT,
   IDENTITY,
   type Identity,
   type Signer,
@@ -103,7 +104,13 @@ export async function signIn(
       throw error;
     },
   );
-  await store.set(IDENTITY, { account, home, keyName, expiresMs } satisfies Identity);
+  await store.set(IDENTITY, {
+    format: FORMAT,
+    account,
+    home,
+    keyName,
+    expiresMs,
+  } satisfies Identity);
   await store.set(CANDIDATE, undefined);
   if (former) await store.set(former.keyName, undefined);
 }

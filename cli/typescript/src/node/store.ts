@@ -1,6 +1,6 @@
 import { link, mkdir, open, readFile, readdir, rename, rm, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
-import { IDENTITY, type Identity } from "../accounts/deployment.ts";
+import { FORMAT, IDENTITY, type Identity, requireFormat } from "../accounts/deployment.ts";
 import type { Store } from "../api/accounts.ts";
 import { hex, random, unhex } from "../core/bytes.ts";
 import { invalid } from "../core/shape.ts";
@@ -103,6 +103,7 @@ export function fileStore(directory: string): Store {
 }
 
 interface Keystore {
+  format: unknown;
   account: string;
   device: { seed?: string };
 }
@@ -110,13 +111,19 @@ interface Keystore {
 /** Uses the device of a keystore that `quorate login` made. The SDK's own state goes into its `sdk/`. */
 export async function keystore(directory: string): Promise<Store> {
   const file = (await readPrivate(join(directory, "device.json"))) as Keystore | undefined;
+  if (file) requireFormat(file.format, `the keystore ${directory}`);
   const seed = file?.device.seed;
   if (!seed) throw invalid(`${directory} has no device key, or one under a passphrase`, "keystore");
   const [store, key] = [fileStore(join(directory, "sdk")), await keyFromSeed(unhex(seed))];
   const keyName = `keystore/${key.publicKey}`;
   if (((await store.get(IDENTITY)) as Identity | undefined)?.keyName !== keyName) {
     // The first `signIn` reads the home and the true expiry from the account's chain.
-    await store.set(IDENTITY, { account: file.account, keyName, expiresMs: 0 } satisfies Identity);
+    await store.set(IDENTITY, {
+      format: FORMAT,
+      account: file.account,
+      keyName,
+      expiresMs: 0,
+    } satisfies Identity);
   }
   return { ...store, getKey: async (name) => (name === keyName ? key : store.getKey(name)) };
 }

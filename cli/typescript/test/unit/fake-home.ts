@@ -1,6 +1,6 @@
 // A home that answers whatever a test wants, and custodians whose keys the test has.
 
-import { IDENTITY, type Identity } from "../../src/accounts/deployment.ts";
+import { FORMAT, IDENTITY, type Identity } from "../../src/accounts/deployment.ts";
 import { hex, utf8 } from "../../src/core/bytes.ts";
 import { restrictionsHash, restrictionsShape } from "../../src/core/restrictions.ts";
 import { chatId, keyFromSeed } from "../../src/core/statement.ts";
@@ -136,6 +136,7 @@ export async function sessionAt(
   const asked: Asked[] = [];
   if (!(await store.getKey("key"))) await store.createKey("key");
   await store.set(IDENTITY, {
+    format: FORMAT,
     account,
     home: "ae",
     keyName: "key",

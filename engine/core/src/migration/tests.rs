@@ -1,4 +1,4 @@
-//! Three releases of a machine whose table `notes` changes at levels 3 and 4.
+//! Three releases of a machine whose table `notes` changes at levels 4 and 5.
 
 use super::*;
 use crate::types::kv::MemKv;
@@ -12,7 +12,7 @@ struct NoteV2 {
 
 impl Migrate for NoteV2 {
     const VERSION: u8 = 2;
-    const LEVEL: u32 = 3;
+    const LEVEL: u32 = 4;
     type Previous = First<String>;
 
     fn from_previous(First(text): First<String>) -> Self {
@@ -32,7 +32,7 @@ struct NoteV3 {
 
 impl Migrate for NoteV3 {
     const VERSION: u8 = 3;
-    const LEVEL: u32 = 4;
+    const LEVEL: u32 = 5;
     type Previous = NoteV2;
 
     fn from_previous(note: NoteV2) -> Self {
@@ -48,7 +48,7 @@ const NOTES_V1: Table<u8, String> = Table::new(1, "notes");
 const NOTES_V2: Table<u8, NoteV2> = Table::new(1, "notes").migrated();
 const NOTES_V3: Table<u8, NoteV3> = Table::new(1, "notes").migrated();
 const UNCHANGED: Table<u8, String> = Table::new(2, "unchanged");
-/// Changes only at level 3.
+/// Changes only at level 4.
 const DRAFTS: Table<u8, NoteV2> = Table::new(3, "drafts").migrated();
 
 const ROWS: u8 = 20;
@@ -98,14 +98,14 @@ fn until_the_level_is_raised_a_new_release_writes_the_bytes_of_the_old_one() {
         assert_eq!(NOTES_V2.get(&old, n), Ok(Some(note(n))));
         NOTES_V3.put(&mut new, n, &NoteV3::from_previous(note(n))).unwrap();
     }
-    assert!(step(&mut new, NOTES_V2.id, 2, 100));
+    assert!(step(&mut new, NOTES_V2.id, 3, 100));
     assert_eq!(new, old);
 }
 
 #[test]
 fn a_migration_continues_after_a_crash_after_each_step() {
     let mut expected = populated();
-    assert!(step(&mut expected, NOTES_V2.id, 3, u32::MAX));
+    assert!(step(&mut expected, NOTES_V2.id, 4, u32::MAX));
     let counts = [(NOTES_V2.id, 2), (UNCHANGED.id, 1), (DRAFTS.id, 2)];
     assert_eq!(counts.map(|(table, version)| count(&expected, table, version)), [20; 3]);
     assert_eq!(Progress::read(&expected).unwrap().rows, 40);
@@ -113,7 +113,7 @@ fn a_migration_continues_after_a_crash_after_each_step() {
 
     for rows_max in 1..=41 {
         let (mut kv, mut steps) = (populated(), 1);
-        while !step(&mut kv, NOTES_V2.id, 3, rows_max) {
+        while !step(&mut kv, NOTES_V2.id, 4, rows_max) {
             let migrated = count(&kv, NOTES_V2.id, 2) + count(&kv, DRAFTS.id, 2);
             assert_eq!(migrated, steps * rows_max as usize);
             for table in [NOTES_V2, DRAFTS] {
@@ -128,13 +128,13 @@ fn a_migration_continues_after_a_crash_after_each_step() {
 #[test]
 fn writes_during_a_migration_are_kept_on_both_sides_of_the_cursor() {
     let mut kv = populated();
-    step(&mut kv, NOTES_V2.id, 3, 10);
+    step(&mut kv, NOTES_V2.id, 4, 10);
     let liked = |n| NoteV2 { likes: 7, ..note(n) };
     for n in [2, 15] {
         NOTES_V2.put(&mut kv, n, &liked(n)).unwrap();
     }
     NOTES_V2.delete(&mut kv, 10).unwrap();
-    assert!(step(&mut kv, NOTES_V2.id, 3, 100));
+    assert!(step(&mut kv, NOTES_V2.id, 4, 100));
     assert_eq!(
         [2, 15, 10].map(|n| NOTES_V2.get(&kv, n).unwrap()),
         [Some(liked(2)), Some(liked(15)), None]
@@ -146,11 +146,11 @@ fn writes_during_a_migration_are_kept_on_both_sides_of_the_cursor() {
 fn the_release_after_the_next_can_take_over_after_any_step() {
     for done in 0..=40 {
         let (mut kv, mut at_later_node) = (populated(), populated());
-        step(&mut kv, NOTES_V2.id, 3, done);
-        step(&mut at_later_node, NOTES_V3.id, 3, done);
+        step(&mut kv, NOTES_V2.id, 4, done);
+        step(&mut at_later_node, NOTES_V3.id, 4, done);
         assert_eq!(kv, at_later_node);
 
-        while !step(&mut kv, NOTES_V3.id, 4, 7) {
+        while !step(&mut kv, NOTES_V3.id, 5, 7) {
             let notes = (0..ROWS).map(note).map(NoteV3::from_previous);
             assert_eq!(NOTES_V3.all().values(&kv, 99), Ok(notes.collect()));
         }
@@ -158,15 +158,15 @@ fn the_release_after_the_next_can_take_over_after_any_step() {
 
         // A former leader's step changes nothing.
         let before = kv.clone();
-        step(&mut kv, NOTES_V3.id, 3, 100);
-        assert_eq!((level(&kv), &kv), (Ok(4), &before));
+        step(&mut kv, NOTES_V3.id, 4, 100);
+        assert_eq!((level(&kv), &kv), (Ok(5), &before));
     }
 }
 
 #[test]
 fn a_step_ends_with_the_row_that_reaches_its_bytes() {
     let mut kv = populated();
-    let step = MigrationStep { level: 3, rows_max: 100, bytes_max: 11 };
+    let step = MigrationStep { level: 4, rows_max: 100, bytes_max: 11 };
     step.apply(&mut kv, vec![NOTES_V2.id]).unwrap();
     // Each row has 10 bytes.
     assert_eq!(count(&kv, NOTES_V2.id, 2), 2);
@@ -176,7 +176,7 @@ fn a_step_ends_with_the_row_that_reaches_its_bytes() {
 fn a_damaged_row_stops_no_migration() {
     let mut kv = populated();
     kv.put(&NOTES_V1.key(5), &[1, 200]).unwrap();
-    assert!(step(&mut kv, NOTES_V2.id, 3, 100));
+    assert!(step(&mut kv, NOTES_V2.id, 4, 100));
     assert_eq!(count(&kv, NOTES_V2.id, 2), 19);
     assert!(NOTES_V2.get(&kv, 5).is_err());
 }

@@ -31,7 +31,7 @@ use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-const FORMAT: u32 = 6;
+const FORMAT: u32 = 1;
 
 /// The company that runs a home, as its signed descriptor states it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

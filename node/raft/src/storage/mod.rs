@@ -42,8 +42,6 @@ const FORMAT_FILE: &str = "FORMAT";
 const OWNER_FILE: &str = "OWNER";
 const LOCK_FILE: &str = "LOCK";
 const FORMAT_TITLE: &str = "quorate data directory";
-/// Tells data of 0.2.0-rc.1 from later data of the same feature level.
-const FORMAT_ENCODING: &str = "encoding 2";
 
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -58,11 +56,6 @@ pub enum StorageError {
     Foreign { dir: PathBuf },
     #[error("data directory {dir}: {mismatch}")]
     Version { dir: PathBuf, mismatch: VersionMismatch },
-    #[error(
-        "data directory {dir} is from an earlier release candidate, which this build cannot read; \
-         export the chats with the program that wrote it, and import them into a new deployment"
-    )]
-    Candidate { dir: PathBuf },
     #[error(
         "data directory {dir} uses store {was:?}, but {now:?} is configured; change the setting \
          back"
@@ -97,7 +90,6 @@ impl StorageError {
             Self::InUse { .. }
             | Self::Foreign { .. }
             | Self::Version { .. }
-            | Self::Candidate { .. }
             | Self::OtherOwner { .. }
             | Self::OtherStore { .. } => false,
         }
@@ -279,9 +271,6 @@ pub fn read_format(dir: &Path) -> Result<Option<(FeatureLevel, String)>, Storage
     };
     let supported = Build::current().check(level);
     supported.map_err(|mismatch| StorageError::Version { dir: dir.to_owned(), mismatch })?;
-    if lines.next().ok_or_else(foreign)? != FORMAT_ENCODING {
-        return Err(StorageError::Candidate { dir: dir.to_owned() });
-    }
     Ok(Some((level, field(lines.next(), "store ")?)))
 }
 
@@ -291,9 +280,7 @@ pub(crate) fn write_format(
     store: &str,
 ) -> Result<(), StorageError> {
     let (FeatureLevel { number, since }, tmp) = (level, dir.join("FORMAT.tmp"));
-    let text = format!(
-        "{FORMAT_TITLE}\nlevel {number}\nsince {since}\n{FORMAT_ENCODING}\nstore {store}\n"
-    );
+    let text = format!("{FORMAT_TITLE}\nlevel {number}\nsince {since}\nstore {store}\n");
     std::fs::write(&tmp, text)
         .and_then(|()| files::rename_durably(&tmp, &dir.join(FORMAT_FILE)))
         .map_err(|source| StorageError::Io {
@@ -380,7 +367,8 @@ mod tests {
         assert!(e.to_string().ends_with("too old for feature level 99; use version 7.1.0"), "{e}");
         std::fs::write(&mark, "quorate data directory\nlevel 2\nsince 0.2.0\nstore redb\n")
             .unwrap();
-        assert!(matches!(open(dir.path(), StoreKind::Redb), Err(StorageError::Candidate { .. })));
+        let e = open(dir.path(), StoreKind::Redb).err().unwrap();
+        assert!(matches!(e, StorageError::Version { mismatch: VersionMismatch::Candidate, .. }));
         std::fs::write(&mark, "something else\n").unwrap();
         assert!(matches!(open(dir.path(), StoreKind::Redb), Err(StorageError::Foreign { .. })));
         std::fs::remove_file(&mark).unwrap();

@@ -229,32 +229,38 @@ fn data_and_backups_of_the_preview_are_refused_with_the_way_over() {
     let mut world = World::start(&topology(1, [1, 1, 1], ""));
     let home = node(HOME, 1);
     let config = Config::load(&world.d.node(&home).config).unwrap();
-    let assert_refused = |ran: crate::world::Ran, code| {
-        let words = ["0.1.0", "quorate export telegram", "quorate import telegram"];
+    let assert_refused = |ran: crate::world::Ran, code, version: &str| {
+        let words = [version, "quorate export telegram", "quorate import telegram"];
         assert!(ran.code == Some(code) && words.iter().all(|w| ran.err.contains(w)), "{ran:?}");
     };
 
+    let earlier = [(1, "0.1.0"), (2, "0.2.0-rc.1")];
     let target = world.scratch().join("backup");
     let target = target.to_str().unwrap();
     world.chat("backed up");
     world.quorate_ok(&["home", "backup", target]);
     let certs = CertSource::load("peer", &config.tls.cert, &config.tls.key).unwrap();
     let manifests = format!("{target}/{HOME}-{}/manifests", config.deployment);
-    for path in std::fs::read_dir(manifests).unwrap().map(|entry| entry.unwrap().path()) {
-        let bytes = std::fs::read(&path).unwrap();
-        let mut file: SignedFile = codec::decode("file", BACKUP_VERSION, &bytes).unwrap();
-        let manifest = codec::decode("manifest", BACKUP_VERSION, &file.payload.0).unwrap();
-        file.payload.0 = codec::encode(BACKUP_VERSION, &Manifest { level: 1, ..manifest });
-        let signed = certs.attest(&file.signed_bytes(&config.deployment, None)).unwrap();
-        file.signature.0 = signed.signature;
-        std::fs::write(path, codec::encode(BACKUP_VERSION, &file)).unwrap();
-    }
-    for command in ["restore", "backup"] {
-        assert_refused(world.quorate(&["home", command, target]), 1);
+    for (level, version) in earlier {
+        for path in std::fs::read_dir(&manifests).unwrap().map(|entry| entry.unwrap().path()) {
+            let bytes = std::fs::read(&path).unwrap();
+            let mut file: SignedFile = codec::decode("file", BACKUP_VERSION, &bytes).unwrap();
+            let manifest = codec::decode("manifest", BACKUP_VERSION, &file.payload.0).unwrap();
+            file.payload.0 = codec::encode(BACKUP_VERSION, &Manifest { level, ..manifest });
+            let signed = certs.attest(&file.signed_bytes(&config.deployment, None)).unwrap();
+            file.signature.0 = signed.signature;
+            std::fs::write(path, codec::encode(BACKUP_VERSION, &file)).unwrap();
+        }
+        for command in ["restore", "backup"] {
+            assert_refused(world.quorate(&["home", command, target]), 1, version);
+        }
     }
 
     world.d.stop(&home).unwrap();
-    let format = "quorate data directory\nlevel 1\nsince 0.1.0\nstore redb\n";
-    std::fs::write(config.data_dir.join("FORMAT"), format).unwrap();
-    assert_refused(crate::world::run_node(&world.d.node(&home).config), 73);
+    for (level, version) in earlier {
+        let format =
+            format!("quorate data directory\nlevel {level}\nsince {version}\nstore redb\n");
+        std::fs::write(config.data_dir.join("FORMAT"), format).unwrap();
+        assert_refused(crate::world::run_node(&world.d.node(&home).config), 73, version);
+    }
 }

@@ -28,8 +28,9 @@ const BACKUPS_MAX: usize = 1 << 20;
 const UNLISTED_BACKUPS_MAX: usize = 10_000;
 /// Files in a [`Listing`], with 20 bytes each. Further ones are looked up one by one.
 const LISTED_MAX: usize = 8 << 20;
-/// The error code for a backup of the preview 0.1.0.
-const PREVIEW_NEXT_STEP: &str = "follow \"Leave 0.1.0\" in docs/operations/upgrade.md";
+/// The next step for a backup from before 0.2.0.
+const PREVIEW_NEXT_STEP: &str =
+    "follow \"Leave 0.1.0 or 0.2.0-rc.1\" in docs/operations/upgrade.md";
 
 pub type Result<T, E = Failure> = std::result::Result<T, E>;
 
