@@ -132,8 +132,9 @@ impl Exchange {
                 json(Logins { logins: record.logins })
             }
             Call::SetName { username, display_name } => {
+                let reserved = service.settings.reserved_usernames.clone();
                 let changed = self.change(move |caller, kv| {
-                    caller.set_name(kv, (username.as_deref(), display_name.as_deref()))
+                    caller.set_name(kv, (username.as_deref(), display_name.as_deref()), &reserved)
                 });
                 json(changed.await.map(|(account, record)| record.name(account))?)
             }

@@ -36,6 +36,9 @@ pub struct Settings {
     /// For how many days after its last login a device may renew without another. With 0, each
     /// renewal needs one. Default: no limit.
     pub renew_without_login_days: Option<u16>,
+    /// Usernames that nobody can take, besides the built-in ones, such as the company's name.
+    #[serde(default)]
+    pub reserved_usernames: Vec<String>,
     /// Adds a login that believes any name. Only in an embedded deployment, and on loopback.
     #[serde(default)]
     pub trial: bool,

@@ -158,14 +158,15 @@ impl Caller {
         Ok(directory::log(kv, LogEntry { note: Some(login.to_string()), ..self.entry("unlink") })?)
     }
 
-    /// Replaces the username and the display name.
+    /// Replaces the username and the display name. `reserved` adds to the built-in list.
     pub fn set_name(
         &self,
         kv: &mut dyn Kv,
         names: (Option<&str>, Option<&str>),
+        reserved: &[String],
     ) -> Result<(), Refusal> {
         self.authorize(kv, Need::Device)?;
-        directory::set_names(kv, self.account, names, self.now_ms)?;
+        directory::set_names(kv, self.account, names, reserved, self.now_ms)?;
         Ok(directory::log(kv, self.entry("set_name"))?)
     }
 }

@@ -218,11 +218,12 @@ pub(crate) fn erase(kv: &mut dyn Kv, account: &AccountId, now_ms: WallMs) -> Res
     kv.delete(&key(b'a', &account.0))
 }
 
-/// Replaces both names of an account.
+/// Replaces both names of an account. It can keep a username that was `reserved` later.
 pub(crate) fn set_names(
     kv: &mut dyn Kv,
     account: AccountId,
     (username, display_name): (Option<&str>, Option<&str>),
+    reserved: &[String],
     now_ms: WallMs,
 ) -> Result<(), Refusal> {
     let username = username.map(names::username).transpose()?;
@@ -238,6 +239,8 @@ pub(crate) fn set_names(
             let refusal = SignInCode::RateLimited.because("too many changes of the username");
             return Err(refusal.retry(at_ms + NAME_HOLD_MS - now_ms));
         }
+        SignInCode::NameTaken
+            .unless(!names::is_reserved(new, reserved), "this name is reserved")?;
         let skeleton = names::skeleton(new);
         let is_free = get::<NameRecord>(kv, b'n', skeleton.as_bytes())?
             .is_none_or(|held| held.account == account || held.is_free(now_ms));
@@ -265,13 +268,14 @@ pub fn purge_names(
     Ok(page.last().map(|(key, _)| [&key[1..], &[0]].concat()))
 }
 
-/// Finds the account with exactly this username.
+/// Finds the account with this username, in any case. It finds no look-alike.
 pub fn find(kv: &dyn KvRead, username: &str) -> Result<(AccountId, AccountRecord), Refusal> {
     let missing = || SignInCode::NotFound.because("nobody has this username");
     let name = names::username(username).map_err(|_| missing())?;
     let held: NameRecord = get(kv, b'n', names::skeleton(&name).as_bytes())?.ok_or_else(missing)?;
     let record = record(kv, &held.account)?;
-    if record.username == Some(name) { Ok((held.account, record)) } else { Err(missing()) }
+    let is_same = record.username.as_deref().map(names::fold) == Some(names::fold(&name));
+    if is_same { Ok((held.account, record)) } else { Err(missing()) }
 }
 
 /// Appends an entry to the log, and gives it its number.

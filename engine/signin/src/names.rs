@@ -9,13 +9,43 @@ const USERNAME_CHARS: std::ops::RangeInclusive<usize> = 2..=32;
 const DISPLAY_CHARS_MAX: usize = 64;
 /// Longer input is refused before it is normalised.
 const INPUT_BYTES_MAX: usize = 512;
+/// The letters in NFKD with the property `Soft_Dotted`: a mark above them replaces their dot.
+const SOFT_DOTTED: &str = "ij\u{249}\u{268}\u{29d}\u{3f3}\u{456}\u{458}\u{1d96}\u{1df1a}";
+const DOT_ABOVE: char = '\u{307}';
+/// Usernames that people would take for the service itself.
+const RESERVED: &str = "abuse account accounts admin admins administrator auditor authority billing \
+    custodian everyone help helpdesk hostmaster info legal login moderation moderator moderators \
+    noreply notifications officer official operator postmaster privacy quorate recovery root \
+    security service settings signin staff support system verification verified verify webmaster";
 
-/// Returns the normal form of a username: without `@`, in NFKC and lower case.
+/// Returns `text` in NFKC, without dots above letters that have one.
+///
+/// Such a dot does not show, and the lower case of the Turkish `İ` has one.
+fn compose(text: &str) -> String {
+    let mut has_dot = false;
+    let shows = |c: &char| {
+        if !is_combining_mark(*c) {
+            has_dot = SOFT_DOTTED.contains(*c);
+        }
+        !has_dot || *c != DOT_ABOVE
+    };
+    text.nfkd().filter(shows).nfc().collect()
+}
+
+/// Returns a text that is the same for all spellings of a username, in any case and language.
+///
+/// The step through upper case joins `ß` with `ss`, `ς` with `σ`, and `ı` with `i`.
+pub fn fold(username: &str) -> String {
+    let upper = username.nfkd().flat_map(char::to_lowercase).flat_map(char::to_uppercase);
+    compose(&upper.flat_map(char::to_lowercase).collect::<String>())
+}
+
+/// Returns a username as it is stored and shown: without `@`, in NFKC and lower case.
 pub fn username(text: &str) -> Result<String, Refusal> {
     let length = "a username has 2 to 32 characters";
     NameInvalid.unless(text.len() <= INPUT_BYTES_MAX, length)?;
     let text = text.strip_prefix('@').unwrap_or(text);
-    let name: String = text.nfkc().flat_map(char::to_lowercase).nfkc().collect();
+    let name = compose(&text.nfkd().collect::<String>().to_lowercase());
     NameInvalid.unless(USERNAME_CHARS.contains(&name.chars().count()), length)?;
     let is_letter = |c: char| c.is_alphabetic() && !is_combining_mark(c);
     NameInvalid.unless(name.starts_with(is_letter), "a username starts with a letter")?;
@@ -31,8 +61,28 @@ pub fn username(text: &str) -> Result<String, Refusal> {
 /// Returns a text that is the same for usernames that look alike.
 pub fn skeleton(username: &str) -> String {
     // The standard maps some characters to capitals, such as 0 to O.
-    let lower: String = unicode_security::skeleton(username).flat_map(char::to_lowercase).collect();
-    unicode_security::skeleton(&lower).collect()
+    let once: String = unicode_security::skeleton(&fold(username)).collect();
+    let mut chars: Vec<char> = unicode_security::skeleton(&fold(&once)).collect();
+    // Fonts draw the marks of one letter over each other, which hides their order and number.
+    let are_marks = |a: &char, b: &char| is_combining_mark(*a) && is_combining_mark(*b);
+    chars.chunk_by_mut(are_marks).for_each(|marks| marks.sort_unstable());
+    chars.dedup_by(|a, b| a == b && is_combining_mark(*a));
+    chars.into_iter().collect()
+}
+
+/// Whether a username resembles a built-in reserved name, or one in `more`.
+///
+/// Unlike [`skeleton`], this ignores marks, `_` and a number at the end, and takes `l` for `i`.
+pub fn is_reserved(username: &str, more: &[String]) -> bool {
+    let outline = |name: &str| -> String {
+        let skeleton = skeleton(name);
+        let letters = skeleton.chars().filter(|c| *c != '_' && !is_combining_mark(*c));
+        letters.map(|c| if c == 'l' { 'i' } else { c }).collect()
+    };
+    let stem = username.trim_end_matches(|c: char| c.is_numeric() || c == '_');
+    let own = [outline(username), outline(stem)];
+    let mut reserved = RESERVED.split(' ').chain(more.iter().map(String::as_str));
+    reserved.any(|name| own.contains(&outline(name.trim_start_matches('@'))))
 }
 
 /// Whether a character shows nothing, or changes how its neighbours are laid out.
@@ -92,6 +142,69 @@ mod tests {
             assert_eq!(of(a), of(b), "{a}");
         }
         assert_ne!(of("anna"), of("anne"));
+    }
+
+    #[test]
+    fn the_published_usernames_have_their_forms() {
+        let text = include_str!("../../../docs/api/vectors/usernames.json");
+        let vectors: serde_json::Value = serde_json::from_str(text).unwrap();
+        let list = |name: &str| vectors[name].as_array().unwrap().clone();
+        let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
+        let name = |value: &serde_json::Value| username(&text(value)).unwrap();
+        for vector in list("valid") {
+            assert_eq!(name(&vector["typed"]), text(&vector["username"]));
+            assert_eq!(name(&vector["username"]), text(&vector["username"]));
+            assert_eq!(fold(&text(&vector["typed"])), text(&vector["folded"]));
+            assert_eq!(fold(&text(&vector["username"])), text(&vector["folded"]));
+            assert!(!is_reserved(&name(&vector["typed"]), &[]), "{vector}");
+        }
+        for pair in list("alike") {
+            assert_eq!(skeleton(&name(&pair[0])), skeleton(&name(&pair[1])), "{pair}");
+        }
+        for typed in list("refused") {
+            assert!(username(&text(&typed)).is_err(), "{typed}");
+        }
+        for typed in list("reserved") {
+            assert!(is_reserved(&name(&typed), &[]), "{typed}");
+        }
+    }
+
+    #[test]
+    fn each_character_folds_like_its_other_cases_and_equivalent_forms() {
+        for c in '\0'..=char::MAX {
+            let text = c.to_string();
+            let forms: [String; 4] = [
+                text.to_uppercase(),
+                text.to_lowercase(),
+                text.nfd().collect(),
+                text.nfkc().collect(),
+            ];
+            for form in forms.iter().filter(|form| **form != text) {
+                assert_eq!(fold(form), fold(&text), "{c:?}");
+                assert_eq!(fold(&fold(form)), fold(form), "{c:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn no_allowed_character_is_invisible_or_hides_a_dot() {
+        for c in ('\0'..=char::MAX).filter(|c| c.identifier_allowed()) {
+            let Ok(name) = username(&format!("{c}{c}")) else { continue };
+            // The standard's skeleton drops default ignorable characters.
+            let skeleton = skeleton(&name);
+            assert!(!skeleton.is_empty() && !is_invisible(c), "{c:?}");
+            if skeleton.ends_with(['i', 'j']) {
+                let dotted = format!("{}{DOT_ABOVE}", fold(&name));
+                assert_eq!(super::skeleton(&dotted), skeleton, "{c:?}");
+            }
+        }
+    }
+
+    /// Skeletons are keys in the store. With other tables, some stored names could not be found.
+    #[test]
+    fn the_tables_are_those_of_the_stored_skeletons() {
+        let next = "see \"Change a format\" in RELEASING.md";
+        assert_eq!(unicode_security::UNICODE_VERSION, (18, 0, 0), "{next}");
     }
 
     #[test]

@@ -108,7 +108,7 @@ impl StaffChange {
                 SignInCode::Malformed.unless(!is_person, "an account with a login is no bot")?;
                 directory::update(kv, &account, |record| record.bot = true)?;
             }
-            Self::RemoveName => directory::set_names(kv, account, (None, None), now_ms)?,
+            Self::RemoveName => directory::set_names(kv, account, (None, None), &[], now_ms)?,
         }
         let event = <&str>::from(self).into();
         Ok(directory::log(

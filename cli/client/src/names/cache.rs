@@ -36,7 +36,7 @@ pub(super) struct UsedNames {
     names: Vec<UsedName>,
     /// The last name that was refused because it had moved. Giving that chat's id confirms it.
     pub(super) moved: Option<UsedName>,
-    /// The account behind each username, in lower case and without `@`.
+    /// The account behind each username, folded and without `@`.
     usernames: BTreeMap<String, AccountId>,
 }
 
@@ -155,7 +155,7 @@ pub fn pin_username(
     accept: bool,
 ) -> Result<(), Failure> {
     let (mut cache, name) =
-        (NameCache::load(signer), username.trim_start_matches('@').to_lowercase());
+        (NameCache::load(signer), quorate_signin::names::fold(username.trim_start_matches('@')));
     match cache.used.usernames.insert(name.clone(), account) {
         Some(former) if former == account => {}
         Some(former) if !accept => {

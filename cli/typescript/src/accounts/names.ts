@@ -15,7 +15,14 @@ const FAILURE_CACHED_MS = 10_000;
 /** A slow authority must not hold up the inbox. */
 const LOOKUP_MS_MAX = 5_000;
 
-const normal = (name: string) => name.normalize("NFKC").toLowerCase().normalize("NFKC");
+/** Returns a text that is the same for all spellings of a username, as the sign-in service does. */
+export const fold = (username: string): string =>
+  [...username.normalize("NFKD")]
+    .map((c) => c.toLowerCase().toUpperCase().toLowerCase())
+    .join("")
+    .normalize("NFKD")
+    .replace(/\p{Soft_Dotted}\p{M}+/gu, (letter) => letter.replaceAll("\u0307", ""))
+    .normalize("NFC");
 
 const nameShape = s.object({
   account: s.id,
@@ -63,11 +70,12 @@ export class Names {
 
   /** Returns the account of a username. Throws if that has changed, unless the user accepts it. */
   async find(typed: string, acceptChange = false): Promise<string> {
-    const username = normal(typed.trim().replace(/^@/, ""));
+    const username = typed.trim().replace(/^@/, "");
     const found = await this.#d.service.call(this.#signer, "find", { username }, nameShape);
-    if (found.username !== username) throw s.malformed("it has another username");
+    if (fold(found.username ?? "") !== fold(username)) throw s.malformed("it has another username");
     const [name] = await this.#pin([found], acceptChange);
-    if (name?.former) throw new NameChangedError(username, name.former, found.account);
+    if (name?.former)
+      throw new NameChangedError(name.username ?? username, name.former, found.account);
     this.#keep(found.account, Promise.resolve(name));
     return found.account;
   }
@@ -141,11 +149,11 @@ export class Names {
       const pins = new Map((await store.get(key)) as [string, string][] | undefined);
       let hasChanged = false;
       const pinned = names.map((name): PinnedName => {
-        const known = name.username && pins.get(normal(name.username));
+        const known = name.username && pins.get(fold(name.username));
         if (!name.username || known === name.account) return name;
         if (known && !overwrite) return { ...name, former: known };
         hasChanged = true;
-        pins.set(normal(name.username), name.account);
+        pins.set(fold(name.username), name.account);
         return name;
       });
       if (hasChanged) await store.set(key, [...pins]);

@@ -98,7 +98,31 @@ fn rename(
     name: &str,
     now_ms: u64,
 ) -> Result<(), SignInCode> {
-    records.write(|kv| directory::set_names(kv, account, (Some(name), None), now_ms))
+    records.write(|kv| directory::set_names(kv, account, (Some(name), None), &[], now_ms))
+}
+
+#[test]
+fn a_name_is_found_and_taken_in_every_case() {
+    for (name, other) in [("İpek", "ipek"), ("ışık", "IŞIK"), ("Strauß", "STRAUSS")] {
+        let mut records = Records::of_anna();
+        rename(&mut records, ACCOUNT, name, NOW).unwrap();
+        assert_eq!(directory::find(&records.0, other).unwrap().0, ACCOUNT);
+        assert_eq!(rename(&mut records, OTHER, other, NOW), Err(NameTaken));
+    }
+}
+
+#[test]
+fn a_reserved_name_is_given_to_nobody_but_stays_with_its_owner() {
+    let mut records = Records::of_anna();
+    assert_eq!(rename(&mut records, ACCOUNT, "Supp0rt", NOW), Err(NameTaken));
+    rename(&mut records, ACCOUNT, "acme", NOW).unwrap();
+    let reserved = ["Acme".to_owned()];
+    for (account, name, expected) in [(ACCOUNT, "acme", Ok(())), (OTHER, "acme_1", Err(NameTaken))]
+    {
+        let names = (Some(name), None);
+        let set = records.write(|kv| directory::set_names(kv, account, names, &reserved, NOW));
+        assert_eq!(set, expected);
+    }
 }
 
 #[test]

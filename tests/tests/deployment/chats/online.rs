@@ -302,6 +302,13 @@ fn devices_renew_themselves_and_names_and_logins_change() {
     anna.run("message send @bo hello");
     assert_eq!(bo.run("contact find @anna")["account"], account);
     assert_eq!(bo.start("account name --username anna").refusal(), "name_taken");
+    for taken in ["support", "adm1n"] {
+        assert_eq!(bo.start(&format!("account name --username {taken}")).refusal(), "name_taken");
+    }
+    assert_eq!(bot.run("account name --username İpek")["username"], "ipek");
+    assert_eq!(bo.run("contact find @ipek")["account"], bo.run("contact find @İPEK")["account"]);
+    assert_eq!(bo.start("account name --username i\u{307}pek").refusal(), "name_taken");
+    bot.run("account name --username helper");
     // As if the service had once named another account.
     let keystore = Keystore::load(&anna.1).unwrap();
     let signer = Deployment::find(Some(world.dir())).unwrap().signer(&keystore).unwrap();
