@@ -32,14 +32,12 @@ pub struct ChatProgress {
     /// Records that the home has acknowledged.
     pub records: u64,
     /// Number and message id of each record that follows messages from outside the import.
-    #[serde(default)]
     jumps: BTreeMap<u64, u64>,
     /// The newest record that this import, or one that it continues, stored.
     pub last: Option<Receipt>,
     /// A keyed hash of the chat's id in Telegram.
     pub source: Option<u64>,
     /// The import of another export created the chat.
-    #[serde(default)]
     pub is_continued: bool,
 }
 
@@ -68,7 +66,6 @@ pub struct JournalState {
     /// How many bytes of the file the id covers.
     bytes: u64,
     /// The length of the longest file that has continued this import.
-    #[serde(default)]
     longest_bytes: u64,
     pub archive: Option<ChatProgress>,
     /// The chats created so far, in the file's order.
@@ -77,7 +74,6 @@ pub struct JournalState {
     /// The file was truncated or damaged. A longer file with the same beginning continues this import.
     pub cut: bool,
     /// The imports of other exports whose messages this one leaves out.
-    #[serde(default)]
     pub earlier: BTreeSet<String>,
     updated_ms: u64,
 }
