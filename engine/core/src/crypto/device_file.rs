@@ -29,7 +29,7 @@ pub const OVERHEAD_BYTES: usize = MARKER.len() + BlobId::LEN + COMMITMENT_BYTES 
 pub enum PieceError {
     #[error("it was not encrypted in this version's format, but by 0.2.0-rc.1 or a later version")]
     Format,
-    #[error("it was encrypted under another key")]
+    #[error("wrong key")]
     Key,
     #[error("it was altered or cut")]
     Piece,

@@ -3,6 +3,7 @@
 use super::officers::{DAY, carried, refused, signed_statement, submit_signed};
 use super::*;
 use quorate_authz::auditor::{Auditor, auditor_id};
+use quorate_authz::membership::ReadRight;
 use quorate_authz::officers::Action;
 use quorate_log::publish::{Checkpoint, auditor_name, log_name, tile_hashes, tiles_of};
 use quorate_log::{Event, HexBytes, NodeRows, root_at};
@@ -184,9 +185,9 @@ fn a_sweep_removes_only_ended_holds_and_roles_that_were_lost_a_year_ago() {
         let hold = crate::state::rows::HoldRow { until_ms: start_ms + days * DAY };
         tables::HOLD.put(&mut b.kv, chat(n), &hold).unwrap();
     }
-    let recent = (Role::Member, (0, start_ms + 30 * DAY));
+    let recent = (Role::Member, (ReadRight::From(0), start_ms + 30 * DAY));
     tables::FORMER_ROLE
-        .put(&mut b.kv, key, &[recent, (Role::Admin, (0, start_ms))].into())
+        .put(&mut b.kv, key, &[recent, (Role::Admin, (ReadRight::From(0), start_ms))].into())
         .unwrap();
     b.effect(signed("ch", 600, root(&b, 600), 9));
     b.effect(Command::Audits(Audits::Prune(Prune { kept_from: 512, keep_ms: 0 })));
