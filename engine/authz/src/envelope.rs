@@ -8,6 +8,7 @@ use quorate_core::crypto::sign::{self, PUBLIC_LEN, SIGNATURE_LEN, SigningKey};
 use quorate_core::refusal::require;
 use quorate_core::types::DeploymentId;
 use quorate_core::types::bound::AtMost;
+use quorate_core::version::{Build, NEWEST_LEVEL, OLDEST_LEVEL};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -46,12 +47,24 @@ pub enum EnvelopeError {
     Limit { what: &'static str, got: usize, limit: &'static str },
     #[error("the signed statement is not a valid {what}: {reason}")]
     Payload { what: &'static str, reason: String },
+    #[error("the signed statement needs feature level {0}; update this program")]
+    Level(u32),
     #[error("signature {0} of the statement is malformed")]
     Malformed(usize),
     #[error("a key signs the statement twice")]
     Twice,
     #[error("signature {0} of the statement is invalid")]
     Signature(usize),
+}
+
+/// A statement that some company of the deployment may be unable to accept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the statement needs feature level {level}, but this deployment uses level {in_use}; try again when all custodians have accepted a charter with level {level}"
+)]
+pub struct BeyondLevel {
+    level: u32,
+    in_use: u32,
 }
 
 /// The outcome of verifying a statement's signatures, or the proofs that stand for them.
@@ -94,8 +107,38 @@ impl Envelope {
     /// Parses the payload without verifying signatures. `what` names `T` in errors.
     pub fn read<T: DeserializeOwned>(&self, what: &'static str) -> Result<T, EnvelopeError> {
         self.within_limits()?;
-        serde_json::from_str(&self.payload)
+        let (level, json) = self.split_level();
+        require(self.is_readable(), EnvelopeError::Level(level))?;
+        serde_json::from_str(json)
             .map_err(|e| EnvelopeError::Payload { what, reason: e.to_string() })
+    }
+
+    /// Returns the feature level that the statement declares.
+    ///
+    /// All versions agree on it, also those that cannot read the rest.
+    pub fn level(&self) -> u32 {
+        self.split_level().0
+    }
+
+    /// Whether this program has the statement's level.
+    pub fn is_readable(&self) -> bool {
+        self.level() <= NEWEST_LEVEL || self.level() <= Build::current().level_max
+    }
+
+    /// Fails if the statement is beyond `in_use`, the level of the deployment.
+    pub fn require_level(&self, in_use: u32) -> Result<(), BeyondLevel> {
+        require(self.level() <= in_use, BeyondLevel { level: self.level(), in_use })
+    }
+
+    /// Splits `{"level":N,"payload":JSON}`. Any other payload has the oldest level.
+    fn split_level(&self) -> (u32, &str) {
+        let declared = || {
+            let fields = self.payload.strip_prefix(r#"{"level":"#)?.strip_suffix('}')?;
+            let (digits, json) = fields.split_once(r#","payload":"#)?;
+            let level: u32 = digits.parse().ok()?;
+            (level > OLDEST_LEVEL && level.to_string() == digits).then_some((level, json))
+        };
+        declared().unwrap_or((OLDEST_LEVEL, &self.payload))
     }
 
     /// Verifies every signature and returns the signers' keys.
@@ -172,6 +215,24 @@ mod tests {
         let mut swapped = e.clone();
         swapped.signatures[1].signature = e.signatures[0].signature.clone();
         assert_eq!(swapped.signers(SIGN_ACCOUNT, &D), Err(EnvelopeError::Signature(1)));
+    }
+
+    #[test]
+    fn a_level_has_one_spelling_and_a_later_one_is_not_read() {
+        let vectors = include_str!("../../../docs/api/vectors/levels.json");
+        let vectors: serde_json::Value = serde_json::from_str(vectors).unwrap();
+        for case in vectors["payloads"].as_array().unwrap() {
+            let payload = case["payload"].as_str().unwrap().to_owned();
+            let e = Envelope { payload, ..Envelope::sign(SIGN_ACCOUNT, &D, &1, &[&key(1)]) };
+            assert_eq!(case["level"], e.level(), "{case}");
+            assert_eq!(e.require_level(OLDEST_LEVEL).is_ok(), e.level() == OLDEST_LEVEL);
+            let outcome = match e.read::<crate::identity::AccountPayload>("account statement") {
+                Ok(_) => "read",
+                Err(EnvelopeError::Level(_)) => "update",
+                Err(_) => "malformed",
+            };
+            assert_eq!(case["outcome"], outcome, "{case}");
+        }
     }
 
     #[test]

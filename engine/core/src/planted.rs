@@ -52,6 +52,8 @@ pub enum Fault {
     LeaseOutlivesFreeze,
     /// A node keeps its lease of a key that a deletion replaced.
     LeaseSurvivesSwitch,
+    /// A custodian accepts every statement that its own version can read.
+    LevelUnchecked,
     /// The list of record keys also contains those of deleted records.
     ListKeepsDeleted,
     /// A lower read mark replaces a higher one.

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
 /// The first version of each feature level, from [`OLDEST_LEVEL`] on.
 const FIRST_VERSIONS: &[Version] = &[Version(0, 2, 0)];
@@ -86,11 +87,7 @@ pub enum VersionMismatch {
 impl Build {
     /// Returns the build of this process.
     pub fn current() -> Self {
-        #[cfg(debug_assertions)]
-        if let Some(steps) = SIMULATED_STEPS.get() {
-            return Self::later(*steps);
-        }
-        Self::later(0)
+        Self::later(SIMULATED_STEPS.load(Relaxed).into())
     }
 
     /// Returns the build that is `steps` minor versions and feature levels after the real one.
@@ -135,17 +132,15 @@ pub fn refuse_preview(level: u32) -> Result<(), VersionMismatch> {
     }
 }
 
-#[cfg(debug_assertions)]
-static SIMULATED_STEPS: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
+static SIMULATED_STEPS: AtomicU8 = AtomicU8::new(0);
 
 /// Makes this process act as [`Build::later`], so that tests of upgrades need no second build.
 ///
-/// Only the first call has an effect, and none has one in release builds.
+/// It has no effect in release builds.
 pub fn simulate_later(steps: u8) {
-    #[cfg(debug_assertions)]
-    SIMULATED_STEPS.get_or_init(|| steps.into());
-    #[cfg(not(debug_assertions))]
-    let _ = steps;
+    if cfg!(debug_assertions) {
+        SIMULATED_STEPS.store(steps, Relaxed);
+    }
 }
 
 #[cfg(test)]

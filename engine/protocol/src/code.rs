@@ -18,6 +18,9 @@ quorate_core::open_enum! {
         /// The client found that a custodian acknowledged another statement.
         OtherTip = "other_head",
 
+        /// The deployment does not use the statement's feature level yet.
+        Level = "level",
+
         // The chat's present state does not allow it.
         RemovalPending = "removal_pending",
         NotPending = "not_pending",

@@ -27,7 +27,7 @@ use crate::takeover::{ClusterToken, SignedTakeover, Takeovers};
 pub use crate::tip::{SignedTip, Vouched, Voucher};
 pub use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::MandateRefusal;
-use quorate_authz::envelope::Envelope;
+use quorate_authz::envelope::{BeyondLevel, Envelope};
 use quorate_authz::grant::{GRANT_BYTES_MAX, GrantRefusal};
 use quorate_authz::identity::{ACCOUNT_STATEMENTS_MAX, AccountState, IdentityRefusal};
 use quorate_authz::orders::SCOPE_MAX;
@@ -570,6 +570,12 @@ pub struct StatementRefused {
 impl From<&IdentityRefusal> for StatementRefused {
     fn from(why: &IdentityRefusal) -> Self {
         Self { code: why.code().into(), reason: why.to_string(), have: None }
+    }
+}
+
+impl From<BeyondLevel> for StatementRefused {
+    fn from(why: BeyondLevel) -> Self {
+        Self { code: StatementCode::Level, reason: why.to_string(), have: None }
     }
 }
 

@@ -249,7 +249,8 @@ mod tests {
         let rules = ["back-door", "subscriber-reads-private", "charter-ancestry-unchecked"];
         let growth = ["archive-unconfirmed", "home-unchecked"];
         let history = ["date-unchecked", "grant-widened", "round-kept"];
-        let parties = ["confirmed-too-early", "one-peer-believed", "wait-skipped"];
+        let parties =
+            ["confirmed-too-early", "level-unchecked", "one-peer-believed", "wait-skipped"];
         let elsewhere = [&elsewhere[..], &growth, &history, &parties, &rules, &searches].concat();
         let named = PLANTED.iter().map(|p| p.name).chain(elsewhere.iter().copied());
         let named: std::collections::BTreeSet<&str> = named.collect();

@@ -24,6 +24,8 @@ pub struct TrustFile {
     format: u32,
     pub deployment: DeploymentId,
     pub charter: KnownCharter,
+    /// The highest feature level that a client may sign.
+    pub level: u32,
     /// Oldest first. New accounts default to the first.
     pub homes: Vec<TrustedHome>,
     pub custodians: Vec<TrustedCustodian>,
@@ -179,6 +181,7 @@ impl TrustFile {
                 hash: charter.hash(),
                 ancestors: charter.ancestors().map(|(_, hash)| hash).collect(),
             },
+            level: charter.level,
             homes: charter.homes().map(home).collect(),
             custodians: charter.members.values().filter_map(custodian).collect(),
             policies: [charter.policy()].into_iter().chain(charter.former()).map(policy).collect(),

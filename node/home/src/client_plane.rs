@@ -16,7 +16,6 @@ use crate::shard::shard_of;
 use crate::{events, relay, sync};
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_authz::identity::AccountChange;
 use quorate_core::types::{AccountId, BlobId, ChatId, Outcome};
@@ -158,7 +157,8 @@ impl Perform<SubmitAccountStatement> for Home {
         caller: Caller,
         operation: SubmitAccountStatement,
     ) -> HomeResult<StatementAcks> {
-        let (account, signed) = (operation.account, Envelope::from(&operation.body.statement));
+        let account = operation.account;
+        let signed = self.parts.cx.admit_statement(&operation.body.statement)?;
         let statement =
             NumberAccountStatement::parse(&self.parts.cx.config.deployment, account, signed)?;
         let change = statement.payload.as_ref().map(|s| &s.change);

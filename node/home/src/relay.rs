@@ -92,10 +92,13 @@ impl StatementReplies {
 
     /// Whether every custodian has refused, and none for a reason that passes.
     pub fn is_refused_for_good(&self) -> bool {
-        use StatementCode::{Behind, Budget, Forked};
+        use StatementCode::{Behind, Budget, Forked, Level};
         self.consents.is_empty()
             && self.silent.is_empty()
-            && self.refused.values().all(|why| !matches!(why.code, Behind | Budget | Forked))
+            && self
+                .refused
+                .values()
+                .all(|why| !matches!(why.code, Behind | Budget | Forked | Level))
     }
 
     /// Explains why no quorum has accepted a statement that cannot take effect any more.

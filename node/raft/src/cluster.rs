@@ -22,7 +22,7 @@ use futures::future::BoxFuture;
 use openraft::{BasicNode, Raft, SnapshotPolicy};
 use parking_lot::RwLock;
 use quorate_core::types::NodeId;
-use quorate_core::version::Build;
+use quorate_core::version::{Build, FeatureLevel};
 use quorate_deployment::config::{Config, RaftOptions, StoreKind};
 use quorate_deployment::pki::Descriptor;
 use quorate_net::peer::{Allow, CallError, PeerClient, PeerServer, ServiceError, services};
@@ -395,6 +395,11 @@ impl Cluster {
     /// See [`Group::feature_level`].
     pub fn feature_level(&self) -> u32 {
         self.0.router.processes.level.get().number
+    }
+
+    /// Raises this node to the level that its company has signed. Stops it if it is too old.
+    pub fn adopt_level(&self, signed: u32) -> Result<(), String> {
+        self.0.router.processes.level.raise(FeatureLevel::new(signed))
     }
 
     /// Returns the build that `node` runs, if it was heard in the last seconds.

@@ -407,6 +407,18 @@ fn no_fork_blocks_a_removal_or_needs_officers() {
 
 #[test]
 #[ignore = "slow"]
+fn no_chain_gets_stuck_while_companies_upgrade_at_different_times() {
+    let first = "send 1, upgrade-two-custodians 1, sign-next-level 1";
+    assert_all_take_effect(&format!(
+        "{first}, send 2, delete 1, raise-level 1, sign-next-level 2, catch-up 1, \
+         sign-next-level 3, send 3, audit 1"
+    ));
+    let unchecked = Some(("QUORATE_PLANTED", "level-unchecked"));
+    simulate("--replay steps", &plan(1, first), unchecked).assert_violates("convergence");
+}
+
+#[test]
+#[ignore = "slow"]
 fn only_the_owner_of_a_stolen_phone_clears_a_chat_or_closes_an_account() {
     assert_all_take_effect(&format!(
         "send 1, {}, clear-chat 1, close-account 1",

@@ -293,7 +293,7 @@ fn policies(policy: Option<&PolicyId>) -> String {
 }
 
 fn revision(revision: &CharterRevision) -> Result<String, Failure> {
-    let CharterRevision { number, hash, readmitted, .. } = revision;
+    let CharterRevision { number, hash, level, readmitted, .. } = revision;
     let mut lines = vec![format!("accept revision {number} of the charter, with hash {hash}")];
     for part in revision.parts() {
         lines.push(match part {
@@ -313,6 +313,7 @@ fn revision(revision: &CharterRevision) -> Result<String, Failure> {
             other => action(&other, &ToString::to_string)?,
         });
     }
+    lines.push(format!("accept statements of up to feature level {level}"));
     lines.push("stop trusting every other identity authority and custodian".into());
     lines.extend(
         readmitted

@@ -75,6 +75,9 @@ pub struct ReviseArgs {
     /// Bring back a member that officers have withdrawn, or that was declared lost
     #[arg(long, value_name = "NAME")]
     readmit: Vec<String>,
+    /// Allow statements of this feature level. Every company must have run `setup sign-level`
+    #[arg(long)]
+    level: Option<u32>,
     /// Accept that fewer custodians may be lost under the new policy
     #[arg(long)]
     lower_fault_tolerance: bool,
@@ -357,6 +360,9 @@ pub(super) async fn revise(args: &ReviseArgs, context: &Context) -> CommandResul
         }
     }
     let charter = with_updates(accepted.revised(terms).map_err(unusable)?, &*home.trusted()?);
+    // Only now does it have the descriptors in which the companies have signed their levels.
+    let level = args.level.unwrap_or(charter.level);
+    let charter = Charter::try_from(Terms { level, ..charter.into() }).map_err(unusable)?;
     parents.iter().try_for_each(|parent| charter.check_follows(parent)).map_err(unusable)?;
     let [before, after] = [accepted, &charter].map(|c| fault_tolerance(&c.policy().policy));
     if after < before && !args.lower_fault_tolerance {

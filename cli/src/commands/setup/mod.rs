@@ -11,6 +11,7 @@ mod create;
 mod draft;
 mod homes;
 mod invitation;
+mod level;
 mod push;
 mod roster;
 mod status;
@@ -57,6 +58,10 @@ pub enum SetupCommand {
     ///
     /// This needs no root key, so it works in a copy of your directory without ca.key and identity.key.
     Push(LockedNodes),
+    /// Sign that your company has a feature level, so that a revision can raise the deployment to it
+    ///
+    /// Finalize the upgrade of your nodes first. No later descriptor of your company can have a lower level.
+    SignLevel(level::SignLevelArgs),
     /// Show who waits for whom, and their next command
     Status(status::SetupStatusArgs),
 }
@@ -71,6 +76,7 @@ pub async fn run(command: SetupCommand, context: &Context) -> CommandResult {
         SetupCommand::Show { charter } => accept::show(charter.as_deref(), context).await,
         SetupCommand::Accept(args) => accept::as_operator(args, context).await,
         SetupCommand::Push(locked) => push::run(&locked.fingerprint, context).await,
+        SetupCommand::SignLevel(args) => level::sign(&args, context).await,
         SetupCommand::Status(args) => status::run(&args, context).await,
     }
 }

@@ -104,6 +104,12 @@ fn changes(new: &Charter, old: &Charter) -> Vec<String> {
             home.id
         )
     }));
+    if new.level != old.level {
+        all.push(format!(
+            "FEATURE LEVEL: from {} to {}. This cannot be undone",
+            old.level, new.level
+        ));
+    }
     if new.policy().policy != old.policy().policy {
         let [from, to] = [old, new].map(|charter| charter.policy().in_words());
         all.push(format!("POLICY: from {from} to {to}"));
@@ -178,6 +184,7 @@ pub(super) fn describe(charter: &Charter, accepted: Option<&Charter>) -> String 
         lines.extend(member.first_officers.iter().flat_map(officers));
     }
     lines.push(format!("\n{}", losses(charter.policy())));
+    lines.push(format!("Statements may use feature level {}.", charter.level));
     let blocs = charter.policies().blocs.iter();
     lines
         .extend(blocs.map(|(name, members)| format!("Failure domain {name}: {}", listed(members))));

@@ -34,6 +34,8 @@ pub struct CharterRevision {
     /// The numbers and hashes of up to [`EARLIER_REVISIONS_MAX`] ancestors on other branches.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged: Vec<(u64, DocumentHash)>,
+    /// The highest feature level of statements. No revision lowers it.
+    pub level: u32,
     /// 1 to [`HOMES_MAX`].
     pub homes: BTreeMap<HomeId, ApprovedHome>,
     pub authorities: Vec<AuthorityRecord>,

@@ -104,6 +104,7 @@ pub fn revision(number: u8, policy: &quorate_core::policy::Policy) -> CharterRev
         hash: DocumentHash([number; 32]),
         earlier: earlier.map(|n| DocumentHash([n; 32])).collect(),
         merged: Vec::new(),
+        level: quorate_core::version::OLDEST_LEVEL,
         homes: homes(&["ae"], 0xca),
         authorities: Vec::new(),
         custodians,

@@ -5,6 +5,7 @@
 use super::decisions::{ActionResult, impossible};
 use super::trust::{check_entity, require, shares_a_key};
 use super::{Draft, Run};
+use crate::command::Command;
 use crate::command::trust::CUSTODIANS_MAX;
 use crate::state::charter::charter;
 use crate::state::homes::key_counts;
@@ -13,6 +14,7 @@ use crate::state::log::waiting::waiting;
 use crate::state::moves::homes_that_left;
 use crate::state::rows::{CharterRow, MoveApproval, Withdrawals};
 use crate::state::{tables, view};
+use quorate_authz::envelope::BeyondLevel;
 use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::{
     Action, CharterRevision, EARLIER_REVISIONS_MAX, FORMER_POLICIES_MAX, Floor, HOMES_MAX, MOVE_MS,
@@ -20,8 +22,9 @@ use quorate_authz::officers::{
 };
 use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
-use quorate_core::types::WallMs;
 use quorate_core::types::kv::KvError;
+use quorate_core::types::{WallMs, table};
+use quorate_core::version::OLDEST_LEVEL;
 use quorate_protocol::limits::APPROVED_MAX;
 use std::collections::BTreeSet;
 
@@ -41,10 +44,13 @@ impl Run<'_> {
             revision.earlier.len() as u64 == ancestors,
             format!("revision {number} must list the hashes of {ancestors} earlier revisions"),
         )?;
-        let mut accepted = Vec::from_iter(charter(self.kv)?.map(|row| (row.number, row.hash)));
+        let in_effect = charter(self.kv)?;
+        let mut level = in_effect.as_ref().map_or(OLDEST_LEVEL, |row| row.level);
+        let mut accepted = Vec::from_iter(in_effect.map(|row| (row.number, row.hash)));
         for (_, row) in waiting(self.kv)?.into_iter().filter(|(at, _)| *at < entry) {
             if let Action::AcceptCharter(earlier) = row.act()? {
                 accepted.push((earlier.number, earlier.hash));
+                level = level.max(earlier.level);
             }
         }
         for (known, hash) in accepted.into_iter().rev() {
@@ -64,7 +70,28 @@ impl Run<'_> {
                 "the officers have accepted revision {known} with hash {hash}, and this revision {number} {why}"
             )));
         }
-        Ok(())
+        require(
+            revision.level >= level,
+            format!("the revision lowers the feature level from {level} to {}", revision.level),
+        )
+    }
+
+    /// Fails if a statement in `command` is beyond the level of the charter in effect.
+    ///
+    /// Nodes of two versions would read such a statement differently, so nothing may read it first.
+    pub(super) fn check_level(
+        &self,
+        command: &Command,
+    ) -> Result<Result<(), BeyondLevel>, KvError> {
+        let highest = command.envelopes().into_iter().max_by_key(|signed| signed.level());
+        let Some(signed) = highest.filter(|signed| signed.level() > OLDEST_LEVEL) else {
+            return Ok(Ok(()));
+        };
+        let agreed = match planted(Fault::LevelUnchecked) {
+            true => u32::MAX,
+            false => charter(self.kv)?.map_or(OLDEST_LEVEL, |row| row.level),
+        };
+        Ok(signed.require_level(agreed.min(table::level(self.kv)?)))
     }
 
     /// Checks the parties as they would be after `revision`, and its policy.
@@ -235,6 +262,7 @@ impl Run<'_> {
             custodian: self.custody.custodian.clone(),
             number: revision.number,
             hash: revision.hash,
+            level: revision.level,
             policy: policy.canonical(),
             policies: revision.moves_from.iter().copied().chain([policy.id()]).collect(),
             lost: revision.lost.clone(),

@@ -335,14 +335,20 @@ impl<'a> Run<'a> {
             }
             self.series.served.clone_from(&stamped.caller);
         }
+        let level = self.check_level(command)?;
         if !command.is_logged() {
-            return self.apply_unlogged(stamped, fits, time_ms);
+            let allowed = fits.and(level.map_err(|why| why.to_string()));
+            return self.apply_unlogged(stamped, allowed, time_ms);
         }
         let mut draft =
             self.draft(&stamped.randomness, self.log.size(), time_ms, Event::Invalid {});
-        let mut effect = match fits {
-            Err(reason) => draft.refuse(format!("over a limit: {reason}")),
-            Ok(()) => match self.refuse_other_home(&mut draft, stamped)? {
+        let mut effect = match (fits, level) {
+            (Err(reason), _) => draft.refuse(format!("over a limit: {reason}")),
+            (_, Err(why)) => {
+                draft.entry.home = command.named_keys().map(|(home, _)| home.clone());
+                draft.refuse_statement(StatementCode::Level, why)
+            }
+            (Ok(()), Ok(())) => match self.refuse_other_home(&mut draft, stamped)? {
                 Some(refused) => refused,
                 None => self.decide(&mut draft, command)?,
             },

@@ -347,6 +347,20 @@ impl Command {
         }
     }
 
+    /// Returns all signed statements that `apply` may read.
+    pub(crate) fn envelopes(&self) -> Vec<&Envelope> {
+        match self {
+            Command::StoreShares(c) => c.items.iter().flat_map(|item| &item.exemption).collect(),
+            Command::KeepDeletions(c) => c.statements.iter().map(|kept| &kept.statement).collect(),
+            Command::Erase(Erase { cause: EraseCause::Statement(statement), .. })
+            | Command::MandateRelease(MandateRelease { statement, .. })
+            | Command::RotateAuthority(statement) => vec![statement],
+            Command::Officers(c)
+            | Command::RecoverOfficers(RecoverOfficers { submitted: c, .. }) => vec![&c.statement],
+            _ => self.statements().iter().map(|c| &c.envelope).collect(),
+        }
+    }
+
     /// Returns the home that asks about shares, and all keys that it names.
     pub(crate) fn named_keys(&self) -> Option<(&HomeId, Vec<KeyRef>)> {
         let key = |chat, key_id| KeyRef { chat, key_id };

@@ -574,6 +574,8 @@ pub struct CharterRow {
     pub custodian: CustodianId,
     pub number: u64,
     pub hash: DocumentHash,
+    /// The highest feature level of statements.
+    pub level: u32,
     /// In canonical form.
     #[serde(with = "serde_bytes")]
     pub policy: Vec<u8>,

@@ -9,6 +9,7 @@ mod custody_of_keys;
 mod departure;
 mod grants;
 mod homes;
+mod levels;
 mod losses;
 mod mandates;
 mod model;

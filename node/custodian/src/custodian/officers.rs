@@ -79,7 +79,9 @@ impl Custodian {
             Ok(Statement::Bootstrap(b)) if b.recovery.is_some() => {
                 endorsed_by = Some(self.endorsers(b.hash()).await)
             }
-            _ => {}
+            Ok(_) => {}
+            // Nodes of two versions would log different reasons, and their logs must be equal.
+            Err(why) => return Err(OperatorProblem::Invalid(why.to_string())),
         }
         let submitted = Officers { operator, statement };
         let command = match endorsed_by {

@@ -133,6 +133,9 @@ impl Custodian {
 struct LocalTrustDirectory(PeerClient);
 
 impl TrustDirectory for LocalTrustDirectory {
+    fn level_in_use(&self) -> u32 {
+        self.0.trust().level_in_use()
+    }
     fn homes(&self) -> BTreeMap<HomeId, TrustedHome> {
         let all = self.0.trust().homes().into_iter();
         let home = |ca, d: Arc<Descriptor>| TrustedHome {

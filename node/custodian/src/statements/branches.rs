@@ -1,6 +1,6 @@
 //! Compares a chat with the peers', and finds the branches between which officers can choose.
 
-use crate::statements::exchange::Exchange;
+use crate::statements::exchange::{Exchange, has_unreadable};
 use crate::trust::PeerCustodian;
 use quorate_authz::chain::{ChainId, Names};
 use quorate_authz::envelope::Envelope;
@@ -56,13 +56,15 @@ impl Exchange {
                 let tip = ChainTip { chain, number, hash, entry, time_ms, forked, digest };
                 tips.entry(peer.id.clone()).or_insert(tip);
             }
-            let Some(&tip) = tips.get(&peer.id) else { continue };
-            if self.is_on_discarded_branch(peer, chat, &tip).await? {
+            let tip = tips.get(&peer.id).copied();
+            if let Some(tip) = &tip
+                && self.is_on_discarded_branch(peer, chat, tip).await?
+            {
                 tips.remove(&peer.id);
-                continue;
+            } else if tip.is_some() || has_unreadable(&statements) {
+                let (peer, identity) = (peer.id.clone(), peer.identity);
+                shown.push(Shown { peer, identity, statements, tip: tip.map(|tip| tip.hash) });
             }
-            let (peer, identity) = (peer.id.clone(), peer.identity);
-            shown.push(Shown { peer, identity, statements, tip: Some(tip.hash) });
         }
         let is_current = self.take(chain, shown).await?.is_current;
         for peer in others {

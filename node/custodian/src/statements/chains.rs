@@ -16,6 +16,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{AccountState, Intent, account_id};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels;
+use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
 use quorate_core::types::{AccountId, ChatId, CustodianId, Outcome, PolicyId};
@@ -111,7 +112,7 @@ impl Chains {
         kind: ChainKind,
         statement: Vouched,
     ) -> RequestResult<Result<SignedTip, StatementRefused>> {
-        let at = match self.verify_statement(kind, &statement.envelope) {
+        let at = match self.verify_submitted(kind, &statement.envelope) {
             Ok(at) => at,
             Err(refusal) => return Ok(self.counted(kind, Err(refusal))),
         };
@@ -151,7 +152,7 @@ impl Chains {
         statement: &Envelope,
     ) -> RequestResult<Result<Option<Voucher>, StatementRefused>> {
         let kind = ChainKind::of(chain);
-        let at = match self.verify_statement(kind, statement) {
+        let at = match self.verify_submitted(kind, statement) {
             Ok(at) => at,
             Err(refusal) => return Ok(self.counted(kind, Err(refusal))),
         };
@@ -229,6 +230,20 @@ impl Chains {
     pub(super) fn dry_run(&self, command: &Command) -> Result<Effect, KvError> {
         let clock_ms = self.replica.likely_time_for(command)?;
         self.replica.view(|kv| self.rules().dry_run(kv, clock_ms, None, command))
+    }
+
+    /// Like [`Self::verify_statement`], for a statement that no peer may have yet.
+    ///
+    /// Accepting it, or vouching for it, commits the other custodians. So all must have its level.
+    fn verify_submitted(
+        &self,
+        kind: ChainKind,
+        statement: &Envelope,
+    ) -> Result<ChainPosition, StatementRefused> {
+        if !planted(Fault::LevelUnchecked) {
+            statement.require_level(self.trust.directory.level_in_use())?;
+        }
+        self.verify_statement(kind, statement)
     }
 
     /// Runs the checks that need no state: syntax and signatures.

@@ -330,6 +330,10 @@ impl Exchange {
         }
         let own = self.replica.view(|kv| quorate_custody::chain_tip(kv, &chain))?;
         let commands = self.replica.view(|kv| catch_up(kv, &deciders, &chain, &shown))?;
+        // A custodian that was declared lost may be too old to read a removal.
+        let with_unreadable = shown.iter().filter(|of_peer| has_unreadable(&of_peer.statements));
+        let is_outdated =
+            self.can_hold(chain, &with_unreadable.map(|of_peer| of_peer.peer.clone()).collect())?;
         // For each missing statement, whether it stops releases.
         let (mut taken, mut missing) = (BTreeSet::new(), BTreeMap::new());
         for command in commands {
@@ -376,9 +380,13 @@ impl Exchange {
             }
         }
         let may_have_more = kind == ChainKind::Chat && taken.len() >= LONG_LIST;
-        let is_current = !may_have_more && !missing.values().any(|stops| *stops);
+        let is_current = !may_have_more && !is_outdated && !missing.values().any(|stops| *stops);
         Ok(Progress { is_current, has_refusals: !missing.is_empty() })
     }
+}
+
+pub(super) fn has_unreadable(statements: &[Vouched]) -> bool {
+    statements.iter().any(|statement| !statement.envelope.is_readable())
 }
 
 /// Returns whether a peer's `tip` may include statements that `own` does not.

@@ -147,6 +147,24 @@ fn join(account: AccountId, device: u8, number: u64, after: &Envelope) -> Envelo
 }
 
 #[tokio::test]
+async fn a_statement_of_a_later_version_stops_releases_once_a_blocking_set_has_it() {
+    let (scene, genesis) = (Scene::start().await, chat_of(1));
+    let payload = r#"{"level":99,"payload":{}}"#.into();
+    let later = Envelope { payload, ..genesis.clone() };
+    let (chain, digest) = (ChainId::Chat(chat()), later.hash());
+    for (entry, peer, stops) in [(0, "br", false), (1, "is", true)] {
+        let (peer, hash) = (custodian_id(peer), StatementHash(digest));
+        let tip = ChainTip { chain, number: 1, hash, entry, time_ms: T0, forked: false, digest };
+        let statements = vec![genesis.clone(), later.clone()];
+        scene.peers.0.write().unwrap().push((peer.clone(), tip, statements));
+        let exchange = &scene.ch.c.exchange;
+        exchange.wanted.raise();
+        scene.ch.bench.until(|| exchange.compared_to.borrow().get(&peer) > Some(&entry)).await;
+        assert_eq!(scene.is_behind(), stops);
+    }
+}
+
+#[tokio::test]
 async fn one_slow_peer_stalls_no_account_no_other_peer_and_no_new_leader() {
     let (s, account) = (Scene::start().await, account_of(1));
     *s.peers.1.write().unwrap() =

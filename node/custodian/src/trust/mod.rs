@@ -46,6 +46,10 @@ pub trait TrustDirectory: Send + Sync + 'static {
     /// Returns the identity authorities, each with its signed key rotations.
     fn authorities(&self) -> Vec<(AuthorityRecord, Vec<Envelope>)>;
     fn custodians(&self) -> Vec<PeerCustodian>;
+    /// Returns the highest feature level that all custodians are known to have in effect.
+    fn level_in_use(&self) -> u32 {
+        quorate_core::version::OLDEST_LEVEL
+    }
     /// Returns whose certificate was refused in the last attempt to connect to `peer`.
     fn refused_certificate(&self, _peer: &PeerCustodian) -> Option<RefusedCertificate> {
         None

@@ -94,6 +94,8 @@ pub struct Body {
     pub id: String,
     /// Incremented with every change.
     pub revision: u64,
+    /// The feature level that the company has, and can no longer go back from.
+    pub level: u32,
     /// Jurisdiction (ISO 3166 code or a name).
     pub jurisdiction: String,
     pub legal_entity: String,
@@ -268,6 +270,7 @@ impl Body {
     pub fn terms(&self) -> Self {
         Self {
             revision: 0,
+            level: 0,
             period: None,
             retired_periods: Vec::new(),
             issuers_from: BTreeMap::new(),
@@ -427,7 +430,7 @@ impl Descriptor {
     /// Returns whether every node, person and key that `older` revokes stays revoked.
     ///
     /// Kinds of slot must stay too: they still open old disks, which have shares. So must recent
-    /// periods, or a custodian could disown its receipts.
+    /// periods, or a custodian could disown its receipts, and the level, on which others rely.
     pub fn has_revocations_of(&self, older: &Self) -> bool {
         let oldest_key = |of: &Self| of.statement_keys.first().map(|key| key.version);
         let keys = |p: &KeyPeriod| (p.number, p.log_key, p.witness_key);
@@ -437,6 +440,7 @@ impl Descriptor {
         };
         let newest = |of: &Self| of.newest_period().map(|period| period.number);
         self.removed_nodes.is_superset(&older.removed_nodes)
+            && self.level >= older.level
             && older.issuer_floors().all(|(node, floor)| self.issuer_floor(node) >= floor)
             && self.revoked_people.is_superset(&older.revoked_people)
             && oldest_key(self) >= oldest_key(older)

@@ -82,6 +82,10 @@ pub trait Transport: Send + Sync + 'static {
     fn trust_news(&self, _after: u64) -> TrustNews {
         TrustNews::default()
     }
+    /// Returns the highest feature level that all custodians are known to have in effect.
+    fn level_in_use(&self) -> u32 {
+        quorate_core::version::OLDEST_LEVEL
+    }
     /// Signs with this node's certificate.
     fn attest(&self, _bytes: &[u8]) -> Result<Attestation, AttestError> {
         Err(AttestError("this transport has no certificate".into()))
@@ -124,6 +128,9 @@ impl Transport for PeerClient {
     }
     fn trust_news(&self, after: u64) -> TrustNews {
         self.trust().news(after)
+    }
+    fn level_in_use(&self) -> u32 {
+        self.trust().level_in_use()
     }
     fn attest(&self, bytes: &[u8]) -> Result<Attestation, AttestError> {
         self.certs().attest(bytes)

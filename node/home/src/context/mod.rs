@@ -24,6 +24,7 @@ use charter::CharterSource;
 use leases::{LeasedKey, Leases};
 use moves::{ActivePolicy, MoveNotes};
 use parking_lot::{Mutex, RwLock};
+use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::KeyFacts;
 use quorate_core::crypto::message::record_keys::RecordKey;
 use quorate_core::policy::Policy;
@@ -41,6 +42,8 @@ use quorate_home::read;
 use quorate_home::rows::Meta;
 use quorate_net::peer::PeerTarget;
 use quorate_net::workers::{Signal, Workers};
+use quorate_protocol::api::registry::Statement;
+use quorate_protocol::peer::StatementRefused;
 use quorate_protocol::peer::{CustodianRequest, FreezeScope, KeyRef, Receipt, Refusal};
 use quorate_protocol::request::Request;
 use receipts::ReceiptQueue;
@@ -150,6 +153,13 @@ impl Context {
 
     pub fn shard_count(&self) -> u32 {
         u32::try_from(self.shards.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Takes a statement from a client, unless it is beyond the deployment's feature level.
+    pub fn admit_statement(&self, submitted: &Statement) -> Result<Envelope> {
+        let statement = Envelope::from(submitted);
+        statement.require_level(self.transport.level_in_use()).map_err(StatementRefused::from)?;
+        Ok(statement)
     }
 
     /// Returns when the latest restore or takeover of this home ended, or 0.

@@ -44,7 +44,7 @@ impl LeaderOperation for AddChat {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (id, request) = (self.body.chat(), self.body);
-        let statement = Envelope::from(&request.genesis);
+        let statement = leader.cx.admit_statement(&request.genesis)?;
         let profile = write_records::encode_content(&request.profile)?;
         let creator =
             access::admit(&leader.access, &leader.caller, GrantAction::Write, None).await?;

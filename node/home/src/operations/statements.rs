@@ -10,7 +10,6 @@ use crate::error::{Result, invalid, no_chat, not_done, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::members::{check_next, require_member, require_visible_tip};
 use crate::relay::{Purpose, adopt_lost, collect, relay_chat_statement, relay_tip};
-use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::{self, ChatChange, ChatPayload};
 use quorate_core::types::{ChatId, StatementHash};
@@ -30,7 +29,7 @@ impl LeaderOperation for SubmitChatStatement {
         let chat = self.chat;
         // A joining account is not a member yet. Check its device; the statement proves the rest.
         let who = access::admit(&leader.access, &leader.caller, GrantAction::Read, None).await?;
-        let statement = Envelope::from(&self.body.statement);
+        let statement = leader.cx.admit_statement(&self.body.statement)?;
         let s = match statement.read("chat statement") {
             Ok(ChatPayload::Statement(s)) if s.chat == chat => s,
             Ok(ChatPayload::Statement(s)) => {

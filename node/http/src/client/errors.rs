@@ -140,7 +140,7 @@ fn classify_statement(code: &StatementCode) -> ProblemKind {
     use StatementCode::*;
     match code {
         Fork | Behind | Forked | RemovalPending | NotPending | TooManyPending | AlreadyPending
-        | LastMember => problem::STATEMENT_CONFLICT,
+        | LastMember | Level => problem::STATEMENT_CONFLICT,
         Budget => problem::STATEMENT_BUDGET,
         Device
         | Unsigned

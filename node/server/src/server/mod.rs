@@ -251,6 +251,7 @@ impl Node {
             &server,
         )
         .await?;
+        cluster.adopt_level(trust.newest_own().level).map_err(StartError::Mismatch)?;
         let role = match (config.role, &guard) {
             (_, Some(guard)) => Role::Custodian(Custodian::open(
                 &config,

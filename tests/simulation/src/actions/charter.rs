@@ -14,7 +14,7 @@ const NEWEST_FILE: &str = "newest.charter";
 const SIGNERS: [&str; 2] = ["anna", "bo"];
 const EFFECT_MS_MAX: u64 = 2 * MINUTE_MS;
 
-fn companies(w: &World) -> Vec<&'static str> {
+pub fn companies(w: &World) -> Vec<&'static str> {
     let all = w.custodians().into_iter().chain(HOMES).chain(AUTHORITIES);
     all.filter(|name| w.model.charters.newest().members.contains_key(*name)).collect()
 }
@@ -46,7 +46,7 @@ pub fn write_revision(w: &mut World, options: &str) -> Reply {
 }
 
 /// Has a company's officers and operator accept the newest revision.
-fn accept(w: &mut World, company: &'static str) -> Reply {
+pub fn accept(w: &mut World, company: &'static str) -> Reply {
     let newest = w.model.charters.newest().clone();
     let accept = format!("accept {NEWEST_FILE} --hash {}", newest.hash());
     let mut command = format!("setup {accept}");

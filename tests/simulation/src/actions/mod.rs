@@ -15,6 +15,7 @@ mod races;
 mod renewals;
 mod routine;
 mod status;
+mod upgrades;
 mod users;
 mod waiting;
 
@@ -237,6 +238,9 @@ pub static FEATURES: &[(&str, &[Action])] = &[
         &[
             action("revise-charter", 4, charter::revise_charter),
             action("catch-up", 2, charter::catch_up),
+            action("upgrade-two-custodians", 0, upgrades::upgrade_two_custodians),
+            action("raise-level", 0, upgrades::raise_level),
+            action("sign-next-level", 0, forks::sign_next_level),
             action("home-replays-revision", 2, hostile::charter::replay_revision),
             action("home-replays-signatures", 2, hostile::charter::replay_signatures),
             action("home-reuses-number", 2, hostile::charter::reuse_number),

@@ -18,6 +18,7 @@ use futures::FutureExt;
 use kernel::OUTPUTS;
 use network::NETWORK;
 use process::Process;
+use quorate_core::version::simulate_later;
 use rand::seq::SliceRandom;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +67,16 @@ pub struct Machines {
     jumped_ms: u64,
     /// What the killed node of each machine has written, but not synced.
     unsynced: BTreeMap<Host, UnsyncedFiles>,
+    /// The machines whose new processes run the simulated next version.
+    upgraded: BTreeSet<Host>,
+}
+
+/// Runs a process's code as its version. Code outside of processes reads all machines' rows.
+fn as_version<T>(is_upgraded: bool, upgraded: &BTreeSet<Host>, code: impl FnOnce() -> T) -> T {
+    simulate_later(is_upgraded.into());
+    let result = code();
+    simulate_later((!upgraded.is_empty()).into());
+    result
 }
 
 /// Returns the machine whose code is running.
@@ -88,14 +99,20 @@ impl Machines {
     pub fn new(seed: u64) -> Self {
         libc_overrides::take_over(seed);
         quorate_platform::simulate(&kernel::Kernel);
-        let (processes, runnable, unsynced) = Default::default();
-        Self { processes, runnable, last_pid: 0, jumped_ms: 0, unsynced }
+        let (processes, runnable, unsynced, upgraded) = Default::default();
+        Self { processes, runnable, last_pid: 0, jumped_ms: 0, unsynced, upgraded }
+    }
+
+    /// Installs the simulated next version on a machine. Running processes keep theirs.
+    pub fn upgrade(&mut self, host: Host) {
+        self.upgraded.insert(host);
     }
 
     /// Creates a process without a main function. `polls_files` enables tokio's I/O driver.
     pub fn create_process(&mut self, host: Host, polls_files: bool) -> Pid {
         self.last_pid += 1;
-        self.processes.insert(self.last_pid, Process::new(host, polls_files));
+        let process = Process::new(host, self.upgraded.contains(&host), polls_files);
+        self.processes.insert(self.last_pid, process);
         self.last_pid
     }
 
@@ -145,7 +162,7 @@ impl Machines {
     pub fn poll<T>(&mut self, pid: Pid, future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
         let process = self.processes.get_mut(&pid).unwrap();
         NETWORK.lock().running = (pid, process.host);
-        process.poll(future)
+        as_version(process.is_upgraded, &self.upgraded, || process.poll(future))
     }
 
     /// Ends a process at once, unless it has ended. `owned` is dropped as a part of it.
@@ -184,7 +201,9 @@ impl Machines {
             network.running = (pid, process.host);
             let skew_ms = network.conditions.skews_ms.get(&process.host).copied().unwrap_or(0);
             drop(network);
-            libc_overrides::take_turn(pid, skew_ms, || process.run_until_idle());
+            as_version(process.is_upgraded, &self.upgraded, || {
+                libc_overrides::take_turn(pid, skew_ms, || process.run_until_idle())
+            });
         }
     }
 

@@ -12,6 +12,8 @@ use tokio::runtime::{Builder, Runtime};
 
 pub(super) struct Process {
     pub host: Host,
+    /// Whether it runs the simulated next version.
+    pub is_upgraded: bool,
     /// Not a task, because the futures of commands cannot be sent between threads.
     pub main: Option<LocalBoxFuture<'static, ()>>,
     signals: Arc<Signals>,
@@ -35,7 +37,7 @@ impl Wake for Signals {
 
 impl Process {
     /// `polls_files` enables tokio's I/O driver, which costs a system call in every turn.
-    pub fn new(host: Host, polls_files: bool) -> Self {
+    pub fn new(host: Host, is_upgraded: bool, polls_files: bool) -> Self {
         let signals = Arc::new(Signals::default());
         let on_park = signals.clone();
         let mut builder = Builder::new_current_thread();
@@ -46,7 +48,7 @@ impl Process {
         if polls_files {
             builder.enable_io();
         }
-        Self { host, main: None, signals, runtime: builder.build().unwrap() }
+        Self { host, is_upgraded, main: None, signals, runtime: builder.build().unwrap() }
     }
 
     pub fn set_main(&mut self, main: LocalBoxFuture<'static, ()>) {

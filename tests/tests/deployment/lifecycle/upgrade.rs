@@ -168,6 +168,22 @@ fn nodes_can_go_back_until_the_upgrade_is_finalized() {
     write_and_read(world);
     world.wait_equal_states(HOME, WAIT);
     shell.run_until("upgrade#before-you-begin", &format!("ae {new}, ch {new}, is {old}, sg {old}"));
+
+    // Only a company that has finalized can sign the level, and a charter needs all of them.
+    let as_company = |name| {
+        let shell = Shell::of(world);
+        shell.set("QUORATE_DEPLOYMENT", world.dir().join(name).display()).set("LEVEL", new);
+        shell.set("AUTHORITY_DESCRIPTORS", "");
+        shell
+    };
+    as_company("ch").run("upgrade#raise-the-level-of-the-deployment/1");
+    for (company, block, reason) in [
+        ("is", "upgrade#raise-the-level-of-the-deployment/1", "nothing was signed"),
+        (HOME, "upgrade#raise-the-level-of-the-deployment/2", "is, sg; a company signs"),
+    ] {
+        let ran = as_company(company).try_run(block);
+        assert!(ran.code == Some(5) && ran.err.contains(reason), "{ran:?}");
+    }
     let config = Config::load(&world.d.node(&third).config).unwrap();
     eventually(WAIT, || world.wait(send_unknown_requests(&config))).unwrap();
 

@@ -31,7 +31,7 @@ impl Run<'_> {
         command: &Command,
         effect: &Effect,
     ) -> Result<bool, KvError> {
-        // The home named what belongs to another one.
+        // The home named what belongs to another one, or sent a statement beyond the level.
         if let (Event::Invalid {}, Some(home)) = (&draft.entry.event, &draft.entry.home)
             && !matches!(command, Command::Move(_))
         {

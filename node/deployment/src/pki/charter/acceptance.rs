@@ -79,6 +79,7 @@ impl Charter {
             hash: self.hash(),
             earlier: self.earlier.clone(),
             merged: self.merged.clone(),
+            level: self.level,
             homes: homes.collect::<Result<_, _>>()?,
             authorities: self.members.values().filter_map(Descriptor::authority).collect(),
             custodians: custodians.collect(),

@@ -22,6 +22,7 @@ use quorate_core::policy::{
 };
 use quorate_core::refusal::require;
 use quorate_core::types::{CustodianId, DeploymentId, PolicyId, WallMs};
+use quorate_core::version::OLDEST_LEVEL;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -52,6 +53,12 @@ pub enum CharterError {
     TooFarAhead(u64),
     #[error("this charter keeps none of the homes of revision {0}, which you have accepted")]
     OtherHomes(u64),
+    #[error(
+        "the charter has feature level {level}, but lists no descriptor with that level for {lacking}; a company signs one with `quorate setup sign-level {level}`"
+    )]
+    LevelUnsigned { level: u32, lacking: String },
+    #[error("this charter lowers the feature level from {accepted} to {got}")]
+    LowerLevel { got: u32, accepted: u32 },
     #[error("the charter has another identity key for {0} than the one that you know")]
     SwappedKey(String),
     #[error("the charter has a descriptor of {0} that {0} has since replaced")]
@@ -111,6 +118,8 @@ pub struct Terms {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged: Vec<(u64, DocumentHash)>,
     pub issued_ms: WallMs,
+    /// The highest feature level of statements. Every member that is not lost has signed it.
+    pub level: u32,
     pub members: BTreeMap<String, Descriptor>,
     /// The names of the members that are homes, oldest first. New accounts default to the first.
     pub home_order: Vec<String>,
@@ -134,6 +143,7 @@ impl Terms {
             earlier: Vec::new(),
             merged: Vec::new(),
             issued_ms: now_ms,
+            level: OLDEST_LEVEL,
             members: members.iter().map(|d| (d.id.clone(), d.clone())).collect(),
             home_order: homes.map(|home| home.id.clone()).collect(),
             policy_file: policy_file.to_owned(),
@@ -187,6 +197,7 @@ impl Terms {
                 self.insert(member.clone());
             }
         }
+        self.level = self.level.max(other.level);
         self.lost.extend(other.lost.iter().cloned());
         for policy in other.former_policies.iter().cloned().chain([other.policy_as_former()]) {
             self.add_former(policy);
@@ -203,6 +214,12 @@ impl Terms {
 
     pub fn of_role(&self, role: ClusterRole) -> impl Iterator<Item = &Descriptor> {
         self.members.values().filter(move |member| member.role == role)
+    }
+
+    /// Returns the members that are not declared lost.
+    pub fn present(&self) -> impl Iterator<Item = &Descriptor> {
+        let is_lost = |name: &str| self.lost.iter().any(|id| id.as_str() == name);
+        self.members.values().filter(move |member| !is_lost(&member.id))
     }
 
     /// Returns the homes, oldest first.
@@ -273,7 +290,20 @@ impl Terms {
         }
         let are_members = self.readmitted.iter().all(|name| self.members.contains_key(name));
         require(are_members, invalid("it readmits somebody who is not a member"))?;
+        self.check_level()?;
         Ok(home.deployment)
+    }
+
+    fn check_level(&self) -> Result<(), CharterError> {
+        let level = self.level;
+        // Nobody endorses the first revision, so it could not show that a higher level is in use.
+        require(
+            level == OLDEST_LEVEL || (level > OLDEST_LEVEL && self.revision > 1),
+            invalid(format!("revision {} cannot have feature level {level}", self.revision)),
+        )?;
+        let lacking = self.present().filter(|member| member.level < level);
+        let lacking = Vec::from_iter(lacking.map(|member| member.id.as_str())).join(", ");
+        require(lacking.is_empty(), CharterError::LevelUnsigned { level, lacking })
     }
 }
 
@@ -433,6 +463,8 @@ impl Charter {
         require(got >= known, CharterError::Outdated { got, accepted: known })?;
         require(self.hash_of(known).is_some(), CharterError::TooFarAhead(known))?;
         require(self.includes(known, accepted.hash()), CharterError::Fork(known))?;
+        let lower = CharterError::LowerLevel { got: self.level, accepted: accepted.level };
+        require(self.level >= accepted.level, lower)?;
         // The check below compares that home's fingerprint, which includes the deployment.
         let keeps_a_home = accepted.homes().any(|home| self.home(&home.id).is_some());
         require(keeps_a_home, CharterError::OtherHomes(known))?;

@@ -52,6 +52,32 @@ fn a_charter_is_complete_and_its_members_signed_their_parts() {
 }
 
 #[test]
+fn a_level_needs_every_member_that_is_not_lost_and_never_goes_down() {
+    let (dir, _, _, first) = founded();
+    let level = first.level + 1;
+    let raise = |terms: &mut Terms| {
+        terms.level = level;
+        for member in terms.members.values_mut().filter(|member| member.id != "sg") {
+            let identity =
+                files::read_signing_key(&dir.path().join(&member.id).join("identity.key"));
+            let body = Body { level, revision: member.revision + 1, ..(**member).clone() };
+            *member = Descriptor::sign(body, &identity.unwrap()).unwrap();
+        }
+    };
+    assert_refused(revise(&first, raise), "with that level for sg;");
+    let raised = revise(&first, |terms| {
+        raise(terms);
+        terms.lost.extend("sg".parse());
+    });
+    let raised = raised.unwrap();
+    raised.check_follows(&first).unwrap();
+    assert_refused(revise(&raised, |terms| terms.lost.clear()), "with that level for sg;");
+    let lowered = revise(&raised, |terms| terms.level -= 1).unwrap();
+    assert_refused(lowered.check_follows(&raised), "lowers the feature level");
+    assert_eq!(revise(&first, |_| {}).unwrap().next(9).merge(&raised).level, level);
+}
+
+#[test]
 fn a_company_catches_up_but_never_goes_back_or_to_another_branch() {
     let (_dir, ch, _, first) = founded();
     let second = revise(&first, |t| t.policy_file = POLICY.replace("sg", "nz")).unwrap();

@@ -21,6 +21,7 @@ fn merge(newer: &Descriptor, older: &Descriptor) -> Body {
             older.retired_issuers.iter().find(|o| (o.node, o.floor) == (own.node, own.floor));
         own.until_ms = same.map_or(own.until_ms, |other| other.until_ms.min(own.until_ms));
     }
+    newer.level = newer.level.max(older.level);
     newer.removed_nodes.extend(&older.removed_nodes);
     newer.revoked_people.extend(&older.revoked_people);
     newer.endpoints = older.endpoints.clone().into_iter().chain(newer.endpoints).collect();

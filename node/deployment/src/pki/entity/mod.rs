@@ -36,6 +36,7 @@ use quorate_authz::unlock::AllowedSlots;
 use quorate_core::crypto::labels::SIGN_AUTHORITY;
 use quorate_core::crypto::sign as crypto;
 use quorate_core::types::{AuthorityId, CustodianId, DeploymentId, NodeId, Secret};
+use quorate_core::version::Build;
 use rand::TryRng;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -277,6 +278,7 @@ pub fn init_protected(
         role: spec.role,
         id: spec.id.clone(),
         revision: 1,
+        level: Build::current().level_max,
         jurisdiction: spec.jurisdiction.clone(),
         legal_entity: spec.legal_entity.clone(),
         service_name: spec.service_name.clone(),

@@ -11,6 +11,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::DocumentHash;
 use quorate_authz::periods::KeyPeriod;
 use quorate_core::types::{CustodianId, PublicKey};
+use quorate_core::version::OLDEST_LEVEL;
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{EndorsedText, NEWS_REVISIONS_MAX, TrustNews};
 use quorate_protocol::known_trust::{Endorsement, is_end_of};
@@ -54,6 +55,11 @@ struct Revision {
 }
 
 impl Revision {
+    fn is_in_effect_everywhere(&self) -> bool {
+        let mut custodians = self.charter.present().filter(|member| member.custodian().is_some());
+        custodians.all(|member| self.endorsements.contains_key(&member.id))
+    }
+
     fn to_record(&self) -> Record {
         Record::Revision(self.charter.clone(), self.endorsements.values().cloned().collect())
     }
@@ -177,6 +183,15 @@ impl TrustStore {
 
     fn ends(&self) -> Vec<Envelope> {
         self.all().iter().filter_map(|d| self.end_of(d.newest_period()?)).collect()
+    }
+
+    /// Returns the highest feature level that all custodians are known to have in effect.
+    ///
+    /// A statement beyond it could be accepted by some custodians and refused by others.
+    pub fn level_in_use(&self) -> u32 {
+        let history = self.history.read();
+        let agreed = history.revisions.values().filter(|known| known.is_in_effect_everywhere());
+        agreed.map(|known| known.charter.level).max().unwrap_or(OLDEST_LEVEL)
     }
 
     /// Returns everything that other nodes should have, too.

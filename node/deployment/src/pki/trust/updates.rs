@@ -17,7 +17,7 @@ pub fn check_update(known: &Descriptor, new: &Descriptor) -> Result<(), TrustErr
     } else if !new.has_terms_of(known) {
         "it changes something that only a revision of the charter can change"
     } else if !new.has_revocations_of(known) {
-        "it lacks an earlier revocation or kind of slot"
+        "it lacks an earlier revocation or kind of slot, or has a lower feature level"
     } else {
         return Ok(());
     };
@@ -124,6 +124,7 @@ mod tests {
             changed(&ch, |body| body.first_period.as_mut().unwrap().log_key.0[0] ^= 1),
             changed(&ch, |body| body.jurisdiction = "ae".into()),
             changed(&ch, |body| body.deployment.0[0] ^= 1),
+            changed(&ch, |body| body.level -= 1),
             changed(&ch, |body| body.removed_nodes.clear()),
             changed(&ch, |body| body.revoked_people.clear()),
             changed(&ch, |body| body.key_slots = vec![SlotKind::Shares].into()),

@@ -176,7 +176,7 @@ pub fn command(
     statement: &Statement,
     now: bool,
 ) -> Result<(Mandate, RecordDeletion)> {
-    let statement = Envelope::from(statement);
+    let statement = cx.admit_statement(statement)?;
     let mandate = parse(&statement)?;
     let (d, account) = (mandate.deletion(), who.account());
     if d.chat != chat {

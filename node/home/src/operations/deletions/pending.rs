@@ -6,7 +6,6 @@ use crate::error::{OperationError, invalid, no_chat, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_authz::deletion::Mandate;
 use quorate_authz::deletion::pending::Cancellation;
-use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
 use quorate_home::command::{DeletionStep, RecordDeletion, Reply};
 use quorate_home::deletion::pending::{
@@ -55,7 +54,7 @@ impl LeaderOperation for CancelDeletion {
     }
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, hash, statement) =
-            (self.chat, self.deletion, Envelope::from(&self.body.statement));
+            (self.chat, self.deletion, leader.cx.admit_statement(&self.body.statement)?);
         // The caller may have been removed, so the shard checks its right.
         let who = access::admit(&leader.access, &leader.caller, GrantAction::Write, None).await?;
         access::require_chat(&who.grant, &chat)?;

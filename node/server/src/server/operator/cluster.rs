@@ -151,6 +151,17 @@ impl Handle<InstallTrust> for NodeState {
         let bundle: Bundle = serde_json::from_str(install.body.0.get())
             .map_err(|e| problem::BODY_INVALID.because(format!("invalid body: {e}")))?;
         super::home::require_needed_custodians(self, &bundle)?;
+        let signed = bundle.members[&bundle.issuer].descriptor.level;
+        if signed > self.cluster.feature_level() {
+            let (name, level) = (&self.config.cluster, self.cluster.feature_level());
+            return Err(problem::REFUSED
+                .because(format!(
+                    "the descriptor has feature level {signed}, but {name} has {level}"
+                ))
+                .next_step(format!(
+                    "upgrade all nodes, and run `quorate cluster finalize-upgrade {name}`"
+                )));
+        }
         let names = bundle.members.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
         let revoked = &bundle.members[&bundle.issuer].descriptor.revoked_people;
         let people = bundle.people.iter().filter(|person| !revoked.contains(&person.number));

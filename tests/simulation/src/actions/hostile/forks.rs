@@ -2,6 +2,8 @@
 
 use super::{ask_many, deployment_id, load};
 use crate::actions::operators::{back_up_at, replace_custodian, restore};
+use crate::actions::upgrades::NEXT_LEVEL;
+use crate::actions::users::inbox::client_of;
 use crate::actions::waiting::end_incidents;
 use crate::chains::is_removed;
 use crate::deployment::{CLIENT, FIRST_CUSTODIANS, HOUR_MS, MINUTE_MS, SECOND_MS, THRESHOLD};
@@ -16,6 +18,7 @@ use parking_lot::Mutex;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, Invite};
+use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, ChatId, PublicKey, StatementHash, codec};
 use quorate_custodian_node::{ExchangeReply, ExchangeRequest};
@@ -24,6 +27,7 @@ use quorate_deployment::config::Config;
 use quorate_deployment::pki::{CertSource, TrustStore};
 use quorate_net::peer::{Allow, PeerIdentity, PeerServer, Service, ServiceError, services};
 use quorate_platform::TcpListener;
+use quorate_protocol::api::{PostStatement, SubmitChatStatement};
 use quorate_protocol::peer::{
     CustodianReply, CustodianRequest, StatementRequest, VouchRequest, Vouched,
 };
@@ -73,17 +77,20 @@ impl Scene {
         signer.unwrap().chat_statement(self.chat, (number as u64 - 1, previous), change, None)
     }
 
-    /// Collects vouchers for a next statement, of which the home's shards know nothing.
-    fn vouched_rival(&self, w: &mut World) -> Option<CustodianRequest> {
+    /// Signs a next statement, of which the home's shards know nothing.
+    fn rival(&self, w: &World) -> StatementRequest {
         let invite =
             Invite { from_epoch: 0, history: true, expires_ms: now_ms() + HOUR_MS, uses: 1 };
         let change = ChatChange::Invite { key: PublicKey(rand::random()), invite };
-        let mut request = StatementRequest {
+        StatementRequest {
             home: self.home.parse().unwrap(),
             deployment: deployment_id(w),
             statement: self.sign(w, self.admin, 2, change),
             vouchers: Vec::new(),
-        };
+        }
+    }
+
+    fn with_vouchers(&self, w: &mut World, mut request: StatementRequest) -> StatementRequest {
         let asked = VouchRequest { chain: ChainId::Chat(self.chat), request: request.clone() };
         for (_, reply) in
             ask_many(w, self.home, &FIRST_CUSTODIANS, &[CustodianRequest::Vouch(asked)])
@@ -92,6 +99,11 @@ impl Scene {
                 request.vouchers.extend(voucher);
             }
         }
+        request
+    }
+
+    fn vouched_rival(&self, w: &mut World) -> Option<CustodianRequest> {
+        let request = self.with_vouchers(w, self.rival(w));
         (request.vouchers.len() >= THRESHOLD).then_some(CustodianRequest::ChatStatement(request))
     }
 
@@ -224,6 +236,38 @@ pub fn home_numbers_twice(w: &mut World) -> Option<()> {
     w.tell("the hostile home delivers another statement with the number of the removal");
     ask_many(w, scene.home, &FIRST_CUSTODIANS, &[rival]);
     (scene.finish(w)? == 2).then_some(())
+}
+
+/// An admin signs a statement of the next level, and then removes a member.
+///
+/// If the home refuses the statement, it also goes directly to the custodians, as from a hostile
+/// home. It must take effect exactly if all custodians have accepted that level.
+pub fn sign_next_level(w: &mut World) -> Option<()> {
+    // Endorsements of a revision take a moment to reach all nodes.
+    w.run_for(MINUTE_MS);
+    let scene = Scene::begin(w)?;
+    let charters = &w.model.charters;
+    let is_allowed = charters.newest().level == NEXT_LEVEL && charters.behind.is_empty();
+    let (keystore, mut request) = (w.model.users[scene.admin].keystore.clone(), scene.rival(w));
+    let payload = format!(r#"{{"level":{NEXT_LEVEL},"payload":{}}}"#, request.statement.payload);
+    request.statement = Envelope { payload, signatures: Vec::new() };
+    request.statement.add(SIGN_MEMBERSHIP, &request.deployment, &load(&keystore).key().unwrap());
+    let body = PostStatement { statement: (&request.statement).into() };
+    let (submit, home) = (SubmitChatStatement { chat: scene.chat, body }, scene.home);
+    let is_taken =
+        w.run_process(CLIENT, async move { client_of(&keystore, home)?.call(&submit).await.ok() })?;
+    w.tell(format!("{} signs a statement of level {NEXT_LEVEL}", w.name(scene.admin)));
+    if is_taken.is_none() {
+        let request = scene.with_vouchers(w, request);
+        ask_many(w, home, &FIRST_CUSTODIANS, &[CustodianRequest::ChatStatement(request)]);
+    }
+    let agreed = w.agreed_tip(ChainId::Chat(scene.chat), RECOVERY_MS).map(|tip| tip.number);
+    if agreed != Some(1 + u64::from(is_allowed)) {
+        let fate = if is_allowed { "is not accepted everywhere" } else { "is accepted too early" };
+        w.violate(Invariant::Convergence, None, format!("a statement of the next level {fate}"));
+    }
+    scene.remove(w);
+    scene.finish(w).map(drop)
 }
 
 /// The home must adopt a lost statement from its only holder, and number the removal after it.

@@ -19,7 +19,7 @@ const QUIET: Duration = Duration::from_secs(1);
 /// Longer than a client needs to notice that its node is silent, and to reach another one.
 const DELIVERY_MAX: Duration = Duration::from_secs(90);
 
-pub(super) fn client_of(keystore: &str, home: &str) -> Option<Client> {
+pub fn client_of(keystore: &str, home: &str) -> Option<Client> {
     let deployment = Deployment::find(Some(Path::new(DIR))).unwrap().at(home).unwrap();
     let signer = deployment.signer(&Keystore::load(Path::new(keystore)).unwrap()).ok()?;
     deployment.client(Some(signer)).ok()
