@@ -241,10 +241,24 @@ fn mistakes_are_told_with_the_way_out() {
 }
 
 #[test]
+fn nothing_is_written_to_a_chat_of_a_later_version() {
+    let s = Shell::new();
+    let chat = s.ok(&["chat", "create", "tea"]);
+    for (from, to) in [("\"group\"", "\"forum\""), ("[]", "[\"sealed\"]")] {
+        let (later, stored) = (s.home.copy_room(&chat, from, to), s.home.stored());
+        let (code, _, err) = s.run(&["message", "send", &later, "hello"]);
+        assert!(code != 0 && err.contains("update this program"), "{err}");
+        assert_eq!(s.home.stored(), stored);
+    }
+}
+
+#[test]
 fn a_missing_quorum_names_who_and_what_would_suffice() {
     let s = Shell::new();
+    let chat = s.ok(&["chat", "create", "tea"]);
+    s.home.shared.requests.store(0, Ordering::SeqCst);
     s.home.shared.faults.no_quorum.store(true, Ordering::SeqCst);
-    let (code, _, err) = s.run(&["chat", "show", &"0".repeat(64)]);
+    let (code, _, err) = s.run(&["chat", "show", &chat]);
     let expected = "error: 2 of 3 shares are missing
   is refused: frozen
   br sent a share that does not match its commitment

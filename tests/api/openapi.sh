@@ -19,6 +19,8 @@ if ! cmp -s "$here/requirements.txt" requirements.txt; then
 fi
 export PATH=$PWD/venv/bin:$PWD/node_modules/.bin:$PATH PYTHONPATH=$api:$PWD PYTHONDONTWRITEBYTECODE=1
 
+python "$api/first_message.py" --check-vectors
+
 openapi-python-client generate --path "$api/openapi.json" --meta none --output-path home_client --overwrite --fail-on-warning
 openapi-typescript "$api/openapi.json" --default-non-nullable false --output home.d.ts
 cp "$here/generated.mts" .

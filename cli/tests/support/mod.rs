@@ -149,6 +149,15 @@ impl FakeHome {
         }
     }
 
+    /// Adds a chat whose genesis has `from` replaced by `to`, and returns its id.
+    pub fn copy_room(&self, chat: &str, from: &str, to: &str) -> String {
+        let mut store = self.shared.store.lock().unwrap();
+        let genesis = store.rooms[chat].genesis.replace(from, to);
+        let id = chat_id(&quorate_authz::envelope::Envelope::unsigned(genesis.clone())).to_string();
+        store.rooms.insert(id.clone(), Room { genesis, ..Room::default() });
+        id
+    }
+
     pub fn rooms(&self) -> usize {
         self.shared.store.lock().unwrap().rooms.len()
     }
@@ -303,7 +312,8 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
         assert!(!parts.headers.contains_key("authorization"));
         return Ok(Ok(json!({ "available": true })));
     }
-    let device = device(shared, &parts, path.get(1).copied());
+    let device =
+        device(shared, &parts, path.get(1).copied().filter(|_| path.get(2) != Some(&"head")));
     if let ["deployment"] = path.as_slice() {
         return Ok(Ok(json!(status())));
     }
@@ -328,6 +338,9 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
         (&Method::GET, ["chats"]) => list(shared, query("after"), query("limit"), query("profile")),
         (&Method::GET, ["chats", chat]) => with_room(shared, chat, |id, room| {
             Ok(json!(chat_of(id, room, query("profile").as_deref() == Some("true"))))
+        }),
+        (&Method::GET, ["chats", chat, "head"]) => with_room(shared, chat, |id, room| {
+            Ok(json!({"number": 0, "hash": id, "genesis": room.genesis, "acks": []}))
         }),
         (&Method::POST, ["chats", chat, "messages"]) => {
             if body.len() > 10_000 {

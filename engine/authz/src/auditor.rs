@@ -25,7 +25,7 @@ pub const AUDITORS_MAX: usize = 64;
 pub const AUDITOR_NAME_BYTES_MAX: usize = 64;
 
 pub fn auditor_id(public: &PublicKey) -> AuditorId {
-    AuditorId(blake3::derive_key(labels::AUDITOR_ID, &public.0))
+    AuditorId(public.derive_id(labels::AUDITOR_ID))
 }
 
 /// An auditor's key, as admitted by the officers.

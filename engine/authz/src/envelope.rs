@@ -1,13 +1,15 @@
 //! Signed JSON statements, stored as the exact bytes that were signed.
 //!
 //! A signature covers `label || 0x00 || deployment || payload`, so it is invalid for any other
-//! purpose or deployment, and verification needs no re-encoding. See `docs/format.md`.
+//! purpose or deployment, and verification needs no re-encoding. A payload has one
+//! [spelling](crate::canonical). See `docs/format.md`.
 
+use crate::canonical::{Json, canonical};
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::{self, PUBLIC_LEN, SIGNATURE_LEN, SigningKey};
 use quorate_core::refusal::require;
-use quorate_core::types::DeploymentId;
 use quorate_core::types::bound::AtMost;
+use quorate_core::types::{DeploymentId, IdError, PublicKey};
 use quorate_core::version::{Build, NEWEST_LEVEL, OLDEST_LEVEL};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -33,8 +35,8 @@ pub struct Envelope {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Signature {
-    /// Ed25519 public key, 64 hex characters.
-    #[serde(with = "AtMost::<{ 2 * PUBLIC_LEN }>")]
+    /// The text of a [`PublicKey`].
+    #[serde(with = "AtMost::<{ PublicKey::TEXT_BYTES_MAX }>")]
     pub key: String,
     /// Ed25519 signature, 128 hex characters.
     #[serde(with = "AtMost::<{ 2 * SIGNATURE_LEN }>")]
@@ -49,6 +51,15 @@ pub enum EnvelopeError {
     Payload { what: &'static str, reason: String },
     #[error("the signed statement needs feature level {0}; update this program")]
     Level(u32),
+    #[error(
+        "the {0} has a field, a number or a spelling that is not allowed; write it as docs/format.md says"
+    )]
+    Spelling(&'static str),
+    /// A client that gets this must be updated before it signs anything that depends on it.
+    #[error("this version does not understand the {0}")]
+    NotUnderstood(&'static str),
+    #[error("a key of the algorithm {0:?} has signed; this version accepts only ed25519")]
+    Algorithm(String),
     #[error("signature {0} of the statement is malformed")]
     Malformed(usize),
     #[error("a key signs the statement twice")]
@@ -74,8 +85,26 @@ pub(crate) fn signed_bytes(label: &str, deployment: &DeploymentId, payload: &[u8
     [label.as_bytes(), &[0], &deployment.0, payload].concat()
 }
 
+/// Something that a client must understand before it signs for an account or a chat.
+///
+/// A genesis lists these. This version knows none, so it reads no genesis that lists one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Requirement {}
+
+impl Signature {
+    /// Returns the key that it names, and verifies nothing.
+    pub fn signer(&self) -> Option<PublicKey> {
+        self.key.parse().ok()
+    }
+}
+
 impl Envelope {
-    /// Writes `statement` as JSON and signs it with each of `keys` under `label`.
+    pub fn unsigned(payload: String) -> Self {
+        Self { payload, signatures: Vec::new() }
+    }
+
+    /// Writes `statement` in its one spelling, and signs it with each of `keys`.
     ///
     /// # Panics
     /// When `statement`'s own `Serialize` fails, which statements of this crate never do.
@@ -85,10 +114,7 @@ impl Envelope {
         statement: &T,
         keys: &[&SigningKey],
     ) -> Self {
-        let mut out = Self {
-            payload: serde_json::to_string(statement).expect("statements serialise"),
-            signatures: Vec::with_capacity(keys.len()),
-        };
+        let mut out = Self::unsigned(canonical(statement));
         for key in keys {
             out.add(label, deployment, key);
         }
@@ -99,18 +125,53 @@ impl Envelope {
     pub fn add(&mut self, label: &str, deployment: &DeploymentId, key: &SigningKey) {
         let bytes = signed_bytes(label, deployment, self.payload.as_bytes());
         self.signatures.push(Signature {
-            key: hex::encode(key.public()),
+            key: PublicKey(key.public()).to_string(),
             signature: hex::encode(key.sign(&bytes)),
         });
     }
 
     /// Parses the payload without verifying signatures. `what` names `T` in errors.
-    pub fn read<T: DeserializeOwned>(&self, what: &'static str) -> Result<T, EnvelopeError> {
+    ///
+    /// # Errors
+    /// Unless the payload is exactly what [`Self::sign`] writes for the result.
+    pub fn read<T: Serialize + DeserializeOwned>(
+        &self,
+        what: &'static str,
+    ) -> Result<T, EnvelopeError> {
         self.within_limits()?;
+        self.read_unsigned(what)
+    }
+
+    /// Like [`Self::read`], for a statement that may have no signature yet.
+    pub fn read_unsigned<T: Serialize + DeserializeOwned>(
+        &self,
+        what: &'static str,
+    ) -> Result<T, EnvelopeError> {
+        self.within_bytes()?;
         let (level, json) = self.split_level();
         require(self.is_readable(), EnvelopeError::Level(level))?;
-        serde_json::from_str(json)
-            .map_err(|e| EnvelopeError::Payload { what, reason: e.to_string() })
+        let payload: T = serde_json::from_str(json)
+            .map_err(|e| EnvelopeError::Payload { what, reason: e.to_string() })?;
+        require(Json::of(&payload).is_spelled(json), EnvelopeError::Spelling(what))?;
+        Ok(payload)
+    }
+
+    /// Like [`Self::read_unsigned`], but ignores the level, and the fields that `T` lacks. Only clients may.
+    ///
+    /// # Errors
+    /// [`EnvelopeError::NotUnderstood`] if the spelling is right, but the value is no `T`.
+    pub fn read_known<T: Serialize + DeserializeOwned>(
+        &self,
+        what: &'static str,
+    ) -> Result<T, EnvelopeError> {
+        self.within_bytes()?;
+        let (_, json) = self.split_level();
+        let whole = serde_json::from_str::<Json>(json).ok().filter(|whole| whole.is_spelled(json));
+        let whole = whole.ok_or(EnvelopeError::Spelling(what))?;
+        let known: T =
+            serde_json::from_str(json).map_err(|_| EnvelopeError::NotUnderstood(what))?;
+        require(Json::of(&known).is_part_of(&whole), EnvelopeError::Spelling(what))?;
+        Ok(known)
     }
 
     /// Returns the feature level that the statement declares.
@@ -154,13 +215,16 @@ impl Envelope {
         let bytes = signed_bytes(label, deployment, self.payload.as_bytes());
         let mut out = BTreeSet::new();
         for (n, s) in self.signatures.iter().enumerate() {
+            let key = match s.key.parse() {
+                Ok(PublicKey(key)) => key,
+                Err(IdError::Algorithm { got }) => return Err(EnvelopeError::Algorithm(got)),
+                Err(_) => return Err(EnvelopeError::Malformed(n)),
+            };
             // Otherwise anybody could respell a statement so that other verifiers refuse it.
             let has_capitals =
                 s.key.bytes().chain(s.signature.bytes()).any(|c| c.is_ascii_uppercase());
             require(!has_capitals, EnvelopeError::Malformed(n))?;
-            let mut key = [0; PUBLIC_LEN];
             let mut signature = [0; SIGNATURE_LEN];
-            hex::decode_to_slice(&s.key, &mut key).map_err(|_| EnvelopeError::Malformed(n))?;
             hex::decode_to_slice(&s.signature, &mut signature)
                 .map_err(|_| EnvelopeError::Malformed(n))?;
             sign::verify(&key, &bytes, &signature).map_err(|_| EnvelopeError::Signature(n))?;
@@ -171,7 +235,7 @@ impl Envelope {
 
     /// Returns the keys that the statement names as its signers, and verifies nothing.
     pub fn claimed_signers(&self) -> BTreeSet<[u8; PUBLIC_LEN]> {
-        self.signatures.iter().filter_map(|s| hex::FromHex::from_hex(&s.key).ok()).collect()
+        self.signatures.iter().filter_map(|s| Some(s.signer()?.0)).collect()
     }
 
     /// Hashes the payload. Signatures are left out because their order may vary.
@@ -179,11 +243,19 @@ impl Envelope {
         blake3::derive_key(labels::STATEMENT_HASH, self.payload.as_bytes())
     }
 
+    fn within_bytes(&self) -> Result<(), EnvelopeError> {
+        let got = self.payload.len();
+        require(
+            got <= PAYLOAD_BYTES_MAX,
+            EnvelopeError::Limit { what: "bytes", got, limit: "16384" },
+        )
+    }
+
     fn within_limits(&self) -> Result<(), EnvelopeError> {
-        let limit = |what, got, limit| EnvelopeError::Limit { what, got, limit };
-        let (bytes, count) = (self.payload.len(), self.signatures.len());
-        require(bytes <= PAYLOAD_BYTES_MAX, limit("bytes", bytes, "16384"))?;
-        require((1..=SIGNATURES_MAX).contains(&count), limit("signatures", count, "1 to 16"))
+        self.within_bytes()?;
+        let got = self.signatures.len();
+        let limit = EnvelopeError::Limit { what: "signatures", got, limit: "1 to 16" };
+        require((1..=SIGNATURES_MAX).contains(&got), limit)
     }
 }
 
@@ -225,14 +297,24 @@ mod tests {
             let payload = case["payload"].as_str().unwrap().to_owned();
             let e = Envelope { payload, ..Envelope::sign(SIGN_ACCOUNT, &D, &1, &[&key(1)]) };
             assert_eq!(case["level"], e.level(), "{case}");
+            assert_eq!(case["json"], e.split_level().1, "{case}");
+            let known = e.read_known::<crate::identity::AccountPayload>("account statement");
+            assert_eq!(case["client_reads"], known.is_ok(), "{case}");
             assert_eq!(e.require_level(OLDEST_LEVEL).is_ok(), e.level() == OLDEST_LEVEL);
             let outcome = match e.read::<crate::identity::AccountPayload>("account statement") {
                 Ok(_) => "read",
                 Err(EnvelopeError::Level(_)) => "update",
                 Err(_) => "malformed",
             };
-            assert_eq!(case["outcome"], outcome, "{case}");
+            assert_eq!(case["custodian"], outcome, "{case}");
         }
+    }
+
+    #[test]
+    fn deep_nesting_is_refused() {
+        let deep = Envelope::unsigned("[".repeat(8_000) + &"]".repeat(8_000));
+        assert!(deep.read_unsigned::<Vec<Vec<u8>>>("list").is_err());
+        assert_eq!(deep.read_known::<Vec<Vec<u8>>>("list"), Err(EnvelopeError::Spelling("list")));
     }
 
     #[test]
@@ -243,6 +325,9 @@ mod tests {
         let mut respelled = e.clone();
         respelled.signatures[0].signature.make_ascii_uppercase();
         assert_eq!(respelled.signers(SIGN_ACCOUNT, &D), Err(EnvelopeError::Malformed(0)));
+        respelled.signatures[0].key = format!("p256:02{}", "ab".repeat(32));
+        let unknown = Err(EnvelopeError::Algorithm("p256".into()));
+        assert_eq!(respelled.signers(SIGN_ACCOUNT, &D), unknown);
         e.signatures[1].key.truncate(10);
         assert_eq!(e.signers(SIGN_ACCOUNT, &D), Err(EnvelopeError::Malformed(1)));
         e.signatures.clear();

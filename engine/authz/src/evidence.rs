@@ -79,7 +79,7 @@ fn read_envelope<T>(
     signer: impl FnOnce(&T) -> Signer<'_>,
 ) -> Result<(T, [u8; PUBLIC_LEN]), MandateRefusal> {
     let (public, proof, text) = decode(evidence).ok_or(MandateRefusal::Form)?;
-    let blank = Signature { key: hex::encode(public), signature: String::new() };
+    let blank = Signature { key: PublicKey(public).to_string(), signature: String::new() };
     let statement = read(&Envelope { payload: text.to_owned(), signatures: vec![blank] })?;
     let (label, deployment, device) = signer(&statement);
     let signed = signed_bytes(label, deployment, text.as_bytes());
@@ -122,7 +122,7 @@ pub fn read_cancellation(evidence: &str) -> Result<Cancellation, MandateRefusal>
 pub fn of_statement(statement: &Envelope, label: &str, deployment: &DeploymentId) -> String {
     let signed = signed_bytes(label, deployment, statement.payload.as_bytes());
     let prove = |s: &Signature| {
-        let public: [u8; PUBLIC_LEN] = hex::FromHex::from_hex(&s.key).ok()?;
+        let PublicKey(public) = s.signer()?;
         let signature = hex::FromHex::from_hex(&s.signature).ok()?;
         let [r, t, z] = signature_proof::prove(&public, &signed, &signature);
         Some([public, r, t, z].concat())
@@ -151,7 +151,7 @@ impl ProvenStatement {
         let verify = |pair: &[u8; 128]| {
             let [public, r, t, z] = *pair.as_chunks::<32>().0 else { return None };
             signature_proof::verify(&public, &signed, &[r, t, z]).ok()?;
-            Some(Signature { key: hex::encode(public), signature: String::new() })
+            Some(Signature { key: PublicKey(public).to_string(), signature: String::new() })
         };
         let signatures = pairs.iter().map(verify).collect::<Option<_>>()?;
         Some(Self { envelope: Envelope { payload: text.to_owned(), signatures } })

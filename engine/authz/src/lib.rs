@@ -7,6 +7,7 @@
 
 pub mod auditor;
 pub mod budget;
+pub mod canonical;
 pub mod chain;
 pub mod deletion;
 pub mod envelope;

@@ -27,7 +27,7 @@ fn unsigned(of: ChainId, name: &str) -> Envelope {
         ChainId::Account(account) => format!("account {account} {name}"),
         ChainId::Chat(chat) => format!("chat {chat} {name}"),
     };
-    Envelope { payload, signatures: Vec::new() }
+    Envelope::unsigned(payload)
 }
 
 /// Signs the name in `fields`, if there is one. A repeated write gets the same signature.

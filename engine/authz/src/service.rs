@@ -26,7 +26,7 @@ pub const SERVICE_NAME_BYTES_MAX: usize = 64;
 pub const SERVICE_ACCOUNTS_MAX: usize = 256;
 
 pub fn service_id(public: &PublicKey) -> ServiceId {
-    ServiceId(blake3::derive_key(labels::SERVICE_ID, &public.0))
+    ServiceId(public.derive_id(labels::SERVICE_ID))
 }
 
 /// A service's key, as enrolled by an operator.

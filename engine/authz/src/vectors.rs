@@ -1,4 +1,5 @@
-//! Checks `docs/api/vectors/statements.json` for every kind of account and chat statement.
+//! Checks `docs/api/vectors/statements.json` for every kind of account and chat statement, and
+//! `spelling.json` for what custodians refuse.
 
 use super::envelope::Envelope;
 use super::identity::{
@@ -47,6 +48,7 @@ fn expected() -> Value {
         code: None,
         created_ms: T,
         nonce: Nonce([0x22; 16]),
+        requires: [].into(),
     };
     let payload = AccountPayload::Genesis(genesis);
     let e = show(&mut out, "account genesis", SIGN_ACCOUNT, &payload);
@@ -113,6 +115,7 @@ fn expected() -> Value {
         public: false,
         created_ms: T,
         nonce: Nonce([0x33; 16]),
+        requires: [].into(),
     };
     let kind = ChatKind::Dialogue { with: AccountId([0x44; 32]) };
     let dialogue = ChatPayload::Genesis(ChatGenesis { kind, ..genesis.clone() });
@@ -162,4 +165,34 @@ fn the_file_has_the_bytes_that_this_build_signs() {
     let file = include_str!("../../../docs/api/vectors/statements.json");
     let (found, expected): (Value, _) = (serde_json::from_str(file).unwrap(), expected());
     assert!(found == expected, "statements.json should be:\n{expected:#}");
+}
+
+#[test]
+fn custodians_read_only_the_one_spelling() {
+    let file = include_str!("../../../docs/api/vectors/spelling.json");
+    let vectors: Value = serde_json::from_str(file).unwrap();
+    for list in ["chats", "accounts"] {
+        for case in vectors[list].as_array().unwrap() {
+            let e = Envelope::unsigned(case["payload"].as_str().unwrap().into());
+            let is_read = match list {
+                "chats" => e.read_unsigned::<ChatPayload>("payload").is_ok(),
+                _ => e.read_unsigned::<AccountPayload>("payload").is_ok(),
+            };
+            assert_eq!(is_read, case["custodian"] == "accept", "{}", case["name"]);
+        }
+    }
+    for case in vectors["canonical"].as_array().unwrap() {
+        assert_eq!(crate::canonical::canonical(&case["value"]), case["payload"].as_str().unwrap());
+    }
+}
+
+#[test]
+fn a_genesis_has_exactly_the_signatures_that_the_vectors_accept() {
+    let file = include_str!("../../../docs/api/vectors/spelling.json");
+    let vectors: Value = serde_json::from_str(file).unwrap();
+    for case in vectors["signatures"].as_array().unwrap() {
+        let e: Envelope = serde_json::from_value(case["statement"].clone()).unwrap();
+        let is_exact = e.signers(SIGN_MEMBERSHIP, &D) == Ok([public(1).0].into());
+        assert_eq!(is_exact, case["custodian"] == "accept", "{}", case["name"]);
+    }
 }

@@ -74,13 +74,13 @@ refusals! {
     EpochBeforeMembership, "epoch_before_membership", "the account's membership begins with a later epoch";
     DateNotGranted, "date_not_granted", "the key is not from the last 30 days, and the grant's old does not include its date";
     ServiceCredential, "service_credential", "a service credential's token is not a grant and cannot release keys";
-    Secret, "secret", "the lease key is not signed with the grant's secret; check the claim secret_ed25519";
+    Secret, "secret", "the lease key is not signed with the grant's secret; check the claim secret_public";
 }
 
 refusals! {
     /// Why a deletion's mandate, or one key asked for under it, is refused.
     MandateRefusal:
-    Form, "form", "the deletion statement is padded, or has missing, unknown or malformed fields";
+    Form, "form", "the deletion statement is not canonical, or has missing, unknown or malformed fields";
     OtherDeployment, "other_deployment", "the deletion statement is for another deployment";
     OtherHome, "other_home", "the deletion statement is for another home";
     DeviceUnknown, "device_unknown", "the device is not a known device of the account";

@@ -151,6 +151,7 @@ impl World {
             code: None,
             created_ms: T0,
             nonce: Nonce([1; 16]),
+            requires: [].into(),
         });
         let sign = [&signer(1), &signer(100)];
         let account = Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &genesis, &sign);
@@ -164,6 +165,7 @@ impl World {
             public: false,
             created_ms: T0,
             nonce: Nonce([2; 16]),
+            requires: [].into(),
         });
         let founded = Envelope::sign(SIGN_MEMBERSHIP, &DEPLOYMENT, &genesis, &[&signer(1)]);
         let chat = chat_id(&founded);

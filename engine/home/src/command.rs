@@ -141,8 +141,7 @@ impl Command {
             Self::Upload(UploadStep::Begin(c)) => new_content(c.key),
             Self::ChatStatement(c) => {
                 let payload = c.statement.read("chat statement");
-                let is_free =
-                    matches!(payload, Ok(ChatPayload::Statement(s)) if !s.is_charged(&c.statement));
+                let is_free = matches!(payload, Ok(ChatPayload::Statement(s)) if !s.is_charged());
                 Footprint { adds_data: !is_free, sealed_under: None }
             }
             Self::CreateChat(_) | Self::SetMarks(_) | Self::Backup(BackupStep::Restore(..)) => {

@@ -32,6 +32,7 @@ quorate_core::open_enum! {
         // The signer may not do it.
         Device = "device",
         Unsigned = "unsigned",
+        UnneededSignature = "unneeded_signature",
         OtherSigner = "other_signer",
         NotAMember = "not_a_member",
         Role = "role",
@@ -77,6 +78,8 @@ quorate_core::open_enum! {
     /// The code of a [problem](crate::api::Problem), of a stream's end, or of a failed command.
     pub enum ErrorCode {
         Unspecified = "",
+        /// The client does not understand an account or a chat.
+        UpdateNeeded = "update_needed",
 
         // The table of problems in `quorate-http` gives these their status and advice.
         Invalid = "invalid",

@@ -3,6 +3,7 @@
 //! `docs/api/trust.md` has the rules. The TypeScript SDK applies them to the same vectors.
 
 use crate::api::{EndorsedText, TrustNews};
+use quorate_authz::canonical::canonical;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::DocumentHash;
 use quorate_authz::periods::{CustodianKeys, KeyEnd, KeyPeriod};
@@ -36,9 +37,8 @@ impl Endorsement {
     }
 }
 
-/// Allows one spelling, because a node keeps the first copy, and every client must read that.
 fn has_payload(signed: &Envelope, wanted: &impl Serialize) -> bool {
-    serde_json::to_string(wanted).is_ok_and(|json| json == signed.payload)
+    canonical(wanted) == signed.payload
 }
 
 /// Returns only the first statement that names these signers, so that forgeries cost little.

@@ -465,7 +465,7 @@ fn read_orders(
         let id = order_id(record);
         let signed = record.signers(labels::SIGN_OFFICER, deployment);
         match (Statement::read(record), signed) {
-            (Ok(Statement::Order(order)), Ok(by)) if by.contains(&order.submitted_by.0) => {
+            (Ok(Statement::Order(order)), Ok(by)) if by == [order.submitted_by.0].into() => {
                 out.insert(id, order);
             }
             _ => notes.inconclusive(

@@ -19,7 +19,7 @@ const STATEMENT_BYTES_MAX: usize = 2_048;
 
 /// Commits the new device to its nonce.
 pub fn commitment(public: &PublicKey, nonce: &Bytes32) -> Bytes32 {
-    Bytes32(blake3::derive_key(PAIRING_COMMITMENT, &[public.0, nonce.0].concat()))
+    Bytes32(blake3::derive_key(PAIRING_COMMITMENT, &[device_id(public).0, nonce.0].concat()))
 }
 
 /// Returns the code that both devices show, such as `0123 4567`.
@@ -29,7 +29,7 @@ pub fn code(
     nonce: &Bytes32,
     approver_nonce: &Bytes32,
 ) -> String {
-    let input = [account.0, public.0, nonce.0, approver_nonce.0].concat();
+    let input = [account.0, device_id(public).0, nonce.0, approver_nonce.0].concat();
     let digest = blake3::derive_key(PAIRING_CODE, &input);
     let number = u64::from_be_bytes(digest.as_chunks().0[0]) % 100_000_000;
     format!("{:04} {:04}", number / 10_000, number % 10_000)

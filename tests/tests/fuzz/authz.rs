@@ -43,6 +43,7 @@ fn accounts() -> Vec<Vec<u8>> {
         code: Some(KEY),
         created_ms: T,
         nonce: Nonce([3; 16]),
+        requires: [].into(),
     };
     let device = device_id(&KEY);
     let (public, expires_ms) = (KEY, T);
@@ -101,6 +102,7 @@ fn chats() -> Vec<Vec<u8>> {
         public: true,
         created_ms: T,
         nonce: Nonce([3; 16]),
+        requires: [].into(),
     };
     let role = Role::Admin;
     let (key, from_epoch) = (KEY, 9);

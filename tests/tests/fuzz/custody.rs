@@ -71,6 +71,7 @@ fn member(operator: &Operator) -> Member {
         code: None,
         created_ms: START_MS,
         nonce: Nonce([1; 16]),
+        requires: [].into(),
     });
     let account = Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &account, &[&device, &authority]);
     let chat = ChatPayload::Genesis(ChatGenesis {
@@ -82,6 +83,7 @@ fn member(operator: &Operator) -> Member {
         public: false,
         created_ms: START_MS,
         nonce: Nonce([2; 16]),
+        requires: [].into(),
     });
     let chat = Envelope::sign(SIGN_MEMBERSHIP, &DEPLOYMENT, &chat, &[&device]);
     let chained = |envelope: &Envelope| Chained::by_client(envelope.clone());

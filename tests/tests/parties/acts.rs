@@ -127,6 +127,7 @@ pub fn account_genesis(first: Key) -> Envelope {
         code: Some(Code.public()),
         created_ms: T0,
         nonce: Nonce([0; 16]),
+        requires: [].into(),
     };
     envelope(SIGN_ACCOUNT, &AccountPayload::Genesis(payload), &[first, Bank, Code])
 }
@@ -141,6 +142,7 @@ pub fn chat_genesis(founder: Key, public: bool) -> Envelope {
         public,
         created_ms: T0,
         nonce: Nonce([0; 16]),
+        requires: [].into(),
     };
     envelope(SIGN_MEMBERSHIP, &ChatPayload::Genesis(payload), &[founder])
 }

@@ -38,7 +38,7 @@ fn require_vectors(name: &str, vectors: &Value) {
 /// Returns a key, and its description.
 fn key(byte: u8) -> (SigningKey, Value) {
     let key = SigningKey::from_seed(&Secret::take(&mut [byte; 32]));
-    let shown = json!({"seed": hex::encode([byte; 32]), "public": hex::encode(key.public())});
+    let shown = json!({"seed": hex::encode([byte; 32]), "public": PublicKey(key.public())});
     (key, shown)
 }
 

@@ -18,6 +18,12 @@ export class Refusal extends Error {}
 const derive = (label: string, bytes: Buffer) =>
   Buffer.from(blake3(bytes, { context: Buffer.from(label) })).toString("hex");
 
+function sortedWithoutNull(_: string, value: unknown) {
+  if (typeof value !== "object" || Array.isArray(value)) return value;
+  if (value === null) return undefined;
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
+}
+
 export const base64url = (json: object) => Buffer.from(JSON.stringify(json)).toString("base64url");
 
 export const inAWeekMs = () => Date.now() + 7 * 86_400_000;
@@ -46,8 +52,8 @@ export function ticketOf(returned: URL): string {
 export class Device {
   readonly #pair = generateKeyPairSync("ed25519");
   readonly #public = Buffer.from(this.#pair.publicKey.export({ format: "jwk" }).x!, "base64url");
-  readonly public = this.#public.toString("hex");
-  readonly id = derive("quorate/device-id/1", this.#public);
+  readonly public = `ed25519:${this.#public.toString("hex")}`;
+  readonly id = derive("quorate/device-id/1", Buffer.from(this.public));
   readonly #deployment: Deployment;
 
   constructor(deployment: Deployment) {
@@ -56,7 +62,7 @@ export class Device {
 
   /** Signs `content` with this key and the `others`. */
   sign(content: object, others: Device[] = [], label = "quorate/account/1"): Signed {
-    const payload = JSON.stringify(content);
+    const payload = JSON.stringify(content, sortedWithoutNull);
     const deployment = Buffer.from(this.#deployment.id, "hex");
     const bytes = Buffer.concat([Buffer.from(`${label}\0`), deployment, Buffer.from(payload)]);
     const signatures = [this, ...others].map((signer) => {
@@ -96,6 +102,7 @@ export class Device {
       code: code.public,
       created_ms: Date.now(),
       nonce: randomBytes(16).toString("hex"),
+      requires: [],
     };
     const statement = this.sign({ genesis }, [code]);
     return (await this.call(service, { sign: { statement } }, { proof })).account;
@@ -120,7 +127,7 @@ export class Device {
       exp: now + 600,
       secret_sha256: createHash("sha256").update(secret).digest("hex"),
       // Only custodians use this key, and no chat is opened.
-      secret_ed25519: randomBytes(32).toString("hex"),
+      secret_public: `ed25519:${randomBytes(32).toString("hex")}`,
     });
     const signature = sign(null, Buffer.from(`${header}.${claims}`), this.#pair.privateKey);
     const grant = `${header}.${claims}.${signature.toString("base64url")}`;

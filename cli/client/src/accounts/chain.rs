@@ -1,7 +1,7 @@
 //! Reads an account's statements through the home, and finds those that its owner must hear of.
 
 use super::card::Tip;
-use super::enrolment::{follows, not_linked};
+use super::enrolment::{follows, not_linked, update_needed};
 use super::keystore::Keystore;
 use super::registry::AccountViews;
 use super::trust::{Acceptance, TrustedCustodians};
@@ -44,6 +44,7 @@ impl VerifiedChain {
     ///
     /// # Errors
     /// [`ErrorCode::Chain`] if they do not follow `tip`, as can happen after a fork.
+    /// [`ErrorCode::UpdateNeeded`] if this version does not understand the genesis.
     pub async fn read(
         client: &Client,
         trusted: &TrustedCustodians,
@@ -59,6 +60,9 @@ impl VerifiedChain {
                 tip = Some(match tip {
                     Some(tip) => follows(keystore, tip, &statement)?,
                     None if account_id(&statement) == account => {
+                        if !is_understood(&statement) {
+                            return Err(update_needed());
+                        }
                         (0, StatementHash(statement.hash()))
                     }
                     None => return Err(not_linked("the genesis of another account")),
@@ -109,7 +113,7 @@ impl VerifiedChain {
 
     /// Whether these statements add `device`, and no custodian has revoked it. It may have expired.
     pub fn has_device(&self, device: DeviceId) -> bool {
-        let added = |statement: &Envelope| match statement.read("account statement") {
+        let added = |statement: &Envelope| match statement.read_known("account statement") {
             Ok(AccountPayload::Genesis(genesis)) => Some(genesis.device),
             Ok(AccountPayload::Statement(s)) => s.change.added().map(|(key, _)| key),
             _ => None,
@@ -120,7 +124,7 @@ impl VerifiedChain {
 
     /// Returns the statements after the genesis, with their hashes.
     pub fn changes(&self) -> Vec<(StatementHash, AccountStatement)> {
-        let later = |statement: &Envelope| match statement.read("account statement") {
+        let later = |statement: &Envelope| match statement.read_known("account statement") {
             Ok(AccountPayload::Statement(s)) => Some((StatementHash(statement.hash()), s)),
             _ => None,
         };
@@ -139,6 +143,8 @@ impl VerifiedChain {
 pub struct Notices {
     /// New devices, recoveries, announcements, and changes of the code or the authorities.
     pub statements: Vec<(StatementHash, AccountStatement)>,
+    /// Whether there was also a change that this version does not know.
+    pub has_unknown: bool,
     /// The statement up to which the chain was read.
     pub tip: Tip,
 }
@@ -165,7 +171,8 @@ impl Notices {
         let first = statements.iter().position(|(_, s)| adds_own(s)).map_or(0, |n| n + 1);
         statements.drain(..first);
         statements.retain(|(_, s)| is_notice(&s.change));
-        Ok(Self { statements, tip: chain.tip })
+        let has_unknown = !chain.statements.iter().all(is_understood);
+        Ok(Self { statements, has_unknown, tip: chain.tip })
     }
 
     /// Records that the user has seen them. If that fails, they are shown again.
@@ -176,6 +183,10 @@ impl Notices {
             let _ = small_file::save(&path, &self.tip);
         }
     }
+}
+
+fn is_understood(statement: &Envelope) -> bool {
+    statement.read_known::<AccountPayload>("account statement").is_ok()
 }
 
 fn is_notice(change: &AccountChange) -> bool {

@@ -9,7 +9,7 @@ use crate::exit::{Exit, Failure};
 use crate::private_file;
 use crate::small_file::{self, FORMAT};
 use quorate_authz::chain::{ChainId, STATEMENT_AGE_MS_MAX};
-use quorate_authz::envelope::Envelope;
+use quorate_authz::envelope::{Envelope, EnvelopeError};
 use quorate_authz::identity::{
     AUTHORITIES_MAX, AccountChange, AccountGenesis, AccountPayload, AccountStatement,
     DEVICE_LIFE_MS_MAX, Restrict, Restriction,
@@ -78,6 +78,7 @@ pub fn sign_genesis_with_code(
         code: code.map(RecoveryCode::public),
         created_ms,
         nonce: Nonce(rand::random()),
+        requires: [].into(),
     });
     let code = code.map(RecoveryCode::key);
     let keys = Vec::from_iter([key].into_iter().chain(&code));
@@ -124,15 +125,28 @@ pub fn not_linked(why: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Conflict, ErrorCode::Chain, what, next)
 }
 
+pub(super) fn update_needed() -> Failure {
+    crate::client::ClientError::UpdateNeeded("the account".into()).into()
+}
+
 /// Checks that `statement` follows `tip` and has valid signatures. Returns the new tip.
 pub fn follows(keystore: &Keystore, tip: Tip, statement: &Envelope) -> Result<Tip, Failure> {
-    let payload = statement.read("account statement").map_err(not_linked)?;
-    let AccountPayload::Statement(s) = payload else { return Err(not_linked("one has no number")) };
-    if (s.account, s.number, s.previous) != (keystore.account, tip.0 + 1, tip.1) {
-        return Err(not_linked(format!("statement {} after {}", s.number, tip.0)));
+    /// What the statements of every version have.
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    enum Numbered {
+        Statement { account: AccountId, number: u64, previous: StatementHash },
     }
-    statement.signers(SIGN_ACCOUNT, &keystore.deployment).map_err(not_linked)?;
-    Ok((s.number, StatementHash(statement.hash())))
+    let Numbered::Statement { account, number, previous } =
+        statement.read_known("account statement").map_err(not_linked)?;
+    if (account, number, previous) != (keystore.account, tip.0 + 1, tip.1) {
+        return Err(not_linked(format!("statement {number} after {}", tip.0)));
+    }
+    match statement.signers(SIGN_ACCOUNT, &keystore.deployment) {
+        Ok(_) => Ok((number, StatementHash(statement.hash()))),
+        Err(EnvelopeError::Algorithm(_)) => Err(update_needed()),
+        Err(e) => Err(not_linked(e)),
+    }
 }
 
 /// Reads the key that an identity authority signs statements with.
@@ -142,7 +156,7 @@ pub fn statement_key(authority: &Entity) -> Result<SigningKey, Failure> {
 }
 
 fn sign_once(statement: &mut Envelope, deployment: &DeploymentId, key: &SigningKey) {
-    if statement.signatures.iter().all(|s| s.key != hex::encode(key.public())) {
+    if !statement.claimed_signers().contains(&key.public()) {
         statement.add(SIGN_ACCOUNT, deployment, key);
     }
 }

@@ -111,7 +111,7 @@ fn file(e: &FileError) -> Failure {
 
 /// Returns the home that `genesis` names, if it is the genesis of `account`.
 pub(crate) fn home_in_genesis(account: AccountId, genesis: &Envelope) -> Option<HomeId> {
-    match genesis.read("account statement") {
+    match genesis.read_known("account statement") {
         Ok(AccountPayload::Genesis(g)) if account_id(genesis) == account => Some(g.home),
         _ => None,
     }
@@ -135,7 +135,7 @@ impl Keystore {
         genesis: Envelope,
         key: SigningKey,
     ) -> Result<Self, Failure> {
-        let Ok(AccountPayload::Genesis(g)) = genesis.read("account statement") else {
+        let Ok(AccountPayload::Genesis(g)) = genesis.read_known("account statement") else {
             return Err(bad(dir, "an account must begin with a genesis"));
         };
         let card = AccountCard {
@@ -318,7 +318,7 @@ impl Keystore {
         let number = self.awaited.take().map_or(0, |tip| tip.0);
         self.keep(number, statement);
         // The device of a recovery is valid only once the recovery is finished.
-        let begins = matches!(statement.read("account statement"), Ok(AccountPayload::Statement(s))
+        let begins = matches!(statement.read_known("account statement"), Ok(AccountPayload::Statement(s))
             if matches!(s.change, AccountChange::RecoverBegin { .. }));
         self.enrolled |= !begins;
     }
@@ -340,7 +340,7 @@ impl Keystore {
             return;
         }
         self.tip = (number, StatementHash(statement.hash()));
-        if let Ok(AccountPayload::Statement(s)) = statement.read("account statement") {
+        if let Ok(AccountPayload::Statement(s)) = statement.read_known("account statement") {
             match s.change {
                 AccountChange::Close => self.closed = true,
                 AccountChange::SetAuthorities { authorities } => self.authorities = authorities,
@@ -385,7 +385,7 @@ impl Keystore {
 
     /// The devices in the stored statements, each with its expiry in Unix milliseconds.
     pub fn devices(&self) -> BTreeMap<DeviceId, u64> {
-        let expiry = |statement: &Envelope| match statement.read("account statement") {
+        let expiry = |statement: &Envelope| match statement.read_known("account statement") {
             Ok(AccountPayload::Genesis(g)) => Some((device_id(&g.device), g.expires_ms)),
             Ok(AccountPayload::Statement(s)) => match s.change {
                 AccountChange::Renew { device, expires_ms } => Some((device, expires_ms)),

@@ -22,6 +22,7 @@ fn keystore(dir: &Path) -> Keystore {
         code: None,
         created_ms: 1,
         nonce: Nonce([5; 16]),
+        requires: [].into(),
     });
     let signed = Envelope::sign(SIGN_ACCOUNT, &D, &genesis, &[&key()]);
     Keystore::new(dir, "anna", signed, key()).unwrap()

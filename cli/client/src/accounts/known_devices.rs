@@ -47,7 +47,7 @@ impl KnownDevices {
 
     /// Records a statement that is in force, or an addition that this device signs.
     pub fn learn(&mut self, statement: &Envelope) {
-        match statement.read("account statement") {
+        match statement.read_known("account statement") {
             Ok(AccountPayload::Statement(s)) => {
                 if let AccountChange::AddDevice { public, by, .. } = s.change {
                     self.added_by.insert(device_id(&public), by);

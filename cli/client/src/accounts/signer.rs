@@ -355,6 +355,7 @@ impl Signer {
             public,
             created_ms: self.now_ms(),
             nonce: Nonce(rand::random()),
+            requires: [].into(),
         });
         let signed = self.sign(&genesis, None);
         (chat_id(&signed), signed)

@@ -33,6 +33,9 @@ pub enum ClientError {
     /// The deletion statement would be malformed, or exceed a limit.
     #[error("cannot sign this deletion: {0}")]
     Statement(String),
+    /// The genesis of this chat or account has a kind or a requirement that this version lacks.
+    #[error("{0} needs a later version of this program")]
+    UpdateNeeded(String),
     /// The home says that the call needs keys outside the grant's dates. Ask the user.
     #[error("this needs history from before the last 30 days")]
     Closed {
@@ -68,6 +71,7 @@ impl ClientError {
             | Self::NoKeystore
             | Self::Grant(_)
             | Self::Statement(_)
+            | Self::UpdateNeeded(_)
             | Self::Closed { .. } => Outcome::NotDone,
             Self::Unknown { .. } | Self::TooLarge { .. } | Self::Malformed { .. } => {
                 Outcome::Unknown
@@ -117,6 +121,9 @@ impl From<ClientError> for Failure {
                 unavailable("outcome_unknown", "look at `quorate status`; it may have been done")
             }
             ClientError::TooLarge { .. } | ClientError::Malformed { .. } => Self::bad_answer(e),
+            ClientError::UpdateNeeded(_) => {
+                Self::new(Exit::Failed, ErrorCode::UpdateNeeded, &e, "update this program")
+            }
             ClientError::NoKeystore => Self::no_keystore(e),
             ClientError::Grant(_) => Self::usage(e, "ask for fewer chats at once"),
             ClientError::Statement(_) => Self::usage(e, "delete fewer messages at once"),

@@ -67,7 +67,7 @@ impl Inbox {
     /// Returns the [`Self::accepted`] chats that have messages, and were not taken down.
     pub fn searchable(&self) -> Vec<ChatId> {
         let rows = self.accepted().filter(|row| row.last > 0 && row.takedown.is_none());
-        rows.map(|row| row.chat).collect()
+        rows.filter(|row| !genesis::needs_update(row)).map(|row| row.chat).collect()
     }
 
     /// Returns the [`Self::rows`], with the latest message first.
@@ -79,7 +79,8 @@ impl Inbox {
 
     /// Returns the chats with drafts and contacts. Their positions change when those do.
     pub fn settings_rows(&self) -> impl Iterator<Item = &InboxRow> {
-        self.rows.values().filter(|row| row.kind == ChatKindName::Settings)
+        let rows = self.rows.values().filter(|row| row.kind == ChatKindName::Settings);
+        rows.filter(|row| !genesis::needs_update(row))
     }
 
     /// Returns the row of any chat.
@@ -277,7 +278,10 @@ fn fits_genesis(row: &InboxRow, signer: Option<&Signer>) -> bool {
     let Some(genesis) = genesis::verify(row.chat, row.genesis.as_deref(), home) else {
         return false;
     };
-    if row.kind != ChatKindName::from(genesis.kind.name()) {
+    let Some(kind) = genesis.kind else {
+        return matches!(row.kind, ChatKindName::Other(_)) && row.partner.is_none();
+    };
+    if row.kind != ChatKindName::from(kind.name()) {
         return false;
     }
     if !matches!(row.kind, ChatKindName::Settings | ChatKindName::Dialogue) {
@@ -285,7 +289,7 @@ fn fits_genesis(row: &InboxRow, signer: Option<&Signer>) -> bool {
     }
     let is_pair =
         |own, partner| signer.is_none_or(|s| s.account() == own) && row.partner == partner;
-    let with = genesis.kind.partner();
+    let with = kind.partner();
     is_pair(genesis.creator, with) || with.is_some_and(|with| is_pair(with, Some(genesis.creator)))
 }
 
@@ -437,6 +441,20 @@ mod tests {
             let row = InboxRow { chat, genesis, ..row(0, ChatKindName::Group, Some(0)) };
             let event = serde_json::to_string(&SyncEvent::Chat { row }).unwrap();
             assert_eq!(stream_of(1).receive(&event).is_ok(), is_accepted);
+        }
+    }
+
+    #[test]
+    fn a_chat_of_a_later_version_is_listed_but_not_searched() {
+        let known = signer(1).sign_chat_genesis(false).1.payload;
+        for (from, to, kind) in [("\"group\"", "\"forum\"", "forum"), ("[]", "[\"x\"]", "group")] {
+            let genesis = quorate_authz::envelope::Envelope::unsigned(known.replace(from, to));
+            let (chat, mut stream) = (quorate_authz::membership::chat_id(&genesis), stream_of(1));
+            let genesis = Some(genesis.payload);
+            let row = InboxRow { chat, genesis, last: 1, ..row(0, kind.into(), Some(0)) };
+            stream.receive(&serde_json::to_string(&SyncEvent::Chat { row }).unwrap()).unwrap();
+            assert!(genesis::needs_update(stream.inbox().row(&chat).unwrap()));
+            assert!(stream.inbox().searchable().is_empty());
         }
     }
 

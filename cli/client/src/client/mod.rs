@@ -25,6 +25,7 @@ pub mod transport;
 pub use deletions::Replacement;
 pub use error::ClientError;
 pub use events::EventStream;
+pub use genesis::needs_update;
 pub use inbox::{Inbox, InboxChange, InboxStream};
 pub use members::{AddedMembers, MemberBatches, Races};
 pub use operations::NewChat;

@@ -65,7 +65,8 @@ impl Homes {
             self.require_own_settings(home).await?;
         }
         let place = |row: &InboxRow| (row.chat, (home.clone(), row.partner.is_some()));
-        self.shared.listed.lock().extend(inbox.rows().map(place));
+        let usable = inbox.rows().filter(|row| !crate::client::needs_update(row));
+        self.shared.listed.lock().extend(usable.map(place));
         Ok(inbox)
     }
 

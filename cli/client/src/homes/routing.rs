@@ -6,7 +6,7 @@
 use super::Homes;
 use crate::accounts::keystore::{HOME_FILE, home_in_genesis};
 use crate::accounts::trust::unverified;
-use crate::client::{Client, ClientError, NewChat};
+use crate::client::{Client, ClientError, ClientOptions, NewChat};
 use crate::exit::{Exit, Failure};
 use crate::small_file::{self, read_limited};
 use quorate_authz::chain::ChainId;
@@ -50,18 +50,30 @@ impl Homes {
         Ok(self.shared.own.get_or_init(|| own).clone())
     }
 
-    /// Returns the client of a chat's home.
+    /// Returns the client of a chat's home. Fails with `update_needed` for a chat of a later version.
     ///
     /// For a chat in no inbox, it sends the id to the chosen home, and then to all. If every home
     /// answers that it has no such chat, for example after its deletion, the chosen home counts.
     pub async fn of_chat(&self, chat: ChatId) -> Result<Client, Failure> {
-        if let [(_, only)] = &self.clients[..] {
-            return only.clone();
+        match (self.recall(chat), &self.clients[..]) {
+            (Some(_), [(_, only)]) => only.clone(),
+            (Some(home), _) => self.at(&home),
+            (None, [(home, _)]) => Box::pin(self.check_at_only_home(chat, home)).await,
+            (None, _) => Box::pin(self.locate(chat)).await,
         }
-        match self.recall(chat) {
-            Some(home) => self.at(&home),
-            None => Box::pin(self.locate(chat)).await,
+    }
+
+    /// Reads a chat's genesis once. The caller's own request explains any other failure better.
+    async fn check_at_only_home(&self, chat: ChatId, home: &HomeId) -> Result<Client, Failure> {
+        let client = self.at(home)?;
+        let options =
+            ClientOptions { attempt_ms_max: 3_000, attempts_max: 2, ..Default::default() };
+        match client.with_options(options).genesis(chat, None).await {
+            Ok(_) => self.remember(chat, home),
+            Err(e @ ClientError::UpdateNeeded(_)) => return Err(e.into()),
+            Err(_) => {}
         }
+        Ok(client)
     }
 
     /// Returns the client of the `home` that an invite's link names, if the chat's genesis agrees.
@@ -160,7 +172,7 @@ impl Homes {
 
     /// The name is a keyed hash, so that an encrypted keystore does not list its chats.
     fn file_of(&self, chat: ChatId) -> Option<PathBuf> {
-        let signer = self.shared.signer.as_ref().filter(|_| self.has_several())?;
+        let signer = self.shared.signer.as_ref()?;
         Some(signer.keystore_dir()?.join(CHAT_HOMES_DIR).join(signer.file_name_of(chat)))
     }
 

@@ -635,7 +635,8 @@ pub fn verify(path: &Path, context: &Context) -> CommandResult {
     let dir = Directory::containing(&path.join(SIGNATURE))?.0;
     let check = |envelope: Envelope| {
         let signed: SignedExport = envelope.read("export").ok()?;
-        let key = envelope.signers(SIGN_EXPORT, &signed.deployment).ok()?.pop_first()?;
+        let signers = envelope.signers(SIGN_EXPORT, &signed.deployment).ok()?;
+        let [key] = Vec::from_iter(signers)[..] else { return None };
         let lines = io::read_to_string(dir.open(HASHES.as_ref()).ok()?).ok()?;
         (blake3::hash(lines.as_bytes()).to_string() == signed.hashes)
             .then_some((signed, key, lines))

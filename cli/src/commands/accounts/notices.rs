@@ -72,6 +72,10 @@ async fn show_new(
         });
         show(value, describe(hash, s))?;
     }
+    if notices.has_unknown {
+        let text = "Your account was changed in a way that this version cannot show. Update it.";
+        show(json!({"event": "notice", "change": "unknown"}), text.to_owned())?;
+    }
     notices.mark_shown(keystore);
     Ok(notices.tip.0)
 }
@@ -82,7 +86,11 @@ pub(crate) async fn remark_new(context: &Context) {
         remark(if context.global.json { value.to_string() } else { text });
         Ok(())
     };
-    let _ = tokio::time::timeout(READ_WAIT, Box::pin(show_new(context, show))).await;
+    if let Ok(Err(e)) = tokio::time::timeout(READ_WAIT, Box::pin(show_new(context, show))).await
+        && e.code == quorate_protocol::code::ErrorCode::UpdateNeeded
+    {
+        remark(format!("Update this program: {}.", e.what));
+    }
 }
 
 /// Prints notices whenever the chain has not been read up to `announced`.

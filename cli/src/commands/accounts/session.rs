@@ -36,6 +36,7 @@ pub(crate) use quorate_client::accounts::trust::unverified;
 const ANNOUNCED_FILE: &str = "announced-code.json";
 /// How often a change is signed again because another one got its number.
 const RACES_MAX: usize = 8;
+const GENESIS_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Appended to the result of a revocation or veto that went straight to the custodians.
 const BYPASSED: &str = "\nThe home did not confirm it, so it went straight to the custodians. An honest home follows within 35 s.";
@@ -271,6 +272,7 @@ impl<'a> Session<'a> {
         change: AccountChange,
         keys: &[SigningKey],
     ) -> Result<Sent, Failure> {
+        Box::pin(self.require_understood()).await?;
         let pending = PendingStatement::new(&self.keystore.dir, &self.keystore.account, &change);
         let (submitter, started) = (self.submitter()?, Instant::now());
         if self.is_online() {
@@ -311,6 +313,18 @@ impl<'a> Session<'a> {
             let sent = self.accept(&statement, &result?)?;
             pending.finish();
             return Ok(sent);
+        }
+    }
+
+    /// Fails if the account's genesis needs a later version. Only its first device has it at hand.
+    async fn require_understood(&mut self) -> Result<(), Failure> {
+        if !self.keystore.enrolled || self.keystore.genesis().is_some() {
+            return Ok(());
+        }
+        match tokio::time::timeout(GENESIS_WAIT, self.read_chain(None)).await {
+            Ok(Err(e)) if e.code == ErrorCode::UpdateNeeded => Err(e),
+            // An expired device cannot read the chain, and must still be able to renew itself.
+            _ => Ok(()),
         }
     }
 

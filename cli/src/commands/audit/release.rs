@@ -28,7 +28,7 @@ pub enum ReleaseCommand {
         manifest: PathBuf,
         /// Programs or packages to check, under any name
         files: Vec<PathBuf>,
-        /// The maintainers' public key, 64 hex characters
+        /// The maintainers' public key, as ed25519:HEX
         #[arg(long, value_name = "KEY")]
         release_key: PublicKey,
     },
@@ -54,7 +54,7 @@ pub struct ReleasesArgs {
     /// Report each program of a node that is not in this signed manifest; repeat for more releases. A kept directory remembers them
     #[arg(long, value_name = "MANIFEST", requires = "release_key")]
     releases: Vec<PathBuf>,
-    /// A maintainer's public key, 64 hex characters; repeat for more. Each manifest needs the signature of one
+    /// A maintainer's public key, as ed25519:HEX; repeat for more. Each manifest needs the signature of one
     #[arg(long, value_name = "KEY", requires = "releases")]
     release_key: Vec<PublicKey>,
 }

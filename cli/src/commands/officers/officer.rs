@@ -101,7 +101,7 @@ pub async fn run(command: OfficerCommand, context: &Context) -> CommandResult {
                 key_file::create(&out, "officer", &key.public(), &key.seed(), &protection)?;
             }
             let key = read_key(&out)?;
-            let (id, public) = (officer_of(&key), hex::encode(key.public()));
+            let (id, public) = (officer_of(&key), quorate_core::types::PublicKey(key.public()));
             context.done(&json!({"officer": id, "public": public, "file": out}), || {
                 let (verb, out) = (if is_new { "Created" } else { "Kept the existing" }, out.display());
                 format!("{verb} key file {out}; keep a copy in a safe. Send this public key to your operator:\n{public}")

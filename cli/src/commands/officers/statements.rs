@@ -117,7 +117,7 @@ pub(crate) fn add_signature(
     deployment: &DeploymentId,
     key: &SigningKey,
 ) -> Result<(), Failure> {
-    let public = hex::encode(key.public());
+    let public = OfficerKey(key.public()).to_string();
     if envelope.signatures.iter().any(|s| s.key == public) {
         return Err(wrong(format!("officer {} has signed this already", officer_of(key))));
     }

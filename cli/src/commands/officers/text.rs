@@ -47,7 +47,8 @@ pub(crate) fn describe(
     envelope: &Envelope,
     view: Option<&OfficersView>,
 ) -> Result<String, Failure> {
-    let statement: Statement = serde_json::from_str(&envelope.payload)
+    let statement: Statement = envelope
+        .read_unsigned("officers' statement")
         .map_err(|e| wrong(format!("this is not a statement of officers: {e}")))?;
     let name = |id: &OfficerId| match view {
         Some(view) => name_of(view, &id.to_string()),

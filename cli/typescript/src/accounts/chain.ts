@@ -1,7 +1,7 @@
 // Reads the account's chain, and believes it only if enough custodians have signed its tip.
 
 import type { Device, Notice, Waiting } from "../api/accounts.ts";
-import { spelledId, struct, variant } from "../core/payload.ts";
+import { readPayload, requiresShape, updateNeeded, variant } from "../core/payload.ts";
 import {
   REVOKED,
   VETOED,
@@ -40,19 +40,17 @@ const replyShape = s.object({
   acks: acksShape,
   custodians: s.optional(s.record),
 });
-/** A signer can repeat a name as often as it fits into a statement. */
-const names = s.list(s.text(), 4096);
-/** Custodians accept any 64-bit number here. */
-const unlinkShape = struct({ authority: s.anything, linked_ms: s.anything });
+const names = s.list(s.name, 1024);
+const unlinkShape = s.object({ linked_ms: s.count });
 
 /** Reads an announcement's intent. Its `subject` is a code's key, a chat's tag, or a login's time. */
 function intentShape(value: unknown, path: string) {
   const [kind, about] = variant(value, path) as [Waiting["kind"], unknown];
-  const idIn = (field: string) => struct({ [field]: spelledId })(about, path)[field];
+  const read = (field: string, shape: s.Shape<string>) => shape(s.record(about, path)[field], path);
   if (kind === "unlink") return { kind, subject: String(unlinkShape(about, path).linked_ms) };
   return {
     kind,
-    subject: kind === "code" ? idIn("next_code") : kind === "chat" ? idIn("tag") : "",
+    subject: kind === "code" ? read("next_code", s.key) : kind === "chat" ? read("tag", s.id) : "",
   };
 }
 type Intent = s.Of<typeof intentShape>;
@@ -65,27 +63,26 @@ const viewShape = s.object({
     s.object({ statement: s.id, device: s.id, intent: intentShape, ready_ms: s.count }),
     STATEMENTS_MAX,
   ),
-  recovery: s.optional(s.object({ statement: s.id, public: s.id, begun_ms: s.count })),
+  recovery: s.optional(s.object({ statement: s.id, public: s.key, begun_ms: s.count })),
 });
 /** The account at one custodian. Only `entry` and `items`, its restrictions, are signed. */
 type View = s.Of<typeof viewShape> & { entry: number; items: Set<string> };
 const payloadShape = s.object({
   genesis: s.optional(
-    struct({
-      deployment: s.anything,
+    s.object({
       home: s.name,
       authorities: names,
-      device: spelledId,
+      device: s.key,
       expires_ms: s.count,
-      code: s.anything,
       created_ms: s.count,
+      requires: requiresShape,
     }),
   ),
   statement: s.optional(
-    struct({
-      account: spelledId,
+    s.object({
+      account: s.id,
       number: s.count,
-      previous: spelledId,
+      previous: s.id,
       at_ms: s.count,
       change: variant,
     }),
@@ -97,7 +94,7 @@ interface ChangeFields {
   device?: string;
   expires_ms?: number;
   by?: string;
-  code?: unknown;
+  code?: string | undefined;
   next_code?: string;
   revoke_others?: boolean;
   drop?: string[];
@@ -105,18 +102,18 @@ interface ChangeFields {
   intent?: Intent;
   code_only?: boolean;
 }
-const addition = { public: spelledId, expires_ms: s.count };
-const codes = { code: s.anything, next_code: spelledId };
+const addition = { public: s.key, expires_ms: s.count };
+const codes = { code: s.optional(s.key), next_code: s.key };
 const CHANGES = new Map<string, s.Shape<ChangeFields>>([
-  ["add_device", struct({ ...addition, by: spelledId })],
-  ["renew", struct({ device: spelledId, expires_ms: s.count })],
-  ["recover_begin", struct({ public: spelledId })],
-  ["recover_finish", struct(addition)],
-  ["recover_with_code", struct({ ...addition, ...codes, revoke_others: s.flag, drop: names })],
-  ["announce", struct({ device: spelledId, intent: intentShape, code: s.anything })],
-  ["set_authorities", struct({ authorities: names })],
-  ["set_recovery", struct({ code_only: s.flag })],
-  ["set_code", struct(codes)],
+  ["add_device", s.object({ ...addition, by: s.id })],
+  ["renew", s.object({ device: s.id, expires_ms: s.count })],
+  ["recover_begin", s.object({ public: s.key })],
+  ["recover_finish", s.object(addition)],
+  ["recover_with_code", s.object({ ...addition, ...codes, revoke_others: s.flag, drop: names })],
+  ["announce", s.object({ device: s.id, intent: intentShape, code: s.optional(s.key) })],
+  ["set_authorities", s.object({ authorities: names })],
+  ["set_recovery", s.object({ code_only: s.flag })],
+  ["set_code", s.object(codes)],
 ]);
 
 const NOTICES = new Map<string, Notice["kind"]>([
@@ -145,9 +142,10 @@ export interface Link extends Tip, ChangeFields {
 export type Wait = Intent & Pick<Waiting, "id" | "device" | "readyMs">;
 
 function linkOf(account: string, statement: { payload: string }): Link {
-  const { genesis, statement: fields } = s.parse(statement.payload, payloadShape, "statement");
+  const { genesis, statement: fields } = readPayload(statement.payload, payloadShape, "statement");
   const common = { hash: statementHash(statement.payload) };
   if (genesis && accountId(statement.payload) === account) {
+    if (genesis.requires.length > 0) throw updateNeeded("the account");
     const { home, authorities, expires_ms, created_ms: atMs } = genesis;
     const about = { device: deviceId(genesis.device), authorities, expires_ms };
     return { ...common, ...about, home, number: 0, atMs, change: "genesis" };

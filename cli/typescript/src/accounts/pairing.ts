@@ -7,6 +7,7 @@ import type { DeviceRequest, SignInOptions } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
 import { hex, random } from "../core/bytes.ts";
 import { pairingCode, pairingCommitment, pairingLink } from "../core/codes.ts";
+import { canonical } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
 import {
   ACCOUNT,
@@ -30,7 +31,7 @@ const OTHERS_MS_MAX = 1_000;
 const REQUESTS_MAX = 5;
 
 const pairingShape = s.object({
-  public: s.id,
+  public: s.key,
   commitment: s.id,
   state: s.text(32),
   approver_nonce: s.optional(s.id),
@@ -45,7 +46,7 @@ const additionShape = s.object({
     number: s.count,
     previous: s.id,
     at_ms: s.count,
-    change: s.object({ add_device: s.object({ public: s.id, expires_ms: s.count, by: s.id }) }),
+    change: s.object({ add_device: s.object({ public: s.key, expires_ms: s.count, by: s.id }) }),
   }),
 });
 
@@ -114,7 +115,7 @@ async function acceptAddition(
   const { statement } = fields;
   const isOwn =
     statement.account === account && statement.change.add_device.public === key.publicKey;
-  if (!isOwn || JSON.stringify(fields) !== relayed.payload) {
+  if (!isOwn || canonical(fields) !== relayed.payload) {
     throw s.malformed("the approval is not for this device and account");
   }
   const own = await signStatement(ACCOUNT, d.trust.deployment, fields, [key]);

@@ -247,7 +247,7 @@ class Enrolment {
         code: code.publicKey,
         next_code: next.publicKey,
         revoke_others: !keepDevices,
-        drop: state.authorities.filter((name) => dropOtherAuthorities && name !== authority),
+        drop: state.authorities.filter((name) => dropOtherAuthorities && name !== authority).sort(),
       };
       const signed = await signChange(d, account, state, { recover_with_code: fields }, [
         key,

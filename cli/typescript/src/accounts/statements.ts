@@ -39,7 +39,7 @@ const accountShape = s.object({
   state: s.object({
     ...tipFields,
     at_ms: s.optional(s.count),
-    code: s.optional(s.id),
+    code: s.optional(s.key),
     authorities: s.list(s.name),
     devices: s.list(s.object({ id: s.id }), 24_000),
   }),
@@ -163,6 +163,7 @@ export async function signGenesis(
     code: code?.publicKey,
     created_ms: clock.now(),
     nonce: hex(random(16)),
+    requires: [],
   };
   return signStatement(ACCOUNT, trust.deployment, { genesis }, code ? [key, code] : [key]);
 }

@@ -31,7 +31,7 @@ export interface Store {
 
 /** An Ed25519 key that signs, and cannot be exported. */
 export interface DeviceKey {
-  /** 64 hex characters. */
+  /** `ed25519:` and 64 hex characters. */
   readonly publicKey: string;
   sign(bytes: Uint8Array): Promise<Uint8Array>;
 }

@@ -75,6 +75,8 @@ export interface ChatState {
   /** The home that stores the chat, from the chat's genesis. */
   home: string;
   kind: ChatKind;
+  /** The chat needs a later version, and may have another kind. Its calls fail with `update_needed`. */
+  needsUpdate: boolean;
   role: Role;
   /** The other account of a dialogue, checked against the chat's genesis. */
   partner: string | undefined;

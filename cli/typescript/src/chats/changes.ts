@@ -264,7 +264,7 @@ class Feed {
   async #reportChat(chat: string): Promise<void> {
     const [cx, { signal }] = [this.#cx, this.#stop];
     const [row, progress] = [cx.inbox.rows.get(chat), this.#progress?.get(chat)];
-    if (!row || !progress) return;
+    if (!row || !progress || row.needsUpdate) return;
     const isWanted = row.takedown === undefined && this.#wants(stateOf(row));
     // After a restore or a departure, what was read meanwhile is void.
     const report = (change: Change) => this.#progress?.get(chat) === progress && this.#push(change);

@@ -26,7 +26,7 @@ const FILES_MAX = 256;
 const invitesShape = s.object({
   invites: s.list(
     s.object({
-      key: s.id,
+      key: s.key,
       issuer: s.id,
       device_revoked: s.flag,
       expires_ms: s.count,
@@ -206,7 +206,7 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
       }));
     },
     revokeInvite: async (key) =>
-      change({ revoke_invite: { key: s.givenId(key, "an invite's key") } }),
+      change({ revoke_invite: { key: s.givenKey(key, "an invite's key") } }),
     hideOwn: async () => hideOwn(await home(), id),
     clear: async () => clear(await home(), id),
     retryDeletions: async (options = {}) => retryDeletions(await home(options.signal), id, options),

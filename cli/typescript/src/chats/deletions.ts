@@ -89,11 +89,11 @@ export async function withDeletion<T>(
       device: cx.device,
       what,
       messages: target.messages,
-      range: null,
       objects: target.objects,
       epochs,
       old: claimOf(options.old),
-      ...(pending && (what === "anyone" || what === "clear") && { pending }),
+      pending: pending && (what === "anyone" || what === "clear"),
+      retry: false,
       at_ms: cx.clock.deletionMs(),
       nonce: hex(random(16)),
     };

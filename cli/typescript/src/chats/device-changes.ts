@@ -2,7 +2,7 @@
 
 import type { DeviceChange } from "../api/accounts.ts";
 import { QuorateError } from "../api/errors.ts";
-import { spelledId, struct, variant } from "../core/payload.ts";
+import { readPayload, variant } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
 import {
   DELETION,
@@ -21,22 +21,10 @@ import type { Context } from "./context.ts";
 /** For each device. A thief or a hostile home chooses how many there are. */
 const PAGES_MAX = 1024;
 
-const _ = s.anything;
 const changeShape = s.object({
-  statement: struct({
-    chat: spelledId,
-    number: _,
-    previous: _,
-    at_ms: s.count,
-    account: _,
-    device: _,
-    change: variant,
-  }),
+  statement: s.object({ chat: s.id, at_ms: s.count, change: variant }),
 });
-const deletionShape = struct({
-  ...{ deployment: _, home: _, chat: spelledId, account: _, device: _, what: _, messages: _ },
-  ...{ range: _, objects: _, epochs: _, old: _, pending: _, retry: _, at_ms: s.count },
-});
+const deletionShape = s.object({ chat: s.id, at_ms: s.count });
 const pageShape = s.object({
   statements: s.list(statementShape, 4096),
   pending_deletions: s.list(statementShape, 4096),
@@ -44,15 +32,15 @@ const pageShape = s.object({
 });
 
 function ofStatement({ payload }: Statement) {
-  const { chat, at_ms: atMs, change } = s.parse(payload, changeShape, "statement").statement;
+  const { chat, at_ms: atMs, change } = readPayload(payload, changeShape, "statement").statement;
   const [kind, about] = change;
   // In these changes, every id is an account.
-  const ids = /^(add|remove|set_role)/.test(kind) && JSON.stringify(about).match(/[0-9a-f]{64}/gi);
-  return { chat, atMs, kind, accounts: ids ? ids.map((id) => id.toLowerCase()) : [] };
+  const ids = /^(add|remove|set_role)/.test(kind) && JSON.stringify(about).match(/[0-9a-f]{64}/g);
+  return { chat, atMs, kind, accounts: ids ? [...ids] : [] };
 }
 
 function ofDeletion({ payload }: Statement) {
-  const { chat, at_ms: atMs } = s.parse(payload, deletionShape, "deletion");
+  const { chat, at_ms: atMs } = readPayload(payload, deletionShape, "deletion");
   return { chat, atMs, kind: "deletion", accounts: [] };
 }
 

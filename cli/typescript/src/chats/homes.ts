@@ -2,8 +2,9 @@
 
 import type { MissingHome } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
+import { updateNeeded } from "../core/payload.ts";
 import * as s from "../core/shape.ts";
-import { abortable, hasKind, remember } from "../core/tasks.ts";
+import { abortable, hasCode, hasKind, remember } from "../core/tasks.ts";
 import { acksShape, requireKnown } from "../core/trust.ts";
 import { NO_CHAT } from "../net/home.ts";
 import { askAll, ownFirst } from "../net/homes.ts";
@@ -103,8 +104,9 @@ export class Homes {
 
   /** Returns a chat's home. No request to any other home has a grant for that chat. */
   async of(chat: string, signal?: AbortSignal): Promise<Context> {
-    const known = this.all.length === 1 ? this.all[0] : this.#located.get(chat);
+    const known = this.#located.get(chat);
     if (known) return known;
+    if (this.all.length === 1) return this.#checkAtOnlyHome(chat, signal);
     const listing = () => this.all.find((cx) => cx.inbox.rows.has(chat));
     if (!listing()) {
       const listed = this.all.map(async (cx) => {
@@ -116,6 +118,17 @@ export class Homes {
     const genesis = cx?.inbox.rows.get(chat)?.genesis;
     if (cx && genesis) return this.accept(cx, chat, genesis, signal);
     return this.#find(chat, signal);
+  }
+
+  /** The caller's own request explains any other failure better. */
+  async #checkAtOnlyHome(chat: string, signal: AbortSignal | undefined): Promise<Context> {
+    const [cx] = this.all;
+    const genesis = cx.inbox.rows.get(chat)?.genesis;
+    if (genesis) return this.accept(cx, chat, genesis, signal);
+    return this.confirm(cx, chat, undefined, signal).catch((error: unknown) => {
+      if (hasCode(error, "update_needed") || hasKind(error, "offline", "signed_out")) throw error;
+      return cx;
+    });
   }
 
   /** Checks that `cx` is a chat's home. `invite` is the public key of an invitation. */
@@ -135,16 +148,20 @@ export class Homes {
     const end = await abortable(Promise.race([found, this.ask(this.all, denial, signal)]), signal);
     const cx = this.#located.get(chat);
     if (cx) return cx;
-    if ("missingHomes" in end && end.missingHomes.length > 0)
-      throw lacking(end.missingHomes, "the chat may be at", "try again later");
+    const missing = "missingHomes" in end ? end.missingHomes : [];
+    const later = missing.find(({ error }) => hasCode(error, "update_needed"));
+    if (later) throw later.error;
+    if (missing.length > 0) throw lacking(missing, "the chat may be at", "try again later");
     throw new QuorateError("not_found", "not_found", "no home has this chat for this account");
   }
 
   /** Checks a genesis that `cx` has sent, and notes that home for the chat. */
   async accept(cx: Context, chat: string, genesis: string, signal: AbortSignal | undefined) {
     const name = `${cx.account}/dialogue/${chat}`;
+    const { kind, needsUpdate } = readGenesis(cx, chat, genesis);
+    if (needsUpdate) throw updateNeeded("this chat");
     // Otherwise any home could invent a dialogue with anybody, and get what the user writes there.
-    const needsProof = readGenesis(cx, chat, genesis).kind === "dialogue" && !cx.isOwn;
+    const needsProof = kind === "dialogue" && !cx.isOwn;
     if (needsProof && !(await cx.store.get(name))) {
       const [path, query] = [pathOf(chat, "/head"), { signed: "true" }];
       const { acks = [] } = await cx.home.call(

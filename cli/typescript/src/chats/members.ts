@@ -218,10 +218,11 @@ export async function createChat(cx: Context, kind: Kind, profile: Content): Pro
     home: cx.name,
     creator: cx.account,
     device: cx.device,
-    ...(kind !== "group" && { kind }),
+    kind,
     public: false,
     created_ms: cx.clock.now(),
     nonce: hex(random(16)),
+    requires: [],
   };
   const genesis = saved ?? (await cx.sign(MEMBERSHIP, { genesis: fields }));
   const chat = chatId(genesis.payload);

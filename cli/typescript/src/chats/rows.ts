@@ -26,19 +26,19 @@ const fields = s.object({
 const ROW_CHARS_MAX = 8 << 10;
 
 /** A row of the sync stream. `json` is the text that the cursor covers. */
-export type Row = s.Of<typeof fields> & { home: string; json: string };
+export type Row = s.Of<typeof fields> & { home: string; json: string; needsUpdate: boolean };
 
 /** The device chooses homes, dialogues and settings chats by rows, so a home must not forge those. */
 export const rowShape =
   (reader: Reader): s.Shape<Row> =>
   (value, path) => {
     const [row, json] = [fields(value, path), JSON.stringify(value)];
-    const { kind, partner } = readGenesis(reader, row.chat, row.genesis);
+    const { kind, partner, needsUpdate } = readGenesis(reader, row.chat, row.genesis);
     const isChosen = [kind, row.kind].some((each) => each === "dialogue" || each === "settings");
     if (json.length > ROW_CHARS_MAX || row.partner !== partner || (isChosen && row.kind !== kind)) {
       throw s.malformed(`the row of chat ${row.chat} is too long, or does not fit its genesis`);
     }
-    return { ...row, home: reader.name, json };
+    return { ...row, home: reader.name, json, needsUpdate };
   };
 
 export function stateOf(row: Row): ChatState {
@@ -47,6 +47,7 @@ export function stateOf(row: Row): ChatState {
     id: row.chat,
     home: row.home,
     kind: row.kind as ChatKind,
+    needsUpdate: row.needsUpdate,
     role: row.role as Role,
     partner: row.partner,
     partnerLeft: row.partner_left,

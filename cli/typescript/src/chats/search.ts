@@ -107,9 +107,11 @@ export async function search(
   const reason = missingHomes.length > 0 ? "home_missing" : "not_member";
   const skipped = new Map(absent?.map((id) => [id, reason]));
   // Anybody can add an account to a chat, so requests are searched only if they are named.
-  const rows = listed.rows.filter(
+  const wanted = listed.rows.filter(
     (row) => row.last > 0 && (chats ? chats.includes(row.chat) : row.mark !== undefined),
   );
+  for (const row of wanted) if (row.needsUpdate) skipped.set(row.chat, "update_needed");
+  const rows = wanted.filter((row) => !row.needsUpdate);
   const at = (cx: Context, all = rows) => all.filter((row) => row.home === cx.name);
   const [asked, unusedHomes]: [Context[], string[]] = [[], []];
   for (const cx of homes.all.filter((cx) => at(cx).length > 0)) {

@@ -134,7 +134,9 @@ export class Settings {
 
   /** Devices that race can each create a settings chat. The lowest id gets new values. */
   #rows() {
-    const rows = [...this.#cx.inbox.rows.values()].filter((row) => row.kind === "settings");
+    const rows = [...this.#cx.inbox.rows.values()].filter(
+      (row) => row.kind === "settings" && !row.needsUpdate,
+    );
     return rows.sort((a, b) => (a.chat < b.chat ? -1 : 1));
   }
 

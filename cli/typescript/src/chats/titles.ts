@@ -2,6 +2,7 @@
 
 import type { InboxEntry, Person } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
+import { updateNeeded } from "../core/payload.ts";
 import { abortable, hasKind, ignoring, mapLimited, remember } from "../core/tasks.ts";
 import { clean, shortId } from "../core/text.ts";
 import type { Context } from "./context.ts";
@@ -58,6 +59,10 @@ export class Titles {
 
   async entry(cx: Context, row: Row, previews = false, signal?: AbortSignal): Promise<InboxEntry> {
     const { chat } = row;
+    if (row.needsUpdate) {
+      const error = updateNeeded("this chat");
+      return { ...stateOf(row), title: shortId(chat), preview: undefined, error };
+    }
     const { restoredMs } = cx.inbox;
     let error: QuorateError | undefined;
     const note = (cause: unknown): undefined => {

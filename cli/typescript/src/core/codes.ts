@@ -3,7 +3,7 @@
 import type { DeviceKey } from "../api/accounts.ts";
 import { concat, derive, hex, random, unhex } from "./bytes.ts";
 import { invalid } from "./shape.ts";
-import { keyFromSeed } from "./statement.ts";
+import { deviceId, keyFromSeed } from "./statement.ts";
 
 const CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 const ENTROPY_BYTES = 17;
@@ -31,7 +31,7 @@ export async function recoveryKey(typed: string): Promise<DeviceKey> {
 }
 
 export const pairingCommitment = (publicKey: string, nonce: string) =>
-  hex(derive("quorate/pairing/commitment/1", unhex(publicKey + nonce)));
+  hex(derive("quorate/pairing/commitment/1", unhex(deviceId(publicKey) + nonce)));
 
 export function pairingCode(
   account: string,
@@ -41,7 +41,7 @@ export function pairingCode(
 ): string {
   const digest = derive(
     "quorate/pairing/code/1",
-    unhex(account + publicKey + nonce + approverNonce),
+    unhex(account + deviceId(publicKey) + nonce + approverNonce),
   );
   const digits = (BigInt(`0x${hex(digest.slice(0, 8))}`) % 10n ** 8n).toString().padStart(8, "0");
   return `${digits.slice(0, 4)} ${digits.slice(4)}`;

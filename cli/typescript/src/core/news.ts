@@ -2,6 +2,7 @@
 
 import { blake3 } from "@noble/hashes/blake3.js";
 import { hex, utf8 } from "./bytes.ts";
+import { readPayload } from "./payload.ts";
 import * as s from "./shape.ts";
 import { signedBytes, statementShape, verify } from "./statement.ts";
 import { type Trust, periodShape, readTrust } from "./trust.ts";
@@ -39,7 +40,7 @@ async function readSigned<T>(
       for (const { key, signature } of signatures)
         if (!(await verify(key, signedBytes(label, trust.deployment, payload), signature)))
           return undefined;
-      return s.parse(payload, shape, label);
+      return readPayload(payload, shape, label);
     } catch {
       // One custodian's malformed statement must not hide the others' news.
     }

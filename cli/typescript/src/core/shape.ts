@@ -38,6 +38,8 @@ export const matching = (pattern: RegExp) =>
   shape<string>("well-formed", (value) => typeof value === "string" && pattern.test(value));
 export const hexOf = (bytes: number) => matching(new RegExp(`^[0-9a-f]{${2 * bytes}}$`));
 export const id = hexOf(32);
+/** A public key of any algorithm. Only `verify` needs to know the algorithm. */
+export const key = matching(/^[a-z0-9-]{1,32}:[0-9a-f]{2,8192}$/);
 export const name = matching(/^[a-z][a-z0-9-]{0,31}$/);
 export const oneOf = <const T extends string>(...values: T[]) =>
   shape<T>(values.join(" or "), (value) => values.includes(value as T));
@@ -80,6 +82,12 @@ export function parse<T>(json: string, expected: Shape<T>, path: string): T {
 /** Checks an id from the caller, before it becomes part of a path or a statement. */
 export function givenId(value: string, what: string): string {
   if (!/^[0-9a-f]{64}$/.test(value)) throw invalid(`${what} must be 64 lowercase hex characters`);
+  return value;
+}
+
+export function givenKey(value: string, what: string): string {
+  if (!/^ed25519:[0-9a-f]{64}$/.test(value))
+    throw invalid(`${what} must be ed25519: and 64 lowercase hex characters`);
   return value;
 }
 

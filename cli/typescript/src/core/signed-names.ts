@@ -10,7 +10,7 @@ const SIGNATURE = "quorate:signature";
 
 const signedShape = s.object({
   name: s.text(),
-  [SIGNATURE]: s.object({ key: s.id, signature: s.hexOf(64) }),
+  [SIGNATURE]: s.object({ key: s.key, signature: s.hexOf(64) }),
 });
 
 type Subject = `${"account" | "chat"} ${string}`;

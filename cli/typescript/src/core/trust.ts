@@ -14,16 +14,16 @@ const pem = s.optional(s.text(64 << 10));
 export const periodShape = s.object({
   custodian: s.name,
   number: s.count,
-  log_key: s.id,
-  identity_key: s.id,
+  log_key: s.key,
+  identity_key: s.key,
   until_ms: s.count,
   charter_revision: s.count,
 });
 
 const custodianShape = s.object({
   ...company,
-  identity_key: s.id,
-  founding_key: s.id,
+  identity_key: s.key,
+  founding_key: s.key,
   period: s.optional(periodShape),
   /** Whether this device has seen an early end of `period`. */
   ended: s.optional(s.flag),

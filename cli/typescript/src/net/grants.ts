@@ -71,7 +71,7 @@ export class Grants {
       nbf: nowS - BACKDATE_S,
       exp: nowS + LIFE_S,
       secret_sha256: hex(sha256(secret)),
-      secret_ed25519: (await keyFromSeed(secret)).publicKey,
+      secret_public: (await keyFromSeed(secret)).publicKey,
     });
     return `Bearer ${grant}~${hex(secret)}`;
   }

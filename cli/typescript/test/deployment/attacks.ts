@@ -32,32 +32,31 @@ async function hijack(world: World, { me, store }: Device) {
 }
 
 export function attacks(get: () => { world: World }): void {
-  it("shows the inbox, however a stranger spells a dialogue", async () => {
+  it("shows a stranger's dialogue, which has only one spelling", async () => {
     const { world } = get();
     const victim = await world.signIn("vic");
     const stranger = await world.signIn("sam");
     const { call, sign } = await hijack(world, stranger);
-    const [creator, { device }] = [stranger.me.account.toUpperCase(), stranger.me];
-    const kind = { dialogue: [victim.me.account.toUpperCase()] };
-    const fields = [
-      world.deployment.id,
-      HOME,
-      creator,
-      device,
-      kind,
-      false,
-      Date.now(),
-      hex(random(16)),
-    ];
-    const genesis = await sign(MEMBERSHIP, { genesis: fields });
-    const chat = chatId(genesis.payload);
-    await call("/v1/chats", { idempotency_key: chat, profile: {}, genesis }, [chat]);
+    const fields = {
+      ...{ deployment: world.deployment.id, home: HOME, device: stranger.me.device },
+      ...{ kind: { dialogue: { with: victim.me.account } }, public: false, requires: [] },
+      ...{ creator: stranger.me.account, created_ms: Date.now(), nonce: hex(random(16)) },
+    };
+    const create = async (change: object) => {
+      const genesis = await sign(MEMBERSHIP, { genesis: { ...fields, ...change } });
+      const chat = chatId(genesis.payload);
+      await call("/v1/chats", { idempotency_key: chat, profile: {}, genesis }, [chat]);
+      return chat;
+    };
+    await assert.rejects(create({ creator: fields.creator.toUpperCase() }), /spelling/);
+    await assert.rejects(create({ kind: { dialogue: [victim.me.account] } }), /spelling/);
+    const chat = await create({});
     await stranger.me.chat(chat).send({ text: "hello" });
     const [row] = await victim.me.chats();
     assert.deepEqual([row?.id, row?.partner], [chat, stranger.me.account]);
   });
 
-  it("recovers, however a thief spells a revocation", async () => {
+  it("recovers after a thief's revocations, which have only one spelling", async () => {
     const { world } = get();
     const recover = (code: string) =>
       world.signIn("tia", {
@@ -70,10 +69,15 @@ export function attacks(get: () => { world: World }): void {
     const { call, sign } = await hijack(world, stolen);
     const path = `/v1/accounts/${account}/statements`;
     const revoke = async ({ me }: Device) => {
-      const change = { revoke: [me.device.toUpperCase(), [], true] };
-      const restriction = [account.toUpperCase(), Date.now(), change];
+      const change = { revoke: { device: me.device, keeps: [], ends_veto: true } };
+      const restriction = { account, at_ms: Date.now(), change };
+      const asList = await sign(ACCOUNT, { restriction: Object.values(restriction) });
+      await assert.rejects(call(path, { statement: asList }), /spelling/);
       const { payload, signatures } = await sign(ACCOUNT, { restriction });
-      const upper = signatures.map((each) => ({ ...each, key: each.key.toUpperCase() }));
+      const upper = signatures.map((each) => ({
+        ...each,
+        signature: each.signature.toUpperCase(),
+      }));
       await assert.rejects(call(path, { statement: { payload, signatures: upper } }), /malformed/);
       await call(path, { statement: { payload, signatures } });
     };

@@ -3,6 +3,7 @@
 import { FORMAT, IDENTITY, type Identity } from "../../src/accounts/deployment.ts";
 import { hex, utf8 } from "../../src/core/bytes.ts";
 import { restrictionsHash, restrictionsShape } from "../../src/core/restrictions.ts";
+import { canonical as spell } from "../../src/core/payload.ts";
 import { chatId, keyFromSeed } from "../../src/core/statement.ts";
 import { abortable } from "../../src/core/tasks.ts";
 import { type Chain, type Tip, readTrust, tipBytes } from "../../src/core/trust.ts";
@@ -12,8 +13,8 @@ export const DEPLOYMENT = "de".repeat(16);
 export const [ACCOUNT, OTHER] = ["ac".repeat(32), "0e".repeat(32)];
 
 /** Returns the fields of a row that follow from a chat's genesis. */
-export function chatAt(home: string, kind?: unknown, creator = ACCOUNT) {
-  const genesis = JSON.stringify({ genesis: { home, creator, kind } });
+export function chatAt(home: string, kind?: unknown, creator = ACCOUNT, requires: string[] = []) {
+  const genesis = spell({ genesis: { home, creator, kind: kind ?? "group", requires } });
   return { chat: chatId(genesis), genesis };
 }
 export const CHAT = chatAt("ae").chat;
@@ -145,6 +146,8 @@ export async function sessionAt(
   const fetch: typeof globalThis.fetch = async (url, init) => {
     const { host, pathname: path, searchParams: query } = new URL(String(url));
     if (path === "/v1/trust") return Response.json(NO_NEWS);
+    if (trust === trustFile && path === `/v1/chats/${CHAT}/head` && query.size === 0)
+      return Response.json(chatAt("ae"));
     const claims = new Headers(init?.headers).get("authorization")?.split(".")[1];
     const grant = claims && JSON.parse(Buffer.from(claims, "base64url").toString());
     const request = {

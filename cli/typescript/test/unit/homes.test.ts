@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { IDENTITY, loadIdentity } from "../../src/accounts/deployment.ts";
+import { canonical as spell } from "../../src/core/payload.ts";
 import { accountId, chatId, statementHash } from "../../src/core/statement.ts";
 import {
   type Change,
@@ -94,8 +95,15 @@ async function session(
 async function withChain(homes = ["ae", "us"]) {
   const store = memoryStore();
   const device = (await store.createKey("key")).publicKey;
-  const payload = JSON.stringify({
-    genesis: { home: "ae", authorities: [], device, expires_ms: 2 ** 50, created_ms: 1 },
+  const payload = spell({
+    genesis: {
+      requires: [],
+      home: "ae",
+      authorities: [],
+      device,
+      expires_ms: 2 ** 50,
+      created_ms: 1,
+    },
   });
   const [account, tip] = [accountId(payload), { number: 0, hash: statementHash(payload) }];
   const serving =

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { canonical as spell } from "../../src/core/payload.ts";
 import {
   DELETION,
   MEMBERSHIP,
@@ -126,7 +127,7 @@ test("a deletion names only what the user chose", async () => {
   const { what, messages, objects, epochs, pending } = JSON.parse(payload);
   assert.deepEqual(
     [what, messages, objects, epochs, pending],
-    ["own", [7], ["f1".repeat(16)], [[2, 1]], undefined],
+    ["own", [7], ["f1".repeat(16)], [[2, 1]], false],
   );
   assert.deepEqual([deletion.id, deletion.level], [statementHash(payload), "hidden"]);
 });
@@ -141,6 +142,27 @@ test("an edit does not round a 64-bit number", async () => {
     code: "unsafe_number",
   });
   assert.equal(asked.length, 1);
+});
+
+test("a chat of a later version is listed, and nothing is signed for it", async () => {
+  const later = [
+    row({ ...chatAt("ae", "forum"), kind: "forum" }),
+    row(chatAt("ae", "group", ACCOUNT, ["sealed"])),
+  ];
+  const { me, asked } = await sessionAt(({ path }) =>
+    path === "/v1/sync"
+      ? inbox(row(), ...later)
+      : (later.find(({ chat }) => path === `/v1/chats/${chat}/head`) ?? stored({ id: 0 })),
+  );
+  const send = (chat: string) =>
+    assert.rejects(me.chat(chat).send({ text: "x" }), { code: "update_needed" });
+  // The first is checked before the inbox has arrived.
+  await send(later[0]!.chat);
+  const codes = (await me.inbox()).map(({ error }) => error?.code);
+  assert.deepEqual(codes.sort(), ["update_needed", "update_needed", undefined]);
+  await send(later[1]!.chat);
+  assert.ok(asked.every(({ grant }) => later.every(({ chat }) => !grant?.chats.includes(chat))));
+  me.close();
 });
 
 test("a removal counts only with valid signatures of a blocking set", async () => {
@@ -192,16 +214,23 @@ test("a home cannot hide a device from the chain that custodians signed", async 
   const store = memoryStore();
   const { publicKey } = await store.createKey("key");
   const expires_ms = Date.now() + 2 ** 31;
-  const genesis = JSON.stringify({
-    genesis: { home: "ae", authorities: [], device: publicKey, expires_ms, created_ms: 1 },
+  const genesis = spell({
+    genesis: {
+      requires: [],
+      home: "ae",
+      authorities: [],
+      device: publicKey,
+      expires_ms,
+      created_ms: 1,
+    },
   });
   const account = accountId(genesis);
   const next = (change: object) =>
-    JSON.stringify({
+    spell({
       statement: { account, number: 1, previous: statementHash(genesis), at_ms: 2, change },
     });
   const [added, harmless] = [
-    next({ add_device: { public: OTHER, expires_ms, by: deviceId(publicKey) } }),
+    next({ add_device: { public: `ed25519:${OTHER}`, expires_ms, by: deviceId(publicKey) } }),
     next({ renew: { device: deviceId(publicKey), expires_ms } }),
   ];
   const tip = tipOf({ payload: added });
@@ -216,7 +245,7 @@ test("a home cannot hide a device from the chain that custodians signed", async 
     return (await sessionAt(answer, account, store)).me.notices();
   };
   assert.deepEqual(await noticesOf([genesis, added]), [
-    { id: tip.hash, kind: "device_added", device: deviceId(OTHER), atMs: 2 },
+    { id: tip.hash, kind: "device_added", device: deviceId(`ed25519:${OTHER}`), atMs: 2 },
   ]);
   await assert.rejects(noticesOf([genesis]), MALFORMED);
   await assert.rejects(noticesOf([genesis, harmless]), MALFORMED);

@@ -64,7 +64,7 @@ test("a file store keeps keys private, and takes over the lock of a dead process
   assert.deepEqual(readdirSync(dir), ["notes.txt"]);
 });
 
-test("a browser loads 49 kB of the SDK, and the export only when it is used", async (t) => {
+test("a browser loads 50 kB of the SDK, and the export only when it is used", async (t) => {
   const { outputFiles, metafile } = await build({
     absWorkingDir: join(import.meta.dirname, "../.."),
     entryPoints: ["src/index.ts"],
@@ -88,5 +88,5 @@ test("a browser loads 49 kB of the SDK, and the export only when it is used", as
     else assert.ok(Object.keys(inputs).every((input) => input.startsWith("src/export/")));
   }
   t.diagnostic(`${length} bytes with gzip`);
-  assert.ok(length <= 49_000);
+  assert.ok(length <= 50_000);
 });

@@ -1,25 +1,26 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { addIds } from "../../src/accounts/deployment.ts";
+import { canonical as spell } from "../../src/core/payload.ts";
 import { accountId, deviceId, statementHash } from "../../src/core/statement.ts";
 import { outcomeOf, readTrust } from "../../src/core/trust.ts";
 import { memoryStore } from "../../src/index.ts";
 import { type Asked, accountViews, acks, canonical, sessionAt, trustFile } from "./fake-home.ts";
 
 const DAY_MS = 24 * 3_600_000;
-const keyOf = (n: number) => n.toString(16).padStart(64, "0");
+const keyOf = (n: number) => `ed25519:${n.toString(16).padStart(64, "0")}`;
 const idOf = (n: number) => deviceId(keyOf(n));
 
 /** An account whose first device is number 0. It has approved `others` devices, and then this one. */
-async function setUp(others = 0) {
+async function setUp(others = 0, requires: string[] = []) {
   const [store, expires_ms] = [memoryStore(), 2 ** 50];
   const genesis = { home: "ae", authorities: [], device: keyOf(0), expires_ms, created_ms: 1 };
-  const chain = [JSON.stringify({ genesis })];
+  const chain = [spell({ genesis: { ...genesis, requires } })];
   const account = accountId(chain[0]!);
   const tip = () => ({ number: chain.length - 1, hash: statementHash(chain.at(-1)!) });
   function append(change: object, at_ms = Date.now()) {
     const statement = { account, number: chain.length, previous: tip().hash, at_ms, change };
-    chain.push(JSON.stringify({ statement }));
+    chain.push(spell({ statement }));
   }
   const add = (key: string) => append({ add_device: { public: key, expires_ms, by: idOf(0) } });
   for (let n = 1; n <= others; n++) add(keyOf(n));
@@ -94,7 +95,7 @@ test("a veto names one recovery, and is confirmed only before its wait can have 
 test("one custodian neither ends a wait nor invents one on another branch", async () => {
   const { me, home, tip, append } = await setUp();
   const kinds = async () => (await me.waiting()).map(({ kind }) => kind);
-  const announced = { statement: keyOf(5), device: idOf(0), intent: "close", ready_ms: 1 };
+  const announced = { statement: "05".repeat(32), device: idOf(0), intent: "close", ready_ms: 1 };
   append({ recover_begin: { public: keyOf(9) } });
   home.sets.ch = { vetoed: [tip().hash] };
   home.edit = ({ custodians: { ch } }) => (ch.announced = [announced, announced]);
@@ -104,14 +105,21 @@ test("one custodian neither ends a wait nor invents one on another branch", asyn
   assert.deepEqual(await kinds(), ["close"]);
 });
 
-test("no spelling of an announcement makes the chain unreadable", async () => {
+test("changes and fields of a later version leave the chain readable", async () => {
   const { me, append } = await setUp();
-  const intents = [{ close: null }, { unlink: ["id-ee", 2 ** 63] }, { chat: ["AB".repeat(32)] }];
-  for (const intent of intents) append({ announce: [idOf(0).toUpperCase(), intent, null] });
+  const intents = ["close", { unlink: { linked_ms: 2 ** 53 - 1 } }, { later: { field: 1 } }];
+  for (const intent of intents) append({ announce: { device: idOf(0), intent, later: true } });
+  append({ later: { field: 1 } });
   assert.deepEqual(
     (await me.waiting()).map(({ kind }) => kind),
-    ["close", "unlink", "chat"],
+    ["close", "unlink", "later"],
   );
+  assert.equal((await me.notices()).at(-1)?.kind, "account_changed");
+});
+
+test("an account that requires a later version is not changed", async () => {
+  const { me } = await setUp(0, ["later"]);
+  await assert.rejects(me.revokeDevice(idOf(0)), { code: "update_needed" });
 });
 
 test("confirmed needs four of five under 3 of 5, and no lost custodian", () => {

@@ -2,13 +2,21 @@ import assert from "node:assert/strict";
 import { it } from "node:test";
 import type { DeviceKey } from "../../src/api/accounts.ts";
 import { signName } from "../../src/core/signed-names.ts";
+import { canonical as spell } from "../../src/core/payload.ts";
 import { accountId, deviceId, statementHash } from "../../src/core/statement.ts";
 import { accountViews, chatAt, inbox, logKey, row, sessionAt, stored, trust } from "./fake-home.ts";
 
 it("verifies a contact only if a device of the account signed it, until its revocation", async () => {
   const [phone, stranger] = await Promise.all([logKey("ph"), logKey("st")]);
-  const genesis = JSON.stringify({
-    genesis: { home: "ae", authorities: [], device: phone.publicKey, expires_ms: 2, created_ms: 1 },
+  const genesis = spell({
+    genesis: {
+      requires: [],
+      home: "ae",
+      authorities: [],
+      device: phone.publicKey,
+      expires_ms: 2,
+      created_ms: 1,
+    },
   });
   const [account, chain] = [accountId(genesis), [genesis]];
   const id = (n: number) => String(n).repeat(64);

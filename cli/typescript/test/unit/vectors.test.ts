@@ -11,6 +11,8 @@ import {
   recoveryCode,
   recoveryKey,
 } from "../../src/core/codes.ts";
+import { readGenesis } from "../../src/chats/genesis.ts";
+import { canonical } from "../../src/core/payload.ts";
 import {
   SIGN_IN,
   accountId,
@@ -60,6 +62,18 @@ for (const file of ["statements", "deletions"]) {
     }
   });
 }
+
+test("spelling", () => {
+  const vectors = load("spelling");
+  for (const { value, payload } of vectors.canonical) assert.equal(canonical(value), payload);
+  const reader = { account: "ac".repeat(32), name: "ae", isOwn: true };
+  assert.ok(vectors.chats.length > 0);
+  for (const { name, payload, client } of vectors.chats) {
+    const read = () => readGenesis(reader, chatId(payload), payload);
+    if (client === "refuse") assert.throws(read, { code: "malformed_answer" }, name);
+    else assert.equal(read().needsUpdate ? "update" : "use", client, name);
+  }
+});
 
 test("restrictions, and a chat's tag", () => {
   const { restrictions, statements } = load("statements");

@@ -16,7 +16,7 @@ pub mod pending;
 pub use quorate_core::refusal::MandateRefusal;
 
 use super::chain::STATEMENT_AHEAD_MS_MAX;
-use super::envelope::{Envelope, PAYLOAD_BYTES_MAX};
+use super::envelope::Envelope;
 use super::grant::KeyFacts;
 use super::membership::{ChatAction, ChatKind, NO_EPOCH};
 use super::standing::{DeviceStanding, MemberStanding, Role};
@@ -33,8 +33,6 @@ use serde::{Deserialize, Serialize};
 pub const DELETION_EPOCHS_MAX: usize = 256;
 pub const DELETION_OBJECTS_MAX: usize = 32;
 pub const DELETION_MESSAGES_MAX: usize = 512;
-/// The payload of a cancellation, or of a deletion without the items of its lists.
-const FIELDS_BYTES_MAX: usize = 768;
 /// Maximum releases of one epoch under one mandate, per custodian and day.
 pub const MANDATE_RELEASES_MAX: usize = 8;
 /// How long after its date a home records a statement.
@@ -111,13 +109,10 @@ pub struct Deletion {
     /// Only an admin's `former` or `rekey` may name [`PROFILE_EPOCH`].
     pub epochs: Vec<(EpochNo, Round)>,
     /// The dates that the user asked for. Without them, no key older than 30 days opens.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old: Option<Dates>,
     /// Only for `anyone`, `clear` and `chat`: nothing is destroyed for [`PENDING_MS`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pending: bool,
     /// Repeats a deletion only so that its old keys are destroyed. It releases no key.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retry: bool,
     pub at_ms: WallMs,
     /// Makes every statement unique.
@@ -128,29 +123,11 @@ fn ascending<T: PartialOrd>(items: &[T], max: usize) -> bool {
     items.len() <= max && items.windows(2).all(|w| w[0] < w[1])
 }
 
-/// Returns the size limit for the payload of a statement with these lists.
-///
-/// It allows a space after each separator, but no padding, which every custodian would store.
-/// The lists are too long for one statement if it exceeds [`PAYLOAD_BYTES_MAX`].
-pub fn payload_bytes_max(
-    messages: &[MessageId],
-    epochs: &[(EpochNo, Round)],
-    objects: usize,
-) -> usize {
-    let pairs = epochs.iter().flat_map(|(epoch, round)| [u64::from(*epoch), *round]);
-    let numbers = messages.iter().copied().chain(pairs);
-    let digits: usize = numbers.map(|n| n.max(1).ilog10() as usize + "0, ".len()).sum();
-    FIELDS_BYTES_MAX
-        + digits
-        + epochs.len() * "[]".len()
-        + objects * (2 * BlobId::LEN + "\"\", ".len())
-}
-
 impl Deletion {
-    /// Signs the statement with its device's key, unless it is malformed.
+    /// Signs the statement with its device's key, unless it is malformed or too long.
     pub fn sign(&self, key: &SigningKey) -> Result<Envelope, MandateRefusal> {
-        self.check()?;
-        Ok(Envelope::sign(SIGN_DELETION, &self.deployment, self, &[key]))
+        let signed = Envelope::sign(SIGN_DELETION, &self.deployment, self, &[key]);
+        Mandate::read(&signed).map(|_| signed)
     }
 
     /// Returns when the mandate begins. No key is replaced while a deletion is pending.
@@ -218,10 +195,6 @@ impl Deletion {
         terms.reach(signed_ms, self.old).ok_or(MandateRefusal::DateNotNamed)
     }
 
-    fn bytes_max(&self) -> usize {
-        payload_bytes_max(&self.messages, &self.epochs, self.objects.len())
-    }
-
     fn check(&self) -> Result<(), MandateRefusal> {
         use DeletionScope::{Anyone, Chat, Clear, Former, Me, Own, Rekey};
         let (messages, objects) = (!self.messages.is_empty(), !self.objects.is_empty());
@@ -245,8 +218,7 @@ impl Deletion {
             && ascending(&self.objects, DELETION_OBJECTS_MAX)
             && ascending(&Vec::from_iter(self.epoch_numbers()), DELETION_EPOCHS_MAX)
             && self.epochs.iter().all(|(epoch, round)| *epoch <= last_epoch && *round <= ROUND_MAX)
-            && self.old.is_none_or(|old| old.is_valid())
-            && self.bytes_max() <= PAYLOAD_BYTES_MAX;
+            && self.old.is_none_or(|old| old.is_valid());
         require(valid, MandateRefusal::Form)
     }
 }
@@ -308,7 +280,6 @@ impl Mandate {
         let form = |_| MandateRefusal::Form;
         let deletion: Deletion = envelope.read("deletion statement").map_err(form)?;
         deletion.check()?;
-        require(envelope.payload.len() <= deletion.bytes_max(), MandateRefusal::Form)?;
         Ok(Self { deletion, envelope: envelope.clone(), proven_signer: None })
     }
 

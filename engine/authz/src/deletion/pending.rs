@@ -8,7 +8,6 @@ use crate::membership::ChatSummary;
 use crate::standing::Role;
 use quorate_core::crypto::labels::SIGN_CANCELLATION;
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::refusal::require;
 use quorate_core::types::{
     AccountId, ChatId, DeploymentId, DeviceId, HomeId, StatementHash, WallMs,
 };
@@ -65,7 +64,6 @@ impl Cancellation {
 
     /// Parses a statement. [`Cancellation::verify`] checks its signature.
     pub fn read(envelope: &Envelope) -> Result<Self, MandateRefusal> {
-        require(envelope.payload.len() <= super::FIELDS_BYTES_MAX, MandateRefusal::Form)?;
         envelope.read("cancellation").map_err(|_| MandateRefusal::Form)
     }
 

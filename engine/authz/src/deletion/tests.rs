@@ -1,6 +1,7 @@
 //! Tests the format of deletion statements and every reason to refuse a mandate.
 
 use super::*;
+use crate::canonical::INTEGER_MAX;
 use quorate_core::types::{DATE_AHEAD_MS_MAX, EPOCHS_MAX, RECENT_MS, Secret};
 
 const D: DeploymentId = DeploymentId([0xde; 16]);
@@ -63,11 +64,12 @@ fn decide(
 #[test]
 fn each_form_that_is_not_the_one_documented_is_refused() {
     let many = |n: u64| (1..=n).collect::<Vec<_>>();
-    let longest_ids = Vec::from_iter(u64::MAX - DELETION_MESSAGES_MAX as u64..u64::MAX);
+    let longest_ids = Vec::from_iter(INTEGER_MAX - DELETION_MESSAGES_MAX as u64..INTEGER_MAX);
     let last_epochs = PROFILE_EPOCH - DELETION_EPOCHS_MAX as u32..PROFILE_EPOCH;
     let longest_epochs = Vec::from_iter(last_epochs.map(|epoch| (epoch, ROUND_MAX)));
     type Change<'a> = &'a dyn Fn(&mut Deletion);
-    let changes: [Change<'_>; 26] = [
+    let changes: [Change<'_>; 27] = [
+        &|d| d.messages = vec![INTEGER_MAX + 1],
         &|d| d.range = Some((1, 2)),
         &|d| (d.what, d.range) = (DeletionScope::Me, Some((1, 2))),
         &|d| (d.what, d.range, d.messages) = (DeletionScope::Me, Some((2, 1)), vec![]),
@@ -122,7 +124,7 @@ fn each_form_that_is_not_the_one_documented_is_refused() {
         "{}".into(),
         text.replacen('{', r#"{"note":1,"#, 1),
         text.replacen(r#""what":"anyone""#, r#""what":"everyone""#, 1),
-        text.replacen(r#""what":"anyone","#, "", 1),
+        text.replacen(r#","what":"anyone""#, "", 1),
         text.replacen(r#""at_ms":"#, r#""at_ms":1,"at_ms":"#, 1),
     ] {
         let signatures = good().sign(&key(1)).unwrap().signatures;
@@ -140,8 +142,8 @@ fn a_mandate_needs_its_device_and_its_home_and_lasts_60_days() {
     assert_eq!(early, Some("not_yet_valid"));
     assert_eq!(at(&good(), T + ERASURE_LIFE_MS - 1), None);
     assert_eq!(at(&good(), T + ERASURE_LIFE_MS), Some("horizon_over"));
-    // An overflowing date counts as in the future, not as never expiring.
-    let never = Deletion { at_ms: u64::MAX, ..good() };
+    // The latest date counts as in the future, not as never expiring.
+    let never = Deletion { at_ms: INTEGER_MAX, ..good() };
     assert_eq!(at(&never, T), Some("not_yet_valid"));
     let elsewhere = Deletion { deployment: DeploymentId([1; 16]), ..good() };
     assert_eq!(at(&elsewhere, T), Some("other_deployment"));

@@ -76,7 +76,7 @@ pub struct Claims {
     #[serde(rename = "secret_sha256", deserialize_with = "jws::canonical")]
     pub secret_hash: GrantSecretHash,
     /// The public key whose seed is that secret. Custodians verify the home's lease key with it.
-    #[serde(rename = "secret_ed25519", deserialize_with = "jws::canonical")]
+    #[serde(deserialize_with = "jws::canonical")]
     pub secret_public: PublicKey,
 }
 

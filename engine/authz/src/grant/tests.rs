@@ -16,7 +16,7 @@ fn key(n: u8) -> SigningKey {
 }
 
 fn device(n: u8) -> DeviceId {
-    DeviceId(blake3::derive_key(labels::DEVICE_ID, &key(n).public()))
+    DeviceId(PublicKey(key(n).public()).derive_id(labels::DEVICE_ID))
 }
 
 fn secret() -> GrantSecret {
@@ -162,8 +162,8 @@ fn hostile() -> Vec<(&'static str, String, GrantRefusal)> {
             R::Payload,
         ),
         (
-            "no secret_ed25519",
-            forged(&h, &p.replace(&format!(",\"secret_ed25519\":\"{}\"", secret().public()), "")),
+            "no secret_public",
+            forged(&h, &p.replace(&format!(",\"secret_public\":\"{}\"", secret().public()), "")),
             R::Payload,
         ),
         ("exp 1e3", with("exp", "1e3"), R::Payload),

@@ -7,6 +7,7 @@
 //! | the number of branches is limited | yes | unless peers hold it |
 //! | the signers have the right | now | now, or before |
 //! | it must have an effect | yes | no |
+//! | every signature is needed | now | now, or before |
 
 use super::history::Link;
 use super::room::{EXCESS_BYTES_MAX, RENEWALS_BYTES, Room, WEEKLY_BYTES};
@@ -14,7 +15,7 @@ use super::state::DAY_MS;
 use super::{
     AccountChange, AccountHistory, AccountStatement, AccountStep, CHANGES_PER_MONTH_MAX,
     DEVICE_LIFE_MS_MAX, FORKED_STATEMENTS_MAX, ForkStatus, IdentityContext, IdentityRefusal,
-    Intent, Signers,
+    Intent, Signers, signers,
 };
 use crate::chain::{STATEMENT_AGE_MS_MAX, SequenceError, Source, Tip, check_date};
 use quorate_core::refusal::require;
@@ -43,6 +44,7 @@ impl Submission<'_> {
         check_date(self.statement.at_ms, before.at_ms, now_ms, source, false)?;
         let next = if source.is_vouched() { self.accept_vouched() } else { self.accept_now() }?;
         self.check_room(&next)?;
+        signers::check_change(self.history, &self.statement.change, self.signers, self.ctx)?;
         Ok(next)
     }
 

@@ -69,7 +69,7 @@ pub enum AuthorityRefusal {
     Life,
     #[error("the statement is about authority {0}")]
     Other(AuthorityId),
-    #[error("a new statement key must be signed by the authority's identity key")]
+    #[error("a new statement key must be signed by the authority's identity key alone")]
     NotByIdentityKey,
     #[error("key version {got} is not above {newest}")]
     Version { got: u32, newest: u32 },
@@ -114,7 +114,7 @@ impl AuthorityRecord {
         let s: AuthorityKeys = envelope.read("statement of an authority's keys")?;
         let signers = signers?;
         require(s.authority == self.id, AuthorityRefusal::Other(s.authority))?;
-        require(signers.contains(&self.identity_key.0), AuthorityRefusal::NotByIdentityKey)?;
+        require(signers == [self.identity_key.0].into(), AuthorityRefusal::NotByIdentityKey)?;
         let newest = self.keys.last().map_or(0, |k| k.version);
         require(s.key.version > newest, AuthorityRefusal::Version { got: s.key.version, newest })?;
         s.key.check()?;

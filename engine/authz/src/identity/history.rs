@@ -307,6 +307,12 @@ impl AccountHistory {
         later.flatten().chain(&self.genesis.authorities).cloned().collect()
     }
 
+    /// Whether `key` was the recovery code at any time, on any branch.
+    pub(super) fn ever_had_code(&self, key: &PublicKey) -> bool {
+        let later = self.links.iter().filter_map(|link| link.change.replaced_code());
+        later.map(|(_, next)| next).chain(self.genesis.code).any(|code| code == *key)
+    }
+
     /// Returns the devices that `device` added on any branch.
     pub(super) fn additions_of(&self, device: DeviceId) -> BTreeSet<DeviceId> {
         let all = self.links.iter().filter_map(Link::added);

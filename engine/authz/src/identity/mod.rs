@@ -20,6 +20,7 @@ mod code;
 mod history;
 mod restriction;
 mod room;
+mod signers;
 mod state;
 mod statement;
 #[cfg(test)]
@@ -119,6 +120,8 @@ pub enum IdentityRefusal {
     OtherHome(HomeId),
     #[error("the statement also needs the signature of {0}")]
     Unsigned(&'static str),
+    #[error("the statement has a signature that it does not need; submit it without that one")]
+    UnneededSignature,
     #[error("authority {0} is not registered here; ask this custodian's officers to approve it")]
     UnknownAuthority(AuthorityId),
     #[error("an account must have 1 to {AUTHORITIES_MAX} authorities, not {0}")]
@@ -230,15 +233,6 @@ fn require_signed(signed: bool, signer: &'static str) -> Result<(), IdentityRefu
     require(signed, IdentityRefusal::Unsigned(signer))
 }
 
-/// Parses a payload. Padding is refused, because the account pays only for the contents.
-fn read_unpadded(envelope: &Envelope) -> Result<AccountPayload, EnvelopeError> {
-    let what = "account statement";
-    let payload: AccountPayload = envelope.read(what)?;
-    let compact = serde_json::to_vec(&payload).map_or(0, |json| json.len());
-    let padded = EnvelopeError::Payload { what, reason: "it is padded; write compact JSON".into() };
-    require(envelope.payload.len() <= 2 * compact, padded).map(|()| payload)
-}
-
 /// Creates an account from its genesis statement.
 pub fn genesis(
     envelope: &Envelope,
@@ -252,7 +246,7 @@ pub(crate) fn genesis_by(
     signers: VerifiedSigners,
     ctx: &IdentityContext<'_>,
 ) -> Result<(AccountId, AccountHistory), IdentityRefusal> {
-    let AccountPayload::Genesis(g) = read_unpadded(envelope)? else {
+    let AccountPayload::Genesis(g) = envelope.read("account statement")? else {
         return Err(IdentityRefusal::Expected("the genesis of an account"));
     };
     let signers = signers?;
@@ -264,6 +258,7 @@ pub(crate) fn genesis_by(
     require_signed(signers.contains(&g.device.0), "the device")?;
     require_signed(g.code.is_none_or(|code| signers.contains(&code.0)), "the recovery code")?;
     check_lifetime(g.expires_ms, g.created_ms)?;
+    signers::check_genesis(&g, &signers, ctx)?;
     let account = account_id(envelope);
     Ok((account, AccountHistory::new(account, g, StatementHash(envelope.hash()), ctx.now_ms)))
 }
@@ -294,7 +289,7 @@ pub(crate) fn advance_by(
         let is_known = ctx.source != Source::Client || has_known_signer(history, &signers, ctx);
         require(is_known, IdentityRefusal::Stranger).map(|()| signers)
     };
-    match read_unpadded(envelope)? {
+    match envelope.read("account statement")? {
         AccountPayload::Genesis(_) => {
             Err(IdentityRefusal::Expected("a later statement of an account"))
         }

@@ -41,6 +41,7 @@ pub(super) fn decide(
         let by_device = device_ids(signers).any(|id| history.ever_had(&id));
         check_signers(&then, change, by_device, &history.authorities_ever())?;
     }
+    super::signers::check_restriction(history, change, signers, ctx)?;
     Ok(history.with_set(set, hash, ctx.now_ms))
 }
 

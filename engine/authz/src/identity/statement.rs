@@ -1,6 +1,6 @@
 //! Payloads of account statements.
 
-use crate::envelope::{Envelope, PAYLOAD_BYTES_MAX};
+use crate::envelope::{Envelope, PAYLOAD_BYTES_MAX, Requirement};
 use quorate_core::crypto::labels;
 use quorate_core::types::bound::AtMost;
 use quorate_core::types::{
@@ -16,7 +16,7 @@ pub(super) const CHANGE_ITEMS_MAX: usize = 1024;
 pub const KEEPS_MAX: usize = 32;
 
 pub fn device_id(public: &PublicKey) -> DeviceId {
-    DeviceId(blake3::derive_key(labels::DEVICE_ID, &public.0))
+    DeviceId(public.derive_id(labels::DEVICE_ID))
 }
 
 /// Derives an account's id from its genesis statement.
@@ -26,7 +26,7 @@ pub fn account_id(envelope: &Envelope) -> AccountId {
 
 /// The payload of an envelope signed under [`labels::SIGN_ACCOUNT`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum AccountPayload {
     Genesis(AccountGenesis),
     Statement(AccountStatement),
@@ -37,7 +37,6 @@ pub enum AccountPayload {
 ///
 /// Signed by its device, one of its authorities, and the code that it names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct AccountGenesis {
     pub deployment: DeploymentId,
     /// The home of the account's region, where its new chats go. It works at every home.
@@ -47,17 +46,16 @@ pub struct AccountGenesis {
     pub device: PublicKey,
     /// When the device expires, at most 30 days after `created_ms`.
     pub expires_ms: WallMs,
-    /// Ed25519 key that the client derives from the recovery code.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The key that the client derives from the recovery code.
     pub code: Option<PublicKey>,
     pub created_ms: WallMs,
     /// Makes the account id unique.
     pub nonce: Nonce,
+    pub requires: BTreeSet<Requirement>,
 }
 
 /// A later statement of an account's chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct AccountStatement {
     pub account: AccountId,
     pub number: u64,
@@ -68,7 +66,6 @@ pub struct AccountStatement {
 
 /// A revocation or veto. It has no number, so it conflicts with no other statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Restriction {
     pub account: AccountId,
     pub at_ms: WallMs,
@@ -78,7 +75,7 @@ pub struct Restriction {
 /// What a restriction takes away for good, and who has to sign it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum Restrict {
     /// Signed by an authority. With `ends_veto`, by a live device or two independent authorities.
     Revoke {
@@ -141,7 +138,7 @@ pub fn keeps_for(
 /// An action that cannot be undone. It needs the recovery code, or is announced and waits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum Intent {
     /// Close the account.
     Close,
@@ -173,7 +170,7 @@ impl Intent {
 /// What a statement changes, and who has to sign it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum AccountChange {
     /// Signed by an authority, the live device `by` and the new device.
     AddDevice { public: PublicKey, expires_ms: WallMs, by: DeviceId },
@@ -184,7 +181,6 @@ pub enum AccountChange {
     RecoverBegin {
         public: PublicKey,
         /// For each authority that relies on a login: the issuer of that login.
-        #[serde(default)]
         #[serde(with = "AtMost::<CHANGE_ITEMS_MAX, AtMost<PAYLOAD_BYTES_MAX>>")]
         providers: BTreeMap<AuthorityId, String>,
     },

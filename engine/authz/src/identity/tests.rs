@@ -4,6 +4,7 @@ mod code;
 mod forks;
 mod restrictions;
 mod room;
+mod signers;
 
 use super::*;
 use crate::chain::Tip;
@@ -75,6 +76,7 @@ fn found(code: Option<u8>, device: u8, by: &[u8]) -> Envelope {
         code: code.map(public),
         created_ms: T0,
         nonce: Nonce([5; 16]),
+        requires: [].into(),
     };
     sign(&AccountPayload::Genesis(g), by)
 }
@@ -165,6 +167,22 @@ impl World {
                 e.code()
             }
         }
+    }
+    /// Like [`Self::act`], but leaves out those of `by` that the change does not need.
+    fn act_with_needed(&mut self, change: impl Change + Clone, by: &[u8]) -> &'static str {
+        let outcome = self.act(change.clone(), by);
+        if outcome != "unneeded_signature" {
+            return outcome;
+        }
+        let mut by = by.to_vec();
+        for n in by.clone() {
+            let fewer = Vec::from_iter(by.iter().copied().filter(|other| *other != n));
+            let answer = self.offer(&self.envelope(change.clone(), &fewer));
+            if matches!(answer, Ok(_) | Err(IdentityRefusal::UnneededSignature)) {
+                by = fewer;
+            }
+        }
+        self.act(change, &by)
     }
     fn add(&mut self, n: u8, by: &[u8]) -> &'static str {
         let expires_ms = self.now + DAY_MS;
@@ -485,7 +503,8 @@ fn closing_needs_a_device_and_an_authority_and_cannot_be_undone() {
         for by in [&[1][..], &[1, 9], &[100, 101, 9]] {
             assert_eq!(w.act(change.clone(), by), "unsigned");
         }
-        assert_eq!(w.act(change, &[1, 100, 9]), "ok");
+        let by = if change == AccountChange::Close { &[1, 100, 9][..] } else { &[1, 100] };
+        assert_eq!(w.act(change, by), "ok");
     }
     assert_eq!(w.state.device(&id(1), w.now), DeviceStanding::Revoked);
     w.now += RECOVERY_WAIT_MS;
@@ -539,6 +558,8 @@ fn authorities_rotate_by_their_identity_key_only() {
     assert!(!stolen.signs_with(&public(100).0, T0));
     let by_statement_key = record.rotate(&signed(&new(2, 1), 100), &D);
     assert_eq!(by_statement_key, Err(AuthorityRefusal::NotByIdentityKey));
+    let both = Envelope::sign(SIGN_AUTHORITY, &D, &new(2, 1), &[&key(150), &key(77)]);
+    assert_eq!(record.rotate(&both, &D), Err(AuthorityRefusal::NotByIdentityKey));
     let again = rotated.rotate(&signed(&new(2, 1), 150), &D);
     let version = AuthorityRefusal::Version { got: 2, newest: 2 };
     assert_eq!(again, Err(version));
@@ -584,11 +605,11 @@ proptest! {
             w.now += days * DAY_MS;
             let by: Vec<u8> = by.into_iter().collect();
             let restriction = if target < 4 { w.veto() } else { revocation(id(target - 3), &[], days < 3) };
-            if w.act(restriction.clone(), &by) == "ok" {
+            if w.act_with_needed(restriction.clone(), &by) == "ok" {
                 gone.extend(restriction.device());
             }
             let before = w.state.clone();
-            if w.act(change.clone(), &by) != "ok" {
+            if w.act_with_needed(change.clone(), &by) != "ok" {
                 prop_assert_eq!(&before, &w.state);
                 continue;
             }

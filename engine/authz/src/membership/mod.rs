@@ -315,6 +315,8 @@ pub enum MembershipRefusal {
     Device { account: AccountId, device: DeviceId, why: &'static str },
     #[error("the statement also needs the signature of {0}")]
     Unsigned(&'static str),
+    #[error("the statement has a signature that it does not need; submit it without that one")]
+    UnneededSignature,
     #[error("account {0} is not in the chat")]
     NotAMember(AccountId),
     #[error("only {0} can make this change")]
@@ -461,6 +463,7 @@ fn check_genesis(envelope: &Envelope, ctx: &MembershipContext<'_>) -> Checked<Me
     require(g.deployment == *ctx.deployment, Refusal::Deployment(g.deployment))?;
     check_date(g.created_ms, 0, ctx.now_ms, ctx.source, false)?;
     check_signer(g.creator, g.device, g.created_ms, &signers, ctx)?;
+    require(envelope.signatures.len() == 1, Refusal::UnneededSignature)?;
     require(!(g.public && g.kind.has_fixed_members()), Refusal::FixedMembers(g.kind.name()))?;
     require(g.kind.partner() != Some(g.creator), Refusal::NoPartner)?;
     let (role, accounts) = match g.kind.partner() {
@@ -498,6 +501,8 @@ fn check_statement(
         return Err(Refusal::Expected("a later statement of a chat").into());
     };
     let signers = signers?;
+    // The rules below require each needed signer, so counting is enough.
+    require(signers.len() <= s.signers_needed(), Refusal::UnneededSignature)?;
     require(s.chat == chat.chat, Refusal::OtherChat(s.chat))?;
     let hash = StatementHash(envelope.hash());
     let position =

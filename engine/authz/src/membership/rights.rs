@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
     strum::VariantNames,
 )]
 #[strum(serialize_all = "snake_case")]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum ChatKind {
     /// The creator is the only member, and cannot leave.
     Own,
@@ -37,10 +37,6 @@ pub enum ChatKind {
 impl ChatKind {
     pub fn name(&self) -> &'static str {
         self.into()
-    }
-
-    pub fn is_group(&self) -> bool {
-        *self == Self::Group
     }
 
     /// Whether the genesis names all members that the chat will ever have.

@@ -1,7 +1,8 @@
 //! Payloads of chat statements.
 
 use super::rights::ChatKind;
-use crate::envelope::Envelope;
+use crate::envelope::{Envelope, Requirement};
+use crate::identity::device_id;
 use crate::standing::Role;
 use quorate_core::crypto::labels;
 use quorate_core::types::{
@@ -9,12 +10,11 @@ use quorate_core::types::{
     WallMs,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 pub const MEMBERS_MAX: u32 = 1 << 20;
 /// Maximum number of accounts in one [`ChatChange::AddMany`].
 pub const ADD_MANY_MAX: usize = 128;
-/// A removal or demotion needs at most 489 bytes. A longer payload is padded.
-const FREE_PAYLOAD_BYTES_MAX: usize = 512;
 
 /// Derives a chat's id from its genesis statement.
 pub fn chat_id(envelope: &Envelope) -> ChatId {
@@ -23,7 +23,7 @@ pub fn chat_id(envelope: &Envelope) -> ChatId {
 
 /// The payload of an envelope signed under [`labels::SIGN_MEMBERSHIP`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum ChatPayload {
     Genesis(ChatGenesis),
     Statement(ChatStatement),
@@ -31,25 +31,23 @@ pub enum ChatPayload {
 
 /// Statement 0 of a chat's chain, signed by the creator's device.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct ChatGenesis {
     pub deployment: DeploymentId,
     /// The only home that stores the chat, and that custodians serve for it.
     pub home: HomeId,
     pub creator: AccountId,
     pub device: DeviceId,
-    #[serde(default, skip_serializing_if = "ChatKind::is_group")]
     pub kind: ChatKind,
     /// Whether anyone may join.
     pub public: bool,
     pub created_ms: WallMs,
     /// Makes the chat id unique.
     pub nonce: Nonce,
+    pub requires: BTreeSet<Requirement>,
 }
 
 /// A later statement of a chat's chain, signed by `device`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct ChatStatement {
     pub chat: ChatId,
     pub number: u64,
@@ -61,14 +59,18 @@ pub struct ChatStatement {
 }
 
 impl ChatStatement {
-    /// Whether the signer's statement budget pays for it. `envelope` contains this statement.
+    /// Whether the signer's statement budget pays for it.
     ///
     /// Taking a right away is free. The statement that gave the right has paid for that.
-    pub fn is_charged(&self, envelope: &Envelope) -> bool {
+    pub fn is_charged(&self) -> bool {
         let promotes = matches!(self.change, ChatChange::SetRole { role: Role::Admin, .. });
-        let is_padded =
-            envelope.payload.len() > FREE_PAYLOAD_BYTES_MAX || envelope.signatures.len() > 1;
-        !self.change.restricts() || promotes || is_padded
+        !self.change.restricts() || promotes
+    }
+
+    /// Returns how many keys sign it: the device, and the invite of a join.
+    pub(super) fn signers_needed(&self) -> usize {
+        1 + usize::from(matches!(self.change, ChatChange::Join { invite: Some(key), .. }
+            if device_id(&key) != self.device))
     }
 }
 
@@ -92,7 +94,6 @@ impl ChatPayload {
 
 /// The limits of an invitation. Any holder of its private key may join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Invite {
     /// The earliest epoch that a joining member may ask for.
     pub from_epoch: EpochNo,
@@ -107,7 +108,7 @@ pub struct Invite {
     Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames,
 )]
 #[strum(serialize_all = "snake_case")]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum ChatChange {
     /// Adds a member or admin, who may read `from_epoch` and later epochs.
     ///

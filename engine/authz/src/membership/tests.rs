@@ -110,6 +110,7 @@ impl ChatWorld {
             public,
             created_ms: T0,
             nonce: Nonce([3; 16]),
+            requires: [].into(),
         };
         let genesis = sign(&ChatPayload::Genesis(g), &[1]);
         let rows = Rows { accounts: 10_000_000, ..Rows::default() };
@@ -193,6 +194,13 @@ fn invite(n: u32, uses: u32, expires_ms: u64) -> ChatChange {
 }
 fn join(by: Option<u32>, from_epoch: u32) -> ChatChange {
     ChatChange::Join { invite: by.map(public), from_epoch }
+}
+
+#[test]
+fn nobody_can_add_a_signature() {
+    let (mut w, change) = (ChatWorld::new(false), add(2, Role::Member));
+    assert_eq!(w.act_signed(1, change.clone(), &[1, 77]), "unneeded_signature");
+    assert_eq!(w.act_signed(1, change, &[1]), "ok");
 }
 
 #[test]

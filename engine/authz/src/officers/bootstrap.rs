@@ -2,6 +2,7 @@
 
 use super::order::COOL_OFF_MS_MIN;
 use super::{Floor, OfficerKey, OfficerRefusal, Statement};
+use crate::canonical::canonical;
 use crate::envelope::Envelope;
 use crate::identity::{RECOVERY_WAIT_MS_MAX, RECOVERY_WAIT_MS_MIN};
 use quorate_core::types::{CustodianId, WallMs};
@@ -50,10 +51,9 @@ impl Bootstrap {
         }
     }
 
-    /// Returns the hash by which other custodians endorse it: that of its compact JSON statement.
+    /// Returns the hash by which other custodians endorse it: that of its statement.
     pub fn hash(&self) -> [u8; 32] {
-        let payload = serde_json::to_string(&Statement::Bootstrap(self.clone()));
-        Envelope { payload: payload.expect("statements serialise"), signatures: Vec::new() }.hash()
+        Envelope::unsigned(canonical(&Statement::Bootstrap(self.clone()))).hash()
     }
 }
 

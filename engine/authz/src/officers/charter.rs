@@ -32,7 +32,6 @@ pub struct CharterRevision {
     /// The hashes of up to [`EARLIER_REVISIONS_MAX`] revisions before it, oldest first.
     pub earlier: Vec<DocumentHash>,
     /// The numbers and hashes of up to [`EARLIER_REVISIONS_MAX`] ancestors on other branches.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub merged: Vec<(u64, DocumentHash)>,
     /// The highest feature level of statements. No revision lowers it.
     pub level: u32,
@@ -44,7 +43,6 @@ pub struct CharterRevision {
     /// The policy's canonical form, in hex.
     pub policy: String,
     /// The fault tolerance that the policy requires right after a write.
-    #[serde(default)]
     pub write_margin: u8,
     /// The custodians of the policy.
     pub members: BTreeMap<CustodianId, Dependence>,

@@ -39,7 +39,7 @@ pub use roster::{NAME_BYTES_MAX, OFFICERS_MAX, OFFICERS_MIN, RETIRED_MAX, Roster
 
 use super::envelope::{Envelope, EnvelopeError};
 use quorate_core::crypto::labels;
-use quorate_core::types::{CustodianId, DeploymentId, OfficerId, WallMs};
+use quorate_core::types::{CustodianId, DeploymentId, OfficerId, PublicKey, WallMs};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
@@ -86,10 +86,6 @@ macro_rules! hex32 {
 }
 
 hex32!(
-    /// An officer's Ed25519 public key.
-    OfficerKey
-);
-hex32!(
     /// The hash of a proposal's signed bytes.
     ProposalId
 );
@@ -102,9 +98,39 @@ hex32!(
     KeyHash
 );
 
+/// An officer's public key. It is written like any [`PublicKey`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "PublicKey", into = "PublicKey")]
+pub struct OfficerKey(pub [u8; 32]);
+
 impl OfficerKey {
     pub fn id(&self) -> OfficerId {
-        OfficerId(blake3::derive_key(labels::OFFICER_ID, &self.0))
+        OfficerId(PublicKey(self.0).derive_id(labels::OFFICER_ID))
+    }
+}
+
+impl From<PublicKey> for OfficerKey {
+    fn from(key: PublicKey) -> Self {
+        Self(key.0)
+    }
+}
+
+impl From<OfficerKey> for PublicKey {
+    fn from(key: OfficerKey) -> Self {
+        Self(key.0)
+    }
+}
+
+impl fmt::Display for OfficerKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&PublicKey(self.0), f)
+    }
+}
+
+impl FromStr for OfficerKey {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        text.parse::<PublicKey>().map(Self::from).map_err(|e| e.to_string())
     }
 }
 

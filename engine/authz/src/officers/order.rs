@@ -64,10 +64,8 @@ pub enum BasisKind {
 #[serde(deny_unknown_fields)]
 pub struct OrderScope {
     /// All messages in these chats; at most [`SCOPE_MAX`](crate::orders::SCOPE_MAX).
-    #[serde(default)]
     pub chats: BTreeSet<ChatId>,
     /// Messages by these accounts, in their current and former chats; at most [`SCOPE_MAX`](crate::orders::SCOPE_MAX).
-    #[serde(default)]
     pub accounts: BTreeSet<AccountId>,
     pub from_ms: WallMs,
     /// Exclusive.

@@ -153,7 +153,7 @@ fn malformed_orders_are_refused() {
         ("scope", |o| o.scope.chats.clear()),
         ("scope", |o| o.scope.to_ms = o.scope.from_ms),
         ("scope", |o| o.scope.to_ms = T0 + crate::chain::STATEMENT_AHEAD_MS_MAX + 1),
-        ("scope", |o| o.scope.to_ms = u64::MAX),
+        ("scope", |o| o.scope.to_ms = crate::canonical::INTEGER_MAX),
         ("scope", |o| {
             o.scope.chats = (0..65).map(|n| ChatId([n; 32])).collect();
         }),

@@ -15,6 +15,10 @@ pub enum IdError {
         "{what}: {got:?} must be 1 to 32 characters of a-z, 0-9 and '-', starting with a letter"
     )]
     Name { what: &'static str, got: String },
+    #[error("the key's algorithm {got:?} is not supported; this version accepts only ed25519")]
+    Algorithm { got: String },
+    #[error("the key {got:?} does not name its algorithm; write ed25519: and 64 hex characters")]
+    NoAlgorithm { got: String },
 }
 
 /// Writes `bytes` as lowercase hex without allocating.
@@ -35,7 +39,7 @@ fn to_hex<'a>(bytes: &[u8], buffer: &'a mut [u8]) -> &'a str {
 }
 
 /// Parses hex in either case. No branch depends on a digit, because a CPU cannot predict those.
-fn from_hex<const N: usize>(what: &'static str, text: &str) -> Result<[u8; N], IdError> {
+pub(super) fn from_hex<const N: usize>(what: &'static str, text: &str) -> Result<[u8; N], IdError> {
     /// The value of each hex digit, and 0xff for every other byte.
     static VALUES: [u8; 256] = {
         let (mut values, mut value) = ([0xff; 256], 0);
@@ -152,8 +156,6 @@ byte_ids! {
     LogRoot, 32;
     /// The hash of a service credential's public key.
     ServiceId, 32;
-    /// An Ed25519 public key.
-    PublicKey, 32;
     /// The hash of a signed statement's payload.
     StatementHash, 32;
     /// Random bytes that make a statement unique.

@@ -9,6 +9,7 @@ pub mod kv;
 pub mod layers;
 pub mod machine;
 pub mod open_enum;
+pub mod public_key;
 pub mod purpose;
 pub mod secret;
 pub mod structure;
@@ -20,10 +21,11 @@ pub use checkpoint::CheckpointRef;
 pub use ids::{
     AccountId, AuditorId, AuthorityId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId,
     EPOCHS_MAX, EpochNo, GrantSecretHash, HomeId, HomeTag, IdError, KeyId, LogRoot, MessageId,
-    NodeId, Nonce, OfficerId, OrderId, PolicyId, PublicKey, RequestId, Revision, ServiceId,
-    SessionId, StatementHash, write_hex,
+    NodeId, Nonce, OfficerId, OrderId, PolicyId, RequestId, Revision, ServiceId, SessionId,
+    StatementHash, write_hex,
 };
 pub use kv::{Kv, KvError, KvRead};
+pub use public_key::PublicKey;
 pub use purpose::{KeyEpoch, KeyPurpose};
 pub use secret::{DataKey, RootKey, Secret, Share, WrappingKey};
 pub use structure::Structure;

@@ -100,7 +100,7 @@ impl Custody {
         }
         // The budget's reserve is for statements that other custodians have vouched for.
         if let Ok(ChatPayload::Statement(s)) = statement.read("chat statement")
-            && s.is_charged(statement)
+            && s.is_charged()
             && !has_statement_budget(kv, s.account, Log::load(kv)?.time_for(clock_ms))?
         {
             return refuse(StatementCode::Budget, "the account's statement budget is exhausted");

@@ -19,7 +19,7 @@ use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX};
 use quorate_authz::grant::GRANT_BYTES_MAX;
 use quorate_authz::identity::ENTITY_BYTES_MAX;
-use quorate_core::crypto::sign::{PUBLIC_LEN, SIGNATURE_LEN};
+use quorate_core::crypto::sign::SIGNATURE_LEN;
 use quorate_core::crypto::wrap::WRAPPED_LEN;
 use quorate_core::types::codec::{self, CodecError};
 use quorate_core::types::{AccountId, ChatId, CustodianId, HomeId, NodeId, PolicyId, WallMs};
@@ -533,7 +533,7 @@ fn enveloped(e: &Envelope) -> Result<(), String> {
     at_most("bytes of statement", e.payload.len(), PAYLOAD_BYTES_MAX)?;
     at_most("signatures", e.signatures.len(), SIGNATURES_MAX)?;
     e.signatures.iter().try_for_each(|s| {
-        fewer("bytes in a key", s.key.len(), 2 * PUBLIC_LEN + 1)?;
+        fewer("bytes in a key", s.key.len(), quorate_core::types::PublicKey::TEXT_BYTES_MAX + 1)?;
         fewer("bytes in a signature", s.signature.len(), 2 * SIGNATURE_LEN + 1)
     })
 }

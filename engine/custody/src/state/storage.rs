@@ -175,7 +175,7 @@ fn at_limit(
                 let is_next = chains::chat(kv, &s.chat)?.is_some_and(|chat| {
                     (chat.tip.number + 1, chat.tip.hash) == (s.number, s.previous)
                 });
-                match is_next && !s.is_charged(&c.envelope) {
+                match is_next && !s.is_charged() {
                     true => AtLimit::Served,
                     // It gets no voucher here. If others vouched, the next removal needs it.
                     false => AtLimit::Rationed,

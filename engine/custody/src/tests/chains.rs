@@ -61,6 +61,7 @@ pub(super) fn founded(n: u8) -> Envelope {
         code: Some(public(CODE)),
         created_ms: T0,
         nonce: Nonce([n; 16]),
+        requires: [].into(),
     };
     signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[n, 100, CODE])
 }
@@ -116,6 +117,7 @@ impl World {
             public: false,
             created_ms: self.b.clock,
             nonce: Nonce([8; 16]),
+            requires: [].into(),
         };
         let e = signed(SIGN_MEMBERSHIP, &ChatPayload::Genesis(g), &[by]);
         let effect = self.b.effect(of_chat(e.clone(), Source::Client));
@@ -301,7 +303,8 @@ fn a_revoked_key_does_not_make_an_authoritys_revocation_the_owners() {
     w.b.effect(of_account(w.revocation(3, 1), Source::Client));
     let mut revocation = w.revocation(1, 102);
     revocation.add(SIGN_ACCOUNT, &DEPLOYMENT, &signer(3));
-    w.b.effect(of_account(revocation, Source::Client));
+    assert!(refused(&w.b.effect(of_account(revocation, Source::Client)), "unneeded_signature"));
+    w.b.effect(of_account(w.revocation(1, 102), Source::Client));
     let link = ChainLink { signers: [by_authority("post")].into(), ..ChainLink::new(0, "revoke") };
     assert_eq!(w.b.last_entry().event, Event::AccountStatement(link));
 }

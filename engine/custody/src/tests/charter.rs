@@ -129,7 +129,7 @@ fn a_hostile_revision_is_refused_and_changes_nothing() {
     type Edit = fn(&mut CharterRevision);
     let cases: [(&str, Edit); 22] = [
         ("numbered from 1", |r| r.number = 0),
-        ("hashes of 64", |r| r.number = u64::MAX),
+        ("hashes of 64", |r| r.number = quorate_authz::canonical::INTEGER_MAX),
         ("hashes of 3", |r| r.earlier.clear()),
         ("does not descend", |r| r.earlier.swap(1, 2)),
         ("is older", |r| *r = revision(1)),

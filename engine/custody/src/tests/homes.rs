@@ -407,7 +407,15 @@ fn honest_changes(w: &World, device: u8) -> Vec<Envelope> {
         AccountChange::SetAuthorities { authorities },
         AccountChange::Close,
     ];
-    let numbered = changes.map(|change| w.account_next(change, &[device, new, 100, CODE]));
+    let numbered = changes.map(|change| {
+        let also = match change {
+            AccountChange::AddDevice { .. } => Some(new),
+            AccountChange::SetRecovery { .. } | AccountChange::Close => Some(CODE),
+            AccountChange::SetAuthorities { .. } => Some(CODE),
+            _ => None,
+        };
+        w.account_next(change, &[&[device, 100], also.as_slice()].concat())
+    });
     numbered.into_iter().chain([w.revocation(4, device)]).collect()
 }
 

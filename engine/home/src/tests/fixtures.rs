@@ -149,6 +149,7 @@ pub fn genesis(nonce: &str) -> ChatStatement {
         public: false,
         created_ms: 1,
         nonce: Nonce(hash.as_bytes()[..16].try_into().unwrap()),
+        requires: [].into(),
     });
     says(1, &payload)
 }

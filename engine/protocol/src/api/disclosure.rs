@@ -294,7 +294,7 @@ pub fn read_order(
         Signed::Order(order) => order,
         _ => return Err(wrong(&"the statement is not an order")),
     };
-    if !signers.contains(&order.submitted_by.0) {
+    if signers != [order.submitted_by.0].into() {
         return Err(wrong(&"it is not signed by the submitter it names"));
     }
     let recipient = hex::decode(&order.recipient).map_err(|e| wrong(&e))?;

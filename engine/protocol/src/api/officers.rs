@@ -99,7 +99,7 @@ pub struct AuditorView {
     /// Hex id: the hash of the key.
     pub id: String,
     pub name: String,
-    /// Ed25519 key, hex.
+    /// The public key.
     pub public: String,
     pub expires_ms: u64,
 }
@@ -119,7 +119,7 @@ pub struct OfficerView {
     /// Hex id: the hash of the key.
     pub id: String,
     pub name: String,
-    /// Ed25519 key, hex.
+    /// The public key.
     pub public: String,
 }
 

@@ -6,7 +6,7 @@ use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX, SIGNATURES_MAX, Signa
 use quorate_authz::identity::{
     AccountState, Announcement, DeviceRecord, ForkStatus, ForkedStatement, Restrictions,
 };
-use quorate_core::crypto::sign::{PUBLIC_LEN, SIGNATURE_LEN};
+use quorate_core::crypto::sign::SIGNATURE_LEN;
 use quorate_core::types::bound::AtMost;
 use quorate_core::types::{AccountId, DeviceId};
 use quorate_log::LoggedName;
@@ -32,9 +32,9 @@ pub struct Statement {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StatementSignature {
-    /// Ed25519 public key, 64 hex characters.
-    #[schema(value_type = schema::Hex32)]
-    #[serde(with = "AtMost::<{ 2 * PUBLIC_LEN }>")]
+    /// The signer's public key.
+    #[schema(value_type = schema::PublicKeyText)]
+    #[serde(with = "AtMost::<{ quorate_core::types::PublicKey::TEXT_BYTES_MAX }>")]
     pub key: String,
     /// Ed25519 signature, 128 hex characters.
     #[schema(value_type = schema::HexSignature)]
@@ -131,7 +131,7 @@ pub struct Account {
     pub restrictions: Restrictions,
     /// Whether every recovery needs the code.
     pub code_only: bool,
-    /// The key of the recovery code, hex, if there is one.
+    /// The key of the recovery code, if there is one.
     pub code: Option<String>,
     /// The announcements, including expired ones. `docs/identity.md` describes them.
     #[schema(value_type = Vec<Object>)]
@@ -247,7 +247,7 @@ impl std::fmt::Display for AccountFork {
 pub struct AccountDevice {
     /// Hex id: the hash of its key.
     pub id: String,
-    /// Its Ed25519 key, hex.
+    /// Its public key.
     pub public: String,
     /// The device that added it, hex. The genesis and recoveries name none.
     pub by: Option<String>,
@@ -264,7 +264,7 @@ pub struct AccountDevice {
 pub struct AccountRecovery {
     /// The hash of the statement that began it, hex. A veto names it.
     pub statement: String,
-    /// The key of the device that is to be added, hex.
+    /// The key of the device that is to be added.
     pub public: String,
     /// When it began here, Unix milliseconds.
     pub begun_ms: u64,

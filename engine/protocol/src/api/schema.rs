@@ -4,7 +4,7 @@ use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{AdditionalProperties, ObjectBuilder, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
-/// The pattern of an id or a key of 32 bytes.
+/// The pattern of an id of 32 bytes.
 pub const HEX_32_BYTES: &str = "^[0-9a-f]{64}$";
 /// The pattern of an id of 16 bytes.
 pub const HEX_16_BYTES: &str = "^[0-9a-f]{32}$";
@@ -32,8 +32,10 @@ fn one_of(values: &str) -> ObjectBuilder {
 }
 
 schemas! {
-    /// An id, a hash or a public key of 32 bytes, in lowercase hex.
+    /// An id or a hash of 32 bytes, in lowercase hex.
     Hex32 = text().pattern(Some(HEX_32_BYTES));
+    /// A public key: its algorithm, a colon, and lowercase hex. Homes accept only `ed25519`.
+    PublicKeyText = text().pattern(Some("^[a-z0-9-]+:[0-9a-f]+$"));
     /// An id of 16 bytes, in lowercase hex.
     Hex16 = text().pattern(Some(HEX_16_BYTES));
     /// An Ed25519 signature, in lowercase hex.

@@ -15,7 +15,7 @@ pub const SERVICE_BODY_BYTES_MAX: usize = 32 << 10;
 pub struct EnrolService {
     /// A display name of 1 to 64 bytes.
     pub name: String,
-    /// Ed25519 public key, 64 hex characters.
+    /// Its public key: `ed25519:` and 64 hex characters.
     pub public: String,
     /// The accounts it may write for. Absent means all accounts.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -5,7 +5,7 @@
 use crate::checklist::Check;
 use crate::finding::{Code, Notes};
 use crate::input::{Files, read_json};
-use crate::words::{counted, one_line, short, time};
+use crate::words::{counted, one_line, time};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{NodeId, PublicKey, WallMs};
 use quorate_log::HexBytes;
@@ -85,7 +85,7 @@ impl SignedManifest {
         let key = VerifierKey::new(signer_name(), SignatureKind::Ed25519, self.key.0);
         match note.verify(&[key]) {
             Ok(signed) if !signed.is_empty() => ReleaseManifest::parse(note.text()),
-            Ok(_) => Err(format!("the key {} has not signed it", short(&self.key))),
+            Ok(_) => Err(format!("the key {} has not signed it", self.key)),
             Err(_) => Err("it was changed after it was signed".into()),
         }
     }

@@ -52,6 +52,7 @@ pub(super) fn account_genesis(device: u8) -> AccountPayload {
         code: Some(public(CODE)),
         created_ms: T0,
         nonce: Nonce([0; 16]),
+        requires: [].into(),
     })
 }
 
@@ -71,6 +72,7 @@ pub(super) fn chat_genesis(home: HomeId, nonce: u8) -> Envelope {
         public: false,
         created_ms: T0,
         nonce: Nonce([nonce; 16]),
+        requires: [].into(),
     };
     sign(SIGN_MEMBERSHIP, &ChatPayload::Genesis(genesis), &[OF_ANNA])
 }

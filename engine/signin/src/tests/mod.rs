@@ -123,6 +123,7 @@ fn genesis(device: u8, nonce: u8) -> AccountGenesis {
         code: None,
         created_ms: NOW,
         nonce: Nonce([nonce; 16]),
+        requires: [].into(),
     }
 }
 

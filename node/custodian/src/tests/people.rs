@@ -68,6 +68,7 @@ pub(super) fn founded_at(at_ms: u64, device: u8, life_ms: u64) -> Envelope {
         code: None,
         created_ms: at_ms,
         nonce: Nonce([device; 16]),
+        requires: [].into(),
     };
     signed(SIGN_ACCOUNT, &AccountPayload::Genesis(g), &[device, 100])
 }
@@ -117,6 +118,7 @@ pub(super) fn chat_at(at_ms: u64, device: u8, nonce: u8) -> Envelope {
         public: false,
         created_ms: at_ms,
         nonce: Nonce([nonce; 16]),
+        requires: [].into(),
     };
     signed(SIGN_MEMBERSHIP, &ChatPayload::Genesis(g), &[device])
 }

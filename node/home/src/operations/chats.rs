@@ -21,7 +21,6 @@ use quorate_home::deletion::withheld::deleted_count;
 use quorate_home::read::shown_header;
 use quorate_home::rows::{ChatRow, EpochRow, LeafState, table};
 use quorate_home::{Command, SMALL_RECORD_BYTES_MAX, read};
-use quorate_protocol::api::sync::GENESIS_BYTES_MAX;
 use quorate_protocol::api::{
     AddChat, Chat, ChatEpoch, ChatEpochs, ChatTip, ChatsQuery, GetChat, GetChatTip, ListEpochs,
 };
@@ -194,9 +193,6 @@ fn check_genesis(
         Ok(ChatPayload::Statement(_)) => return Err(invalid("the statement is not a genesis")),
         Err(e) => return Err(invalid(format!("malformed genesis: {e}"))),
     };
-    if statement.payload.len() > GENESIS_BYTES_MAX {
-        return Err(invalid(format!("the genesis is longer than {GENESIS_BYTES_MAX} bytes")));
-    }
     if genesis.deployment != cx.config.deployment {
         return Err(invalid(format!("the genesis is for deployment {}", genesis.deployment)));
     }

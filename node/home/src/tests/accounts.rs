@@ -83,6 +83,7 @@ impl Person {
             code: None,
             created_ms: began_ms(),
             nonce: Nonce([self.0; 16]),
+            requires: [].into(),
         });
         Envelope::sign(SIGN_ACCOUNT, &DEPLOYMENT, &genesis, &[&self.key(), &CLERK.key()])
     }
@@ -122,6 +123,7 @@ impl Person {
             public: false,
             created_ms: began_ms(),
             nonce: Nonce(hash.as_bytes()[..16].try_into().unwrap()),
+            requires: [].into(),
         }))
     }
     pub fn founds(self, name: &str) -> CreateChat {

@@ -230,7 +230,7 @@ impl TestCustodian {
             (Request::Vouch(VouchRequest { request, .. }), Reply::Vouch(answer)) => {
                 if let Some(code) = faults.refuses_vouchers
                     && let Ok(ChatPayload::Statement(s)) = request.statement.read("statement")
-                    && s.is_charged(&request.statement)
+                    && s.is_charged()
                 {
                     *answer = Err(refusal(code));
                 }

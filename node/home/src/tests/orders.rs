@@ -294,7 +294,7 @@ async fn a_chat_the_order_does_not_name_and_an_unsigned_order_are_not_even_asked
     let (chat, _) = written(&w).await;
     let other = w.chat("b").await;
     let before = w.net.releases();
-    let good = signed_order(&[chat], 0, u64::MAX);
+    let good = signed_order(&[chat], 0, quorate_authz::canonical::INTEGER_MAX);
     let e = ask(&w, &good, other).await.unwrap_err();
     assert!(e.to_string().contains("does not name chat"), "{e}");
     let mut altered = good.clone();

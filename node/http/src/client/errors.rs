@@ -13,7 +13,7 @@ use quorate_protocol::operation::InvalidRequest;
 
 /// Suggested wait if custodians are unreachable.
 const QUORUM_RETRY_MS: u64 = 5_000;
-const GRANT_FORMAT: &str = "send `Bearer GRANT~SECRET`, joined by a tilde; the grant needs every claim in docs/grants.md, also secret_sha256 and secret_ed25519";
+const GRANT_FORMAT: &str = "send `Bearer GRANT~SECRET`, joined by a tilde; the grant needs every claim in docs/grants.md, also secret_sha256 and secret_public";
 
 impl From<InvalidRequest> for Failure {
     fn from(e: InvalidRequest) -> Self {
@@ -144,6 +144,7 @@ fn classify_statement(code: &StatementCode) -> ProblemKind {
         Budget => problem::STATEMENT_BUDGET,
         Device
         | Unsigned
+        | UnneededSignature
         | OtherSigner
         | NotAMember
         | Role

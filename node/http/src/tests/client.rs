@@ -220,7 +220,8 @@ async fn members_are_paged_and_statements_passed_on() {
     }
 
     let key = "cd".repeat(32);
-    for (query, hash) in [(String::new(), "01".repeat(32)), (format!("?invite={key}"), key.clone())]
+    for (query, hash) in
+        [(String::new(), "01".repeat(32)), (format!("?invite=ed25519:{key}"), key.clone())]
     {
         let path = format!("{base}/head{query}");
         let tip: ChatTip =

@@ -141,7 +141,7 @@ fn invent(like: &InboxRow, change: impl FnOnce(&mut ChatGenesis)) -> InboxRow {
     genesis.home = SECOND_HOME.parse().unwrap();
     change(&mut genesis);
     let kind = genesis.kind.name().into();
-    let payload = serde_json::to_string(&ChatPayload::Genesis(genesis)).unwrap();
+    let payload = quorate_authz::canonical::canonical(&ChatPayload::Genesis(genesis));
     let chat = chat_id(&Envelope { payload: payload.clone(), signatures: Vec::new() });
     InboxRow { chat, kind, genesis: Some(payload), ..like.clone() }
 }

@@ -157,8 +157,9 @@ fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     let mut proposal: serde_json::Value = serde_json::from_str(&acceptance.payload).unwrap();
     let ca = hex::encode(zz.descriptor.ca_hash());
     proposal["act"]["homes"]["zz"] = serde_json::json!({"entity": "Olga Ltd", "ca": ca});
-    acceptance.payload =
-        serde_json::to_string(&serde_json::from_value::<Statement>(proposal).unwrap()).unwrap();
+    acceptance.payload = quorate_authz::canonical::canonical(
+        &serde_json::from_value::<Statement>(proposal).unwrap(),
+    );
     let file = officers.write(&acceptance);
     refused(officers.sign_and_submit("anna", &file), "2 officers must sign");
     assert_eq!(dealt.store(&olga, chat, &item), not_stored, "one of two is none");

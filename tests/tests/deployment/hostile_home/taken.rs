@@ -256,6 +256,7 @@ impl<'a> Hostile<'a> {
             code: None,
             created_ms: now_ms(),
             nonce: Nonce(draw()),
+            requires: [].into(),
         };
         let payload = AccountPayload::Genesis(g);
         let by = [&device, &self.authority];
@@ -300,6 +301,7 @@ impl<'a> Hostile<'a> {
             public: false,
             created_ms,
             nonce: Nonce(draw()),
+            requires: [].into(),
         };
         let payload = ChatPayload::Genesis(g);
         Envelope::sign(SIGN_MEMBERSHIP, &self.deployment, &payload, &[device])

@@ -87,7 +87,7 @@ impl Device {
         let expires_ms = device_expiry_ms();
         let genesis = json!({"genesis": {
             "deployment": self.deployment, "home": "ae", "authorities": [authority], "device": PublicKey(self.key.public()),
-            "expires_ms": expires_ms, "code": PublicKey(self.code.public()), "created_ms": now_ms(), "nonce": "22".repeat(16),
+            "expires_ms": expires_ms, "code": PublicKey(self.code.public()), "created_ms": now_ms(), "nonce": "22".repeat(16), "requires": [],
         }});
         json!({"sign": {"statement": Envelope::sign(SIGN_ACCOUNT, &self.deployment, &genesis, &[&self.key, &self.code])}})
     }

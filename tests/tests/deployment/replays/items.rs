@@ -41,7 +41,7 @@ impl Items {
             let signature = |pair: &[u8]| [&pair[32..64], &pair[96..128]].concat();
             if text.starts_with('{') {
                 let signatures = Vec::from_iter(head.chunks(128).map(|pair| Signature {
-                    key: hex::encode(&pair[..32]),
+                    key: format!("ed25519:{}", hex::encode(&pair[..32])),
                     signature: hex::encode(signature(pair)),
                 }));
                 let first_field = text.split(':').next();
@@ -105,7 +105,7 @@ fn statement(bytes: &[u8]) -> Option<Envelope> {
         rest = after;
         String::from_utf8(text.into()).ok()
     };
-    let signatures = (0..count).map(|_| Some(Signature { key: text(64)?, signature: text(128)? }));
+    let signatures = (0..count).map(|_| Some(Signature { key: text(72)?, signature: text(128)? }));
     let signatures = signatures.collect::<Option<_>>()?;
     Some(Envelope { payload: String::from_utf8(payload.into()).ok()?, signatures })
 }
@@ -114,7 +114,7 @@ fn statement(bytes: &[u8]) -> Option<Envelope> {
 fn items_are_found_among_other_bytes() {
     let signed = |payload: &str| Envelope {
         payload: payload.into(),
-        signatures: vec![Signature { key: "a".repeat(64), signature: "b".repeat(128) }],
+        signatures: vec![Signature { key: "a".repeat(72), signature: "b".repeat(128) }],
     };
     let (grant, hex) = (format!("eyJa.eyJb.{}", "s".repeat(86)), "5e".repeat(32));
     let mut items = Items::default();

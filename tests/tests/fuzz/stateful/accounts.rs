@@ -1,10 +1,10 @@
-//! What hostile accounts do. Account 0 creates the chats. Each statement is as long as it may be.
+//! What hostile accounts do. Account 0 creates the chats.
 
 use super::world::{CA, DAY_MS, World, home, key, public, sign};
 use quorate_authz::deletion::DeletionScope::{self, Anyone, Clear, Former, Me, Own};
 use quorate_authz::deletion::pending::Cancellation;
-use quorate_authz::deletion::{DELETION_MESSAGES_MAX, Deletion, Mandate};
-use quorate_authz::envelope::{Envelope, PAYLOAD_BYTES_MAX};
+use quorate_authz::deletion::{DELETION_MESSAGES_MAX, Deletion};
+use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::{Claims, GRANT_CHATS_MAX, Grant, GrantAction};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{
@@ -32,25 +32,6 @@ use quorate_home::{
 use quorate_protocol::peer::{KEYS_PER_REQUEST_MAX, KeyRef, Reason};
 use rand::RngExt;
 
-/// Signs a statement with as much padding as `accepts` allows.
-fn padded(
-    label: &str,
-    statement: &impl serde::Serialize,
-    by: u64,
-    accepts: impl Fn(&Envelope) -> bool,
-) -> Envelope {
-    let short = sign(label, statement, 0, &[by]);
-    let spaces = [PAYLOAD_BYTES_MAX - short.payload.len(), 4096, 1024, 512, 256, 128]
-        .into_iter()
-        .find(|spaces| {
-            accepts(&Envelope {
-                payload: short.payload.clone() + &" ".repeat(*spaces),
-                ..short.clone()
-            })
-        });
-    sign(label, statement, short.payload.len() + spaces.unwrap_or(0), &[by])
-}
-
 impl World {
     pub fn account(&self, n: u64) -> AccountId {
         self.accounts[n as usize]
@@ -77,9 +58,9 @@ impl World {
             public: false,
             created_ms: self.now_ms,
             nonce: Nonce(self.rng.random()),
+            requires: [].into(),
         });
-        let genesis =
-            self.chat_statement(0, sign(SIGN_MEMBERSHIP, &genesis, PAYLOAD_BYTES_MAX, &[0]));
+        let genesis = self.chat_statement(0, sign(SIGN_MEMBERSHIP, &genesis, &[0]));
         let chat = genesis.chat();
         self.at_home(Command::CreateChat(genesis));
         self.write(chat, 0, 1, 40);
@@ -101,15 +82,14 @@ impl World {
         chat
     }
 
-    /// Changes a chat's members. A statement that is free is as long as a free one may be.
+    /// Changes a chat's members.
     pub fn change(&mut self, chat: ChatId, by: u64, change: ChatChange) {
         let (tip, account, device) =
             (self.chat(chat).summary.tip, self.account(by), device_id(&public(by)));
         let (number, previous, at_ms) = (tip.number + 1, tip.hash, self.now_ms);
         let s =
             membership::ChatStatement { chat, number, previous, at_ms, account, device, change };
-        let signed =
-            padded(SIGN_MEMBERSHIP, &ChatPayload::Statement(s.clone()), by, |e| !s.is_charged(e));
+        let signed = sign(SIGN_MEMBERSHIP, &ChatPayload::Statement(s), &[by]);
         let command = Command::ChatStatement(self.chat_statement(by, signed));
         let reply = self.at_home(command);
         assert!(matches!(reply, Reply::Chained { .. }), "{reply:?}");
@@ -195,7 +175,7 @@ impl World {
         let plan = self.read(|kv| plan::plan(kv, &selection)).unwrap_or_default();
         d.pending = self.read(|kv| pending::must_wait(kv, &selection, &plan, d.at_ms));
         d.epochs = plan.rounds;
-        self.submitted(by, padded(SIGN_DELETION, &d, by, |e| Mandate::read(e).is_ok()))
+        self.submitted(by, sign(SIGN_DELETION, &d, &[by]))
     }
 
     pub fn delete(
@@ -213,7 +193,7 @@ impl World {
     pub fn cancel(&mut self, chat: ChatId, by: u64, cancels: StatementHash) {
         let (account, device, at_ms) = (self.account(by), device_id(&public(by)), self.now_ms + 1);
         let c = Cancellation { deployment: D, home: home(), chat, account, device, cancels, at_ms };
-        let signed = padded(SIGN_CANCELLATION, &c, by, |e| Cancellation::read(e).is_ok());
+        let signed = sign(SIGN_CANCELLATION, &c, &[by]);
         assert_eq!(self.step(DeletionStep::Cancel(self.submitted(by, signed))), Reply::Done);
     }
 

@@ -32,7 +32,7 @@ fn sign_next(w: &World, account: AccountId, change: AccountChange, by: &[u64]) -
         at_ms: w.now_ms,
         change,
     };
-    sign(SIGN_ACCOUNT, &AccountPayload::Statement(s), 0, by)
+    sign(SIGN_ACCOUNT, &AccountPayload::Statement(s), by)
 }
 
 fn change_account(w: &mut World, account: AccountId, change: AccountChange, by: &[u64]) {
@@ -238,7 +238,7 @@ pub fn remove_with_everything_full(w: &mut World) {
         Restrict::Revoke { device: device_id(&public(1)), keeps: [].into(), ends_veto: true };
     let revocation =
         AccountPayload::Restriction(Restriction { account: admin, at_ms: w.now_ms, change });
-    w.append(custody::Command::AccountStatement, &sign(SIGN_ACCOUNT, &revocation, 0, &[1]));
+    w.append(custody::Command::AccountStatement, &sign(SIGN_ACCOUNT, &revocation, &[1]));
     change_account(w, member, AccountChange::Close, &[2, AUTHORITY, CODE]);
     assert_eq!(w.at_home(Command::CloseAccount(member)), Reply::Done);
 

@@ -49,12 +49,9 @@ pub fn operator() -> Operator {
     Operator { name: "olga".into(), certificate: [1; 32] }
 }
 
-/// Signs a statement that is filled with spaces up to `bytes`.
-pub fn sign(label: &str, statement: &impl serde::Serialize, bytes: usize, by: &[u64]) -> Envelope {
-    let payload = format!("{:bytes$}", serde_json::to_string(statement).unwrap());
-    let mut envelope = Envelope { payload, signatures: Vec::new() };
-    by.iter().for_each(|n| envelope.add(label, &D, &key(*n)));
-    envelope
+pub fn sign(label: &str, statement: &impl serde::Serialize, by: &[u64]) -> Envelope {
+    let keys = Vec::from_iter(by.iter().map(|n| key(*n)));
+    Envelope::sign(label, &D, statement, &Vec::from_iter(&keys))
 }
 
 pub struct World {
@@ -149,9 +146,10 @@ impl World {
             code: code.map(public),
             created_ms: self.now_ms,
             nonce: Nonce(self.rng.random()),
+            requires: [].into(),
         });
         let signed =
-            sign(SIGN_ACCOUNT, &genesis, 0, &[&[device, AUTHORITY], code.as_slice()].concat());
+            sign(SIGN_ACCOUNT, &genesis, &[&[device, AUTHORITY], code.as_slice()].concat());
         self.append(custody::Command::AccountStatement, &signed);
         account_id(&signed)
     }

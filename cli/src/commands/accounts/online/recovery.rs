@@ -116,6 +116,10 @@ pub async fn begin(
     (name, new): (&str, &NewDevice),
     context: &Context,
 ) -> CommandResult {
+    if args.service.len() > 2 {
+        let what = "exactly two authorities sign a recovery";
+        return Err(Failure::usage(what, "give --service at most twice"));
+    }
     let deployment = context.deployment()?;
     let submitter = deployment.submitter(context.global.trust.as_deref())?;
     let id = *submitter.trusted.as_ref().ok_or_else(|| unverified("a recovery"))?.deployment();

@@ -170,6 +170,7 @@ const speak = (message: Message) =>
   announce(`${isolate(nameOf(message.account))}: ${gist(message)}`);
 
 function whyReadOnly(chat: ChatState): string | undefined {
+  if (chat.needsUpdate) return "This chat needs a later version of the app. Update the app.";
   if (chat.takedown !== undefined)
     return `The operator has taken this chat down: ${clean(chat.takedown)}`;
   if (chat.banned) return "An admin has banned you from writing here.";

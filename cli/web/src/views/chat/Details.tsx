@@ -301,7 +301,7 @@ function Invites({ chat }: { chat: Chat }) {
             </div>
             <ActionButton
               class="quiet danger"
-              label={`Revoke invite ${key.slice(0, 8)}`}
+              label={`Revoke invite ${key.slice(-64, -56)}`}
               action={() => revoke(key)}
             >
               Revoke

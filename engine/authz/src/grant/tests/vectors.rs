@@ -36,7 +36,7 @@ fn vectors() -> Value {
         let (_, text, why) = refused.iter().find(|(n, _, _)| *n == name).unwrap();
         rows.push(json!({"name": name, "compact": text, "refused": why.code()}));
     }
-    let key_of = json!({"seed": hex::encode([1; 32]), "public": hex::encode(key(1).public()), "kid": device(1)});
+    let key_of = json!({"seed": hex::encode([1; 32]), "public": PublicKey(key(1).public()), "kid": device(1)});
     let signature = hex::encode(secret().sign_lease(&"ch".parse().unwrap(), &[0x1e; 32]));
     let lease = json!({"custodian": "ch", "hash": hex::encode([0x1e; 32]), "signature": signature});
     let secret = hex::encode(secret().0.expose());
@@ -49,8 +49,7 @@ fn the_file_has_these_vectors() {
     let (page, want): (Value, _) = (serde_json::from_str(file).unwrap(), vectors());
     assert!(page == want, "grants.json should be:\n{want:#}");
     // Verify the vectors using only the data in the file.
-    let mut public = [0; 32];
-    hex::decode_to_slice(page["device"]["public"].as_str().unwrap(), &mut public).unwrap();
+    let PublicKey(public) = page["device"]["public"].as_str().unwrap().parse().unwrap();
     for v in page["vectors"].as_array().unwrap() {
         let read = Grant::parse(v["compact"].as_str().unwrap());
         match v["refused"].as_str() {

@@ -128,7 +128,7 @@ fn without_the_code_a_final_change_is_announced_and_waits() {
             for by in [[1, 2, FORGED], [100, 2, FORGED]] {
                 assert_eq!(w.act(announce(intent.clone(), None), &by), "unsigned");
             }
-            assert_eq!(w.act(announce(intent, None), &[100, 1, FORGED]), "ok");
+            assert_eq!(w.act_with_needed(announce(intent, None), &[100, 1, FORGED]), "ok");
             w.now += ANNOUNCEMENT_WAIT_MS - 1;
             for source in [Source::Vouched, Source::Client] {
                 w.source = source;
@@ -183,9 +183,13 @@ fn with_the_code_an_announcement_is_ripe_at_once_and_for_one_day() {
 #[test]
 fn a_late_arrival_revives_no_announcement_or_recovery() {
     let begin = AccountChange::RecoverBegin { public: public(2), providers: [].into() };
-    for change in [announce(Intent::Close, Some(CODE)), announce(Intent::Close, None), begin] {
+    for (change, by) in [
+        (announce(Intent::Close, Some(CODE)), &[100, 1, CODE][..]),
+        (announce(Intent::Close, None), &[100, 1]),
+        (begin, &[100, 101, 2]),
+    ] {
         let mut w = World::with_code();
-        let old = w.envelope(change, &[100, 101, 1, 2, CODE]);
+        let old = w.envelope(change, by);
         (w.source, w.now) = (Source::Held, T0 + 45 * DAY_MS);
         w.state = w.offer(&old).unwrap();
         assert_eq!(w.state.open_announcements(w.now).count(), 0);
@@ -198,7 +202,7 @@ fn a_late_arrival_revives_no_announcement_or_recovery() {
 fn a_recovery_with_the_code_wins_a_race_with_the_end_of_a_thiefs_wait() {
     for (change, intent) in final_changes(Some(CODE)) {
         let mut w = World { source: Source::Vouched, ..World::with_code() };
-        assert_eq!(w.act(announce(intent, None), &[100, 1, FORGED]), "ok");
+        assert_eq!(w.act_with_needed(announce(intent, None), &[100, 1, FORGED]), "ok");
         assert_eq!(w.begin(7, &[100, 101, 7]), "ok");
         w.now += ANNOUNCEMENT_WAIT_MS;
         let finish = AccountChange::RecoverFinish { public: public(7), expires_ms: w.now + 1 };
@@ -233,7 +237,7 @@ fn a_recovery_drops_an_authority_that_revokes_every_new_device() {
     let AccountChange::RecoverWithCode { drop, .. } = &mut change else { unreachable!() };
     drop.insert(name("bank"));
     assert_eq!(w.act(change.clone(), &[100, 2, CODE, NEXT]), "unsigned");
-    assert_eq!(w.act(change, &[100, 101, 2, CODE, NEXT]), "ok");
+    assert_eq!(w.act(change, &[101, 2, CODE, NEXT]), "ok");
     assert_eq!(w.act(revocation(id(2), &[], false), &[100]), "stranger");
 }
 

@@ -111,7 +111,7 @@ fn a_statement_that_a_revocation_has_overtaken_moves_only_the_tip() {
         assert_ne!(w.act(change.clone(), &[100, 1, 2]), "ok");
         w.source = Source::Attested;
         assert_ne!(w.act(change.clone(), &[1, 2]), "ok");
-        assert_eq!(w.act(change, &[100, 1, 2]), "ok");
+        assert_eq!(w.act_with_needed(change, &[100, 1, 2]), "ok");
     }
     assert!(w.state.tip.number == 3 && w.state.devices.is_empty() && w.state.announced.is_empty());
 }

@@ -154,7 +154,7 @@ fn a_price_covers_the_statement_and_its_removal_on_another_branch() {
 fn a_padded_statement_is_refused() {
     let w = World::new();
     let compact = w.envelope(revoke(1), &[1]).payload;
-    for (spaces, expected) in [(compact.len(), None), (compact.len() + 1, Some("envelope"))] {
+    for (spaces, expected) in [(0, None), (1, Some("envelope"))] {
         let mut padded = Envelope { payload: " ".repeat(spaces) + &compact, signatures: vec![] };
         padded.add(SIGN_ACCOUNT, &D, &key(1));
         assert_eq!(w.offer(&padded).err().map(|e| e.code()), expected);

@@ -10,7 +10,7 @@ use quorate_core::types::kv::KvError;
 
 /// The log entry and the rows that every statement has.
 const BASE_BYTES: usize = 1728;
-const SIGNATURE_BYTES: usize = 200;
+const SIGNATURE_BYTES: usize = 208;
 /// The rows of one right, and the largest free statement that takes it away again.
 const RIGHT_BYTES: usize = 3808;
 
@@ -25,7 +25,7 @@ impl Run<'_> {
         let (signer, rights) = match payload {
             // Other custodians have charged it, and this one must catch up with them.
             _ if source == Source::Held => return Ok(true),
-            ChatPayload::Statement(s) if !s.is_charged(envelope) => return Ok(true),
+            ChatPayload::Statement(s) if !s.is_charged() => return Ok(true),
             ChatPayload::Statement(s) => (s.account, s.change.rights_given()),
             ChatPayload::Genesis(g) => {
                 // A home does not ask before a genesis, which must not use up the reserve.

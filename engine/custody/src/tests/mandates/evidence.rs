@@ -144,7 +144,10 @@ fn no_evidence_works_as_a_credential_even_with_the_help_of_the_home() {
     let (candidates, text) = forgeries(deletion);
     let read = evidence::read_deletion(deletion).unwrap().statement.envelope().clone();
     let envelopes = candidates.iter().map(|signature| {
-        let (key, signature) = (hex::encode(device_key().public()), hex::encode(signature));
+        let (key, signature) = (
+            quorate_core::types::PublicKey(device_key().public()).to_string(),
+            hex::encode(signature),
+        );
         Envelope { payload: text.to_owned(), signatures: vec![Signature { key, signature }] }
     });
     for (request, envelope) in (100..).zip(envelopes.chain([read])) {

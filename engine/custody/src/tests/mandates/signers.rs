@@ -119,7 +119,9 @@ impl Scene {
 
     /// Changes the first account.
     fn change_account(&mut self, change: AccountChange) {
-        let statement = self.w.account_next(change, &[1, 100, CODE]);
+        let waits = matches!(change, AccountChange::Announce { code: None, .. });
+        let by = if waits { &[1, 100][..] } else { &[1, 100, CODE] };
+        let statement = self.w.account_next(change, by);
         let effect = self.w.b.effect(of_account(statement, Source::Client));
         assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
     }

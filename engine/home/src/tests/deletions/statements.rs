@@ -123,7 +123,7 @@ fn a_message_that_both_people_hid_is_destroyed() {
             deleted::deletion(&s.shard.kv, &s.chat, &id).unwrap().unwrap().kept_by_others,
         )
     };
-    for range in [(2, 9), (20, u64::MAX), (10, 19)] {
+    for range in [(2, 9), (20, quorate_authz::canonical::INTEGER_MAX), (10, 19)] {
         assert_eq!(hide(&mut s, 1, range), Ok(true));
     }
     assert_eq!(hide(&mut s, 1, (5, 30)).unwrap_err(), "NotFound");

@@ -164,8 +164,8 @@ operation! {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct TipQuery {
-    /// Public key of an invitation, 64 hex characters. Not needed for a public chat.
-    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{64}$")]
+    /// Public key of an invitation, with its algorithm. Not needed for a public chat.
+    #[param(value_type = Option<String>, pattern = "^ed25519:[0-9a-f]{64}$")]
     pub invite: Option<PublicKey>,
     /// Also ask the custodians for their signed tips. Only for a dialogue.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

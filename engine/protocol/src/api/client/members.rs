@@ -71,7 +71,7 @@ pub struct Invites {
 /// An invite, without the secret that its link contains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ListedInvite {
-    /// Public key, 64 hex characters.
+    /// Its public key, with the algorithm.
     pub key: String,
     /// The account that created it.
     pub issuer: String,

@@ -40,8 +40,9 @@ impl std::str::FromStr for OfficerSignature {
         // Email programs break long lines.
         let text = text.split_whitespace().collect::<String>().to_lowercase();
         match text.split(':').collect::<Vec<_>>()[..] {
-            [PREFIX, key, first, second] if first.len() == second.len() => {
-                Ok(Self { key: key.parse()?, signatures: [first, second].map(str::to_owned) })
+            [PREFIX, algorithm, key, first, second] if first.len() == second.len() => {
+                let key = format!("{algorithm}:{key}").parse()?;
+                Ok(Self { key, signatures: [first, second].map(str::to_owned) })
             }
             _ => Err(format!(
                 "expected the whole line that `quorate officer accept` printed; it begins with \"{PREFIX}:\""

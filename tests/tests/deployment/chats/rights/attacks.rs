@@ -126,7 +126,8 @@ impl Scene {
             let Ok(ChatPayload::Statement(mut dated)) = honest.read("statement") else { panic!() };
             dated.at_ms = at_ms;
             let (deployment, dated) = (eve.signer.deployment(), ChatPayload::Statement(dated));
-            let signed = Envelope::sign(SIGN_MEMBERSHIP, deployment, &dated, &keys.each_ref());
+            let by = if expected == OK { &keys[..1] } else { &keys[..] };
+            let signed = Envelope::sign(SIGN_MEMBERSHIP, deployment, &dated, &Vec::from_iter(by));
             assert_eq!(world.wait(person.submit(chat, &signed)), expected);
             sleep(Duration::from_millis(expires_ms.saturating_sub(now_ms())));
         }
