@@ -15,7 +15,7 @@ use quorate_deployment::pki::Descriptor;
 use quorate_protocol::api::journal::{
     GetJournal, JournalPage, PageHeader, SignedHeader, first_page, first_page_ms,
 };
-use quorate_protocol::api::register::{GetRegister, RegisterEntry, RegisterPage, register_hash};
+use quorate_protocol::api::register::{GetRegister, RegisterEntry, RegisterPage};
 use quorate_review::{
     BATCH_ENTRIES, FILE_BYTES_MAX, Files, HOME_POLICIES, HomePolicies, JOURNAL_HEADERS, RECEIPTS,
     REGISTER, ReceiptIndex, ReceiptLine, TAKEDOWNS, home_file, read_json, receipts_file,
@@ -237,7 +237,7 @@ impl Journal {
             if next != Some((header.shard, header.after.clone())) {
                 return Err(refused("a page is missing or out of order"));
             }
-            if header.receipts != register_hash(&page.receipts) {
+            if header.receipts != ReceiptLine::hash_of_all(&page.receipts) {
                 return Err(refused("its receipts are not those that the home signed"));
             }
             // Pages of two journals could be mixed, so the oldest one dates them all.

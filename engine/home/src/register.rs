@@ -24,6 +24,8 @@ use quorate_protocol::peer::{RegisterCheckpoint, RegisterReply, RegisterSeen};
 use std::collections::BTreeMap;
 
 pub const ENTRIES_READ_MAX: usize = 256;
+/// Keeps a checkpoint within the size of an entry, also with the largest numbers.
+pub(crate) const TAKEDOWN_HOURS_MAX: usize = 4096;
 const WITNESSES_READ_MAX: usize = 256;
 
 /// Returns the number and hash of the newest entry.
@@ -55,7 +57,7 @@ pub fn page(kv: &dyn KvRead, after: u64) -> KvResult<RegisterPage> {
 /// Returns the event that names the program which `node` ran last.
 pub fn program(kv: &dyn KvRead, node: NodeId) -> KvResult<Option<HomeEvent>> {
     let Some(number) = table::NODE_PROGRAM.get(kv, node)? else { return Ok(None) };
-    Ok(entry(kv, number)?.map(|entry| entry.event))
+    Ok(entry(kv, number)?.map(|entry| entry.event.clone()))
 }
 
 /// Returns the newest entry that each custodian has logged.
@@ -115,7 +117,10 @@ impl ShardSummary {
         let hours = table::TAKEDOWN_COUNT.all().from(since_ms - since_ms % COUNTED_MS);
         Ok(Self {
             is_unused: meta.is_unused(),
-            state: register_hash(&(meta.chats, meta.records, meta.epochs, receipt, takedown)),
+            state: register_hash(
+                "shard",
+                &(meta.chats, meta.records, meta.epochs, receipt, takedown),
+            ),
             takedowns: hours.rows(kv, ENTRIES_READ_MAX)?,
         })
     }
@@ -133,8 +138,8 @@ pub fn checkpoint_due_since(kv: &dyn KvRead, now_ms: WallMs) -> KvResult<Option<
 ///
 /// New nodes that wait for a restore make none, because that restore would lose it.
 pub fn checkpoint(kv: &dyn KvRead, shards: &[ShardSummary]) -> KvResult<Option<HomeEvent>> {
-    let state = register_hash(&Vec::from_iter(shards.iter().map(|shard| shard.state)));
-    let newest = entry(kv, register_tip(kv)?.0)?.map(|entry| entry.event);
+    let state = register_hash("state", &Vec::from_iter(shards.iter().map(|shard| shard.state)));
+    let newest = entry(kv, register_tip(kv)?.0)?.map(|entry| entry.event.clone());
     let is_same = matches!(newest, Some(HomeEvent::Checkpoint { state: old, .. }) if old == state);
     if is_same || shards.iter().all(|shard| shard.is_unused) {
         return Ok(None);
@@ -144,5 +149,6 @@ pub fn checkpoint(kv: &dyn KvRead, shards: &[ShardSummary]) -> KvResult<Option<H
         *takedowns.entry(*hour).or_default() += count;
     }
     let backup_ms = read::meta(kv)?.backup.newest.map(|(at_ms, _)| at_ms);
-    Ok(Some(HomeEvent::Checkpoint { state, backup_ms, takedowns: Vec::from_iter(takedowns) }))
+    let takedowns = takedowns.into_iter().take(TAKEDOWN_HOURS_MAX).collect();
+    Ok(Some(HomeEvent::Checkpoint { state, backup_ms, takedowns }))
 }

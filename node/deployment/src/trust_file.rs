@@ -13,11 +13,47 @@ use quorate_core::policy::{NamedPolicy, declared_blocs};
 use quorate_core::types::{CustodianId, DeploymentId, PolicyId, Structure};
 use quorate_protocol::known_trust::KnownCharter;
 use serde::Serialize;
+use serde_json::{Value, json};
 use std::path::Path;
 
 /// The file's name in the directory of a local deployment.
 pub const TRUST_FILE: &str = "trust.json";
 const FORMAT: u32 = 1;
+
+/// The fields of the endorsed text, in order: the first charter format that has them, the path of
+/// their object, and their names.
+///
+/// Never change a released row. A new field needs a new row, with a new format of the charter.
+const ENDORSED_FIELDS: &[(u32, &str, &str)] = &[
+    (1, "", "format deployment charter homes custodians policies authorities"),
+    (1, "/charter", "revision hash ancestors"),
+    (1, "/homes", "name entity jurisdiction ca_pem service_name urls"),
+    (1, "/custodians", "name entity jurisdiction ca_pem bloc lasting_id identity_key founding_key"),
+    (1, "/custodians", "period endorses lost audit_urls"),
+    (1, "/custodians/period", "custodian number log_key witness_key identity_key until_ms"),
+    (1, "/custodians/period", "descriptor_revision charter_revision"),
+    (1, "/policies", "id canonical text rule"),
+    (1, "/policies/rule", "threshold members"),
+    (1, "/authorities", "name entity jurisdiction ca_pem identity_key sign_in_urls"),
+];
+
+/// Keeps the [`ENDORSED_FIELDS`] of a charter's `format`.
+fn endorsed_part(value: &Value, path: &str, format: u32) -> Value {
+    match value {
+        Value::Array(items) => items.iter().map(|item| endorsed_part(item, path, format)).collect(),
+        Value::Object(fields) => {
+            // The members of a rule are rules.
+            let path = path.trim_end_matches("/members");
+            let rows = ENDORSED_FIELDS.iter().filter(|row| row.0 <= format && row.1 == path);
+            let field = |name: &str| {
+                let part = endorsed_part(fields.get(name)?, &format!("{path}/{name}"), format);
+                Some((name.to_owned(), part))
+            };
+            Value::Object(rows.flat_map(|row| row.2.split(' ')).filter_map(field).collect())
+        }
+        _ => value.clone(),
+    }
+}
 
 #[derive(Clone, Debug, Serialize)]
 pub struct TrustFile {
@@ -190,8 +226,10 @@ impl TrustFile {
     }
 
     /// Returns the text that custodians endorse. A change of its bytes voids all endorsements.
+    ///
+    /// So it has only the fields of the charter's format, and a vector pins their values.
     pub fn text_of(charter: &Charter) -> String {
-        Self::of(charter, &[]).to_json()
+        format!("{:#}\n", endorsed_part(&json!(Self::of(charter, &[])), "", charter.format))
     }
 
     /// Describes a local deployment, by the charter that its first home has accepted.
@@ -218,5 +256,21 @@ impl TrustFile {
 
     pub fn save(&self, path: &Path) -> Result<(), FileError> {
         files::replace(path, self.to_json().as_bytes(), Access::Public)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_field_that_a_later_version_adds_is_not_endorsed() {
+        let rule = json!({"threshold": 1, "members": ["ch", {"threshold": 1, "members": ["is"]}]});
+        let known = json!({"format": 1, "homes": [{"name": "ae"}], "policies": [{"rule": rule}]});
+        let mut later = known.clone();
+        for object in ["", "/homes/0", "/policies/0/rule/members/1"] {
+            later.pointer_mut(object).unwrap()["ancestors"] = json!([]);
+        }
+        assert_eq!(endorsed_part(&later, "", 1).to_string(), known.to_string());
     }
 }

@@ -205,7 +205,8 @@ pub(crate) fn charter() -> Target {
         assert!(read.members.iter().all(|(name, member)| first.members[name] == *member));
         assert_eq!(Charter::from_json(&read.to_json()).unwrap().hash(), read.hash());
         for known in [&first, &second] {
-            assert_eq!(read.hash() == known.hash(), *read == **known);
+            assert_eq!(read.hash() == known.hash(), read.to_json() == known.to_json());
+            assert!(read.hash() != known.hash() || *read == **known);
             let descends = read.hash() == known.hash()
                 || read.earlier.contains(&known.hash())
                 || read.merged.contains(&(known.revision, known.hash()));

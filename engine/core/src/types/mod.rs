@@ -4,6 +4,7 @@ pub mod bound;
 pub mod checkpoint;
 pub mod codec;
 pub mod content;
+pub mod exact;
 pub mod ids;
 pub mod kv;
 pub mod layers;

@@ -3,9 +3,12 @@
 use crate::apply::context::Context;
 use crate::command::{RegisterStep, Reply};
 use crate::limits::OPERATOR_NAME_BYTES_MAX;
-use crate::register::{ENTRIES_READ_MAX, entry, is_progress, marks, program, register_tip};
+use crate::register::{
+    ENTRIES_READ_MAX, TAKEDOWN_HOURS_MAX, entry, is_progress, marks, program, register_tip,
+};
 use crate::rows::{KvResult, table};
-use quorate_protocol::api::register::{HomeEvent, RegisterEntry, register_hash};
+use quorate_core::types::KvError;
+use quorate_protocol::api::register::{HomeEvent, RegisterEntry};
 
 const VERSION_BYTES_MAX: usize = 128;
 
@@ -32,11 +35,14 @@ fn enter(cx: &mut Context<'_>, event: HomeEvent) -> KvResult<Reply> {
                 return Ok(Reply::invalid("the operator's name is too long"));
             }
             let recent = table::DISCLOSURE.all().reverse().rows(cx.kv, ENTRIES_READ_MAX)?;
-            let hash = register_hash(metadata);
+            let hash = metadata.hash();
             recent.into_iter().find(|(_, other)| *other == hash).map(|(number, _)| number)
         }
         HomeEvent::Program { version, .. } if version.len() > VERSION_BYTES_MAX => {
             return Ok(Reply::invalid("the program's version is too long"));
+        }
+        HomeEvent::Checkpoint { takedowns, .. } if takedowns.len() > TAKEDOWN_HOURS_MAX => {
+            return Ok(Reply::invalid("the checkpoint lists too many hours"));
         }
         HomeEvent::Program { node, .. } if program(cx.kv, *node)?.as_ref() == Some(&event) => {
             table::NODE_PROGRAM.get(cx.kv, *node)?
@@ -59,7 +65,7 @@ pub(super) fn append(cx: &mut Context<'_>, event: HomeEvent) -> KvResult<Registe
     match &event {
         HomeEvent::Disclosure { metadata, .. } => {
             marks.disclosures = marks.disclosures.saturating_add(1);
-            table::DISCLOSURE.put(cx.kv, number, &register_hash(metadata))?;
+            table::DISCLOSURE.put(cx.kv, number, &metadata.hash())?;
         }
         HomeEvent::Program { node, .. } => table::NODE_PROGRAM.put(cx.kv, *node, &number)?,
         HomeEvent::Checkpoint { .. } => marks.checkpoint = number,
@@ -68,7 +74,8 @@ pub(super) fn append(cx: &mut Context<'_>, event: HomeEvent) -> KvResult<Registe
     if event.is_urgent() {
         marks.urgent = number;
     }
-    let entered = RegisterEntry { number, previous, time_ms: cx.now, event };
+    let entered = RegisterEntry::write(number, previous, cx.now, event)
+        .map_err(|e| KvError(format!("cannot write entry {number} of the register: {e}")))?;
     table::REGISTER.put(cx.kv, number, &entered)?;
     table::REGISTER_MARKS.put(cx.kv, (), &marks)?;
     Ok(entered)

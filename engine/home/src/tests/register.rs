@@ -36,7 +36,7 @@ fn enter(shard: &mut Shard, event: HomeEvent) -> Option<u64> {
 fn events(shard: &Shard) -> Vec<HomeEvent> {
     let entries = page(&shard.kv, 0).unwrap().entries;
     assert_eq!(RegisterEntry::chain_hash(&entries), Ok(register_tip(&shard.kv).unwrap().1));
-    entries.into_iter().map(|entry| entry.event).collect()
+    entries.iter().map(|entry| entry.event.clone()).collect()
 }
 
 fn seen(shard: &Shard, number: u64) -> RegisterSeen {

@@ -64,6 +64,17 @@ pub struct ReceiptLine {
     pub signature: HexBytes<64>,
 }
 
+impl ReceiptLine {
+    /// Returns the hash by which a page's header names its receipts.
+    pub fn hash_of_all(receipts: &[Self]) -> StatementHash {
+        let fields = receipts.iter().map(|receipt| {
+            let Self { custodian, entry, leaf, time_ms, request, signature } = receipt;
+            (custodian.as_str(), entry, &leaf.0[..], time_ms, request, &signature.0[..])
+        });
+        super::register::register_hash("receipts", &Vec::from_iter(fields))
+    }
+}
+
 impl From<&ReceiptLine> for Receipt {
     fn from(r: &ReceiptLine) -> Self {
         Self {
@@ -127,7 +138,7 @@ pub struct PageHeader {
     pub takedowns: BTreeMap<WallMs, u64>,
     /// The number and hash of the register's newest entry. Only those of shard 0 count.
     pub register: (u64, StatementHash),
-    /// The [hash](super::register::register_hash) of the page's receipts.
+    /// The [hash](ReceiptLine::hash_of_all) of the page's receipts.
     pub receipts: StatementHash,
 }
 

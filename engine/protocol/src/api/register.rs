@@ -3,12 +3,15 @@
 use crate::peer::RegisterSeen;
 use quorate_authz::officers::DocumentHash;
 use quorate_core::crypto::labels;
-use quorate_core::types::{CustodianId, NodeId, ServiceId, StatementHash, WallMs};
+use quorate_core::types::exact::{Exact, ExactError};
+use quorate_core::types::{CustodianId, NodeId, ServiceId, StatementHash, WallMs, codec};
 use quorate_log::HexBytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
+/// Leaves room for the length in a row of 256 KiB.
+const ENTRY_BYTES_MAX: usize = 255 << 10;
 const BASIS_BYTES_MAX: usize = 500;
 const CATEGORIES_MAX: usize = 32;
 const CATEGORY_BYTES_MAX: usize = 64;
@@ -36,10 +39,22 @@ pub struct RegisterPage {
     pub seen: BTreeMap<CustodianId, RegisterSeen>,
 }
 
-/// One entry of the register.
+/// One entry of the register, with the text that was hashed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct RegisterEntry(Exact<EntryFields, ENTRY_BYTES_MAX>);
+
+impl std::ops::Deref for RegisterEntry {
+    type Target = EntryFields;
+    fn deref(&self) -> &EntryFields {
+        &self.0
+    }
+}
+
+/// The content of a [`RegisterEntry`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct RegisterEntry {
+pub struct EntryFields {
     /// Starts at 1.
     pub number: u64,
     /// Hash of the previous entry, or zeros for the first.
@@ -99,13 +114,23 @@ pub struct DisclosedMetadata {
     pub records: u64,
 }
 
-/// Hashes a value's compact JSON.
-pub fn register_hash(value: &impl Serialize) -> StatementHash {
-    let json = serde_json::to_vec(value).expect("it consists of texts, ids and numbers");
-    StatementHash(blake3::derive_key(labels::REGISTER_HASH, &json))
+/// Hashes the binary encoding of `fields`. `kind` keeps hashes of different things apart.
+///
+/// Pass a tuple: the hash of a structure would change when the structure gets a field.
+pub fn register_hash(kind: &str, fields: &impl Serialize) -> StatementHash {
+    StatementHash(blake3::derive_key(labels::REGISTER_HASH, &codec::encode(1, &(kind, fields))))
 }
 
 impl DisclosedMetadata {
+    /// Returns the hash that custodians record.
+    ///
+    /// It depends only on the values, so that any version can enter a lost disclosure again.
+    pub fn hash(&self) -> StatementHash {
+        let Self { at_ms, legal_basis, document_hash, categories, accounts, records } = self;
+        let fields = (at_ms, legal_basis, document_hash.0, categories, accounts, records);
+        register_hash("disclosure", &fields)
+    }
+
     /// Checks the limits of the legal basis and the categories.
     pub fn check(&self) -> Result<(), String> {
         let printable = |text: &str, max: usize| {
@@ -146,9 +171,19 @@ impl HomeEvent {
 }
 
 impl RegisterEntry {
+    /// Writes the text of a new entry. Fails if it is too large.
+    pub fn write(
+        number: u64,
+        previous: StatementHash,
+        time_ms: WallMs,
+        event: HomeEvent,
+    ) -> Result<Self, ExactError> {
+        Exact::write(&EntryFields { number, previous, time_ms, event }).map(Self)
+    }
+
     /// Returns the hash that the next entry links to and that custodians record.
     pub fn hash(&self) -> StatementHash {
-        register_hash(self)
+        StatementHash(blake3::derive_key(labels::REGISTER_HASH, self.0.as_bytes()))
     }
 
     /// Returns the hash of the last entry. Fails unless `entries` are a whole chain.
@@ -182,4 +217,21 @@ operation! {
     tag: "home",
     body: DisclosedMetadata,
     reply: 200 RegisterPage, "A page that begins with the entry",
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_keeps_the_hash_of_the_text_that_its_home_wrote() {
+        let zeros = StatementHash::default();
+        let event = r#"{"takeover":{"number":1}}"#;
+        let text = format!(r#"{{"event":{event},"number":1,"previous":"{zeros}","time_ms":5}}"#);
+        let entry: RegisterEntry = serde_json::from_str(&text).unwrap();
+        assert_eq!(entry.event, HomeEvent::Takeover { number: 1, backup_ms: None });
+        let row: RegisterEntry = codec::decode("entry", 1, &codec::encode(1, &entry)).unwrap();
+        assert_eq!(serde_json::to_string(&row).unwrap(), text);
+        assert_eq!(row.hash().0, blake3::derive_key(labels::REGISTER_HASH, text.as_bytes()));
+    }
 }

@@ -9,9 +9,7 @@ use crate::replay::{RegisterRecord, Replay, ReplayedLogs, tally::DAY_MS};
 use crate::words::{counted, one_line, short, span, time};
 use quorate_core::types::{CustodianId, HomeId, NodeId, StatementHash, WallMs};
 use quorate_log::HexBytes;
-use quorate_protocol::api::register::{
-    BACKUP_GAP_MS, DisclosedMetadata, HomeEvent, RegisterEntry, register_hash,
-};
+use quorate_protocol::api::register::{BACKUP_GAP_MS, DisclosedMetadata, HomeEvent, RegisterEntry};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -161,7 +159,7 @@ impl<'a> Register<'a> {
             }
         }
         let recorded = |disclosed: &DisclosedMetadata| {
-            let all = times.get(&register_hash(disclosed).0)?;
+            let all = times.get(&disclosed.hash().0)?;
             let first_ms = all.iter().map(|(_, ms)| *ms).min()?;
             // A custodian that joins later gets all old disclosures at once.
             let older = logs.values().filter(|(log, _)| began_ms(log) <= first_ms).count();
@@ -182,7 +180,7 @@ impl<'a> Register<'a> {
                 let what = format!(
                     "it dated a disclosure of metadata {stated}, but custodians recorded it on {recorded}; reports count it there"
                 );
-                let hash = register_hash(disclosed);
+                let hash = disclosed.hash();
                 found.add_about(Code::DisclosureMisdated, self.home.as_str(), hash, what);
             }
         }
@@ -214,8 +212,8 @@ impl<'a> Register<'a> {
 
     pub(crate) fn view(&self, logs: &ReplayedLogs<'_>, restores: Vec<Restore>) -> HomeView {
         let mut out = HomeView { restores, ..HomeView::default() };
-        for RegisterEntry { number, time_ms, event, .. } in self.entries {
-            let (number, time_ms) = (*number, *time_ms);
+        for entry in self.entries {
+            let (number, time_ms, event) = (entry.number, entry.time_ms, &entry.event);
             if let HomeEvent::Program { node, version, binary } = event {
                 let (node, build, binary) = (*node, one_line(version), *binary);
                 out.software.push(HomeSoftware { node, build, binary, since_ms: time_ms });
@@ -274,9 +272,7 @@ impl<'a> Register<'a> {
                 _ => records.iter().find(|r| self.contains(r)).map_or(u64::MAX, |r| r.number),
             };
             let missing = self.disclosures().filter(|(entry, disclosed)| {
-                entry.number > first
-                    && is_due(entry)
-                    && !recorded.contains(&register_hash(disclosed).0)
+                entry.number > first && is_due(entry) && !recorded.contains(&disclosed.hash().0)
             });
             let missing = Vec::from_iter(missing.map(|(entry, _)| (entry.number, entry.time_ms)));
             if let Some(&(last, _)) = missing.last() {

@@ -11,7 +11,7 @@ use crate::replay::deletions::OVERDUE_MS;
 use crate::replay::{RegisterRecord, Replay, ReplayedLogs, tally::DAY_MS};
 use crate::words::{counted, time};
 use quorate_core::types::{CustodianId, HomeId, KeyId, WallMs};
-use quorate_protocol::api::register::{CHECKPOINT_MS, HomeEvent, RegisterEntry, register_hash};
+use quorate_protocol::api::register::{CHECKPOINT_MS, HomeEvent, RegisterEntry};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Covers clocks that differ, and receipts that were on their way to the journal.
@@ -405,7 +405,7 @@ fn find_lost_disclosures(register: &Register<'_>, lost: &LostRecords<'_>, found:
     let undeclared = witnesses(lost, |lost| lost.record.disclosure.filter(|_| !lost.is_declared));
     let mut witnesses = witnesses(lost, |lost| lost.record.disclosure);
     for (_, disclosed) in register.disclosures() {
-        witnesses.remove(&register_hash(disclosed).0);
+        witnesses.remove(&disclosed.hash().0);
     }
     for (custodian, records) in lost {
         for LostRecord { record, .. } in records.iter().rev() {

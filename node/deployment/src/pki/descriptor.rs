@@ -2,8 +2,8 @@
 //!
 //! A company learns the others' descriptors from the [charter](super::charter). The *fingerprint*
 //! covers deployment, role, name and identity key, so it stays the same when nodes or the CA change.
-//! The identity key's signature covers everything else. A higher `revision` replaces a lower one,
-//! never the other way round.
+//! The identity key's signature covers the [exact text](Exact). A higher `revision` replaces a lower
+//! one, never the other way round.
 
 use super::files::{self, Access, FileError};
 use crate::config::ClusterRole;
@@ -14,6 +14,7 @@ use quorate_authz::officers::{Bootstrap, NAME_BYTES_MAX};
 use quorate_authz::periods::{CustodianKeys, KeyPeriod};
 use quorate_authz::unlock::{AllowedSlots, SlotKind};
 use quorate_core::crypto::labels;
+use quorate_core::types::exact::{Exact, ExactText};
 use quorate_core::types::{AuthorityId, CustodianId, DeploymentId, NodeId, WallMs, codec};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -150,45 +151,48 @@ pub struct Body {
 
 /// A descriptor whose signature has been verified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "FileForm", into = "FileForm")]
+#[serde(try_from = "FileForm<ExactBody>", into = "FileForm<ExactText>")]
 pub struct Descriptor {
     body: Body,
+    text: ExactText,
     signature: [u8; 64],
     newest_period: Option<KeyPeriod>,
     /// Set by [`Self::as_of`].
     pub(super) as_of_ms: Option<WallMs>,
 }
 
+type ExactBody = Exact<Body, BODY_BYTES_MAX>;
+
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct FileForm {
+struct FileForm<T> {
     format: u32,
-    descriptor: Body,
+    descriptor: T,
     signature: String,
 }
 
-impl From<Descriptor> for FileForm {
-    fn from(Descriptor { body, signature, .. }: Descriptor) -> Self {
-        Self { format: DESCRIPTOR_FORMAT, descriptor: body, signature: hex::encode(signature) }
+impl From<Descriptor> for FileForm<ExactText> {
+    fn from(Descriptor { text, signature, .. }: Descriptor) -> Self {
+        Self { format: DESCRIPTOR_FORMAT, descriptor: text, signature: hex::encode(signature) }
     }
 }
 
-impl TryFrom<FileForm> for Descriptor {
+impl TryFrom<FileForm<ExactBody>> for Descriptor {
     type Error = DescriptorError;
 
-    fn try_from(form: FileForm) -> Result<Self, DescriptorError> {
+    fn try_from(form: FileForm<ExactBody>) -> Result<Self, DescriptorError> {
         if form.format != DESCRIPTOR_FORMAT {
             return Err(invalid(&form.descriptor, format!("unknown format {}", form.format)));
         }
-        let body = form.descriptor;
+        let (text, body) = form.descriptor.into_parts();
         check(&body)?;
         let mut signature = [0u8; 64];
         let forged = || DescriptorError::Signature { id: body.id.clone() };
         hex::decode_to_slice(&form.signature, &mut signature).map_err(|_| forged())?;
         let key = verifying(&body.identity_key).ok_or_else(forged)?;
-        key.verify_strict(&body.signed_bytes(), &Signature::from_bytes(&signature))
+        key.verify_strict(&signed_bytes(&text), &Signature::from_bytes(&signature))
             .map_err(|_| forged())?;
-        Ok(Self { newest_period: verify_periods(&body)?, body, signature, as_of_ms: None })
+        Ok(Self { newest_period: verify_periods(&body)?, body, text, signature, as_of_ms: None })
     }
 }
 
@@ -199,15 +203,11 @@ impl std::ops::Deref for Descriptor {
     }
 }
 
-impl Body {
-    pub(super) fn signed_bytes(&self) -> Vec<u8> {
-        // The label provides domain separation.
-        let mut out = labels::SIGN_DESCRIPTOR.as_bytes().to_vec();
-        out.push(0);
-        serde_json::to_writer(&mut out, self).expect("strings and numbers only");
-        out
-    }
+fn signed_bytes(text: &ExactText) -> Vec<u8> {
+    [labels::SIGN_DESCRIPTOR.as_bytes(), &[0], text.as_bytes()].concat()
+}
 
+impl Body {
     /// Returns whether both agree in everything that only a revision of the charter can change.
     pub fn has_terms_of(&self, other: &Self) -> bool {
         self.terms() == other.terms()
@@ -312,8 +312,14 @@ impl Descriptor {
         if public_key(identity) != body.identity_key {
             return Err(invalid(&body, "the signing key is not its identity key"));
         }
-        let signature = identity.sign(&body.signed_bytes()).to_bytes();
-        Ok(Self { newest_period: verify_periods(&body)?, body, signature, as_of_ms: None })
+        let (text, _) =
+            ExactBody::write(&body).map_err(|e| invalid(&body, e.to_string()))?.into_parts();
+        let signature = identity.sign(&signed_bytes(&text)).to_bytes();
+        Ok(Self { newest_period: verify_periods(&body)?, body, text, signature, as_of_ms: None })
+    }
+
+    pub(super) fn signed_bytes(&self) -> Vec<u8> {
+        signed_bytes(&self.text)
     }
 
     /// Reads and verifies JSON; `path` is for messages.
@@ -330,7 +336,7 @@ impl Descriptor {
         if header.format != u64::from(DESCRIPTOR_FORMAT) {
             return Err(DescriptorError::Format { path: path.to_owned(), got: header.format });
         }
-        serde_json::from_slice::<FileForm>(text).map_err(parse)?.try_into()
+        serde_json::from_slice::<FileForm<ExactBody>>(text).map_err(parse)?.try_into()
     }
 
     pub fn load(path: &Path) -> Result<Self, DescriptorError> {
@@ -400,7 +406,7 @@ impl Descriptor {
     /// Returns a copy in which the keys that were retired after `date_ms` still count.
     ///
     /// Certificates expire by that date, too. A key without a date of retirement stays retired.
-    /// The copy serves only to verify evidence: its signature no longer fits.
+    /// The copy serves only to verify evidence: its text and signature stay those of the original.
     #[must_use]
     pub fn as_of(&self, date_ms: WallMs) -> Self {
         let mut then = Self { as_of_ms: Some(date_ms), ..self.clone() };
@@ -523,9 +529,6 @@ fn check(b: &Body) -> Result<(), DescriptorError> {
                 format!("{name} must be 1 to {TEXT_BYTES_MAX} bytes of plain text"),
             ));
         }
-    }
-    if b.signed_bytes().len() > BODY_BYTES_MAX {
-        return Err(invalid(b, format!("it is larger than {BODY_BYTES_MAX} bytes")));
     }
     for officer in b.first_officers.iter().flat_map(|first| &first.officers) {
         if officer.name.len() > NAME_BYTES_MAX || officer.name.chars().any(char::is_control) {

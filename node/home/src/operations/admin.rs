@@ -15,7 +15,6 @@ use quorate_protocol::api::journal::{
     HomePolicies, JournalPage, PageHeader, PolicyLine, RECEIPTS_PER_PAGE, ReceiptLine, SignedHeader,
 };
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
-use quorate_protocol::api::register::register_hash;
 use quorate_protocol::binary::Binary;
 use quorate_protocol::peer::Receipt;
 use serde::{Deserialize, Serialize};
@@ -104,7 +103,7 @@ fn journal_page(cx: &Context, shard: &Shard, after: &[u8]) -> Result<JournalPage
         policies: HomePolicies { home: cx.config.home.clone(), policies: policies.collect() },
         takedowns: takedowns.transpose()?.unwrap_or_default(),
         register: shard.view(register::register_tip)?,
-        receipts: register_hash(&receipts),
+        receipts: ReceiptLine::hash_of_all(&receipts),
     };
     let payload = serde_json::to_string(&header).map_err(not_done)?;
     let bytes = SignedHeader::signed_bytes(&cx.config.deployment, &payload);

@@ -5,7 +5,7 @@ use crate::*;
 use quorate_authz::officers::DocumentHash;
 use quorate_core::types::*;
 use quorate_log::{Event, *};
-use quorate_protocol::api::register::{DisclosedMetadata, HomeEvent, RegisterEntry, register_hash};
+use quorate_protocol::api::register::{DisclosedMetadata, HomeEvent, RegisterEntry};
 
 const LATE: u64 = T0 + 12 * DAY;
 
@@ -52,8 +52,8 @@ impl Home {
     fn enter_at(&mut self, hour: u64, event: HomeEvent, witnesses: usize) {
         let number = self.entries.len() as u64 + 1;
         let previous = self.entries.last().map(RegisterEntry::hash).unwrap_or_default();
-        let disclosure = event.disclosed().map(|metadata| HexBytes(register_hash(metadata).0));
-        let entry = RegisterEntry { number, previous, time_ms: at(hour), event };
+        let disclosure = event.disclosed().map(|metadata| HexBytes(metadata.hash().0));
+        let entry = RegisterEntry::write(number, previous, at(hour), event).unwrap();
         for log in &mut self.w.logs[..witnesses] {
             let event =
                 Event::HomeCheckpoint { number, hash: HexBytes(entry.hash().0), disclosure };
@@ -241,10 +241,9 @@ fn a_disclosure_counts_when_custodians_recorded_it_whatever_the_home_and_one_of_
         let mut h = Home::new();
         let HomeEvent::Disclosure { by, metadata } = disclosure(1) else { unreachable!() };
         let metadata = DisclosedMetadata { at_ms: false_ms, ..metadata };
-        let disclosure = Some(HexBytes(register_hash(&metadata).0));
+        let disclosure = Some(HexBytes(metadata.hash().0));
         let event = HomeEvent::Disclosure { by, metadata };
-        let entry =
-            RegisterEntry { number: 2, previous: h.entries[0].hash(), time_ms: false_ms, event };
+        let entry = RegisterEntry::write(2, h.entries[0].hash(), false_ms, event).unwrap();
         for (log, hour) in h.w.logs.iter_mut().zip([1, 5, 9]) {
             let hash = HexBytes(entry.hash().0);
             let event = Event::HomeCheckpoint { number: 2, hash, disclosure };
@@ -382,7 +381,7 @@ fn one_custodians_time_does_not_turn_a_restore_into_a_rollback() {
         h.enter(2, disclosure(1));
         let lost = h.entries[1].clone();
         h.restore(3, 1);
-        let disclosure = lost.event.disclosed().map(|metadata| HexBytes(register_hash(metadata).0));
+        let disclosure = lost.event.disclosed().map(|metadata| HexBytes(metadata.hash().0));
         let event = Event::HomeCheckpoint { number: 2, hash: HexBytes(lost.hash().0), disclosure };
         h.w.logs[late].put(event, at(5), |l| l.entry.home = Some(home()));
         h.enter(6, checkpoint());

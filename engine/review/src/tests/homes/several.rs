@@ -145,7 +145,7 @@ impl Two {
     fn restore(&mut self, home: &HomeId) {
         let (time_ms, previous) = (LATE + 2 * HOUR, StatementHash::default());
         let event = HomeEvent::Takeover { number: 1, backup_ms: Some(LATE) };
-        let entry = RegisterEntry { number: 1, previous, time_ms, event };
+        let entry = RegisterEntry::write(1, previous, time_ms, event).unwrap();
         for log in &mut self.w.logs {
             let (cluster, signature) = (HexBytes([1; 32]), Default::default());
             let hash = HexBytes(entry.hash().0);

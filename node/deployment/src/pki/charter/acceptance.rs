@@ -1,7 +1,8 @@
 //! What officers sign to accept a charter.
 //!
 //! The statements follow from the charter alone. So officers sign the same bytes without talking to
-//! each other, and send only their signatures to the operator.
+//! each other, and send only their signatures to the operator. They may use different versions of
+//! the program, so these bytes change only with the charter's `format`. A vector pins them.
 
 use super::{Charter, CharterError, invalid};
 use crate::pki::descriptor::Descriptor;

@@ -21,6 +21,7 @@ use quorate_core::policy::{
     CustodianFacts, Facts, HomeFacts, LoadError, NamedPolicy, PolicyFile, Problem, load,
 };
 use quorate_core::refusal::require;
+use quorate_core::types::exact::Exact;
 use quorate_core::types::{CustodianId, DeploymentId, PolicyId, WallMs};
 use quorate_core::version::OLDEST_LEVEL;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,8 @@ pub const CHARTER_FILE: &str = "deployment.charter";
 /// A trust bundle holds the charter and each descriptor once more. Its file must keep room for the
 /// company's own largest descriptor and its people, or a padded charter would block revocations.
 const CHARTER_BYTES_MAX: usize = 80 << 10;
+/// It also fixes the texts that programs derive from a charter, and that people then sign: see
+/// [`crate::trust_file::TrustFile::text_of`] and [`Charter::statements`].
 const FORMAT: u32 = 1;
 /// The name in a policy file of the policy under which keys are split.
 const DEFAULT_POLICY: &str = "default";
@@ -308,13 +311,15 @@ impl Terms {
 }
 
 /// A charter that is valid in itself. Anybody can make one, so only its hash makes it trustworthy.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(try_from = "Terms", into = "Terms")]
+#[derive(Clone, Debug, Deserialize)]
+#[serde(try_from = "ExactTerms")]
 pub struct Charter(Arc<ValidTerms>);
+
+type ExactTerms = Exact<Terms, CHARTER_BYTES_MAX>;
 
 #[derive(Debug)]
 struct ValidTerms {
-    terms: Terms,
+    terms: ExactTerms,
     hash: DocumentHash,
     deployment: DeploymentId,
     facts: Facts,
@@ -326,9 +331,20 @@ impl TryFrom<Terms> for Charter {
     type Error = CharterError;
 
     fn try_from(terms: Terms) -> Result<Self, CharterError> {
-        let json = serde_json::to_vec(&terms).map_err(invalid)?;
-        let too_large = invalid(format!("it is larger than {CHARTER_BYTES_MAX} bytes"));
-        require(json.len() <= CHARTER_BYTES_MAX, too_large)?;
+        ExactTerms::write(&terms).map_err(invalid)?.try_into()
+    }
+}
+
+impl Serialize for Charter {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.0.terms.serialize(to)
+    }
+}
+
+impl TryFrom<ExactTerms> for Charter {
+    type Error = CharterError;
+
+    fn try_from(terms: ExactTerms) -> Result<Self, CharterError> {
         let deployment = terms.check()?;
         let facts = facts(terms.members.values());
         let policies = load(&terms.policy_file, &facts)?;
@@ -336,7 +352,7 @@ impl TryFrom<Terms> for Charter {
         require(policies.policies.contains_key(DEFAULT_POLICY), unnamed)?;
         let parsed = terms.former_policies.iter().map(|former| former.parse(&facts));
         let former = parsed.filter_map(Result::transpose).collect::<Result<_, _>>()?;
-        let hash = DocumentHash(blake3::derive_key(labels::CHARTER_HASH, &json));
+        let hash = DocumentHash(blake3::derive_key(labels::CHARTER_HASH, terms.as_bytes()));
         Ok(Self(Arc::new(ValidTerms { terms, hash, deployment, facts, policies, former })))
     }
 }
@@ -362,7 +378,7 @@ pub fn facts<'a>(members: impl Iterator<Item = &'a Descriptor> + Clone) -> Facts
 
 impl From<Charter> for Terms {
     fn from(charter: Charter) -> Self {
-        charter.0.terms.clone()
+        (*charter).clone()
     }
 }
 
@@ -375,7 +391,7 @@ impl std::ops::Deref for Charter {
 
 impl Charter {
     pub fn from_json(json: &[u8]) -> Result<Self, CharterError> {
-        serde_json::from_slice::<Terms>(json).map_err(invalid)?.try_into()
+        serde_json::from_slice::<ExactTerms>(json).map_err(invalid)?.try_into()
     }
 
     pub fn load(path: &Path) -> Result<Self, FileError> {
@@ -387,8 +403,9 @@ impl Charter {
         Self::load(&dir.join(CHARTER_FILE))
     }
 
+    /// Returns the exact text, as its author wrote it.
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.0.terms).expect("strings and numbers only")
+        self.0.terms.as_bytes().to_vec()
     }
 
     /// Returns the hash that people compare. Changes of white space in the file do not affect it.
@@ -435,7 +452,7 @@ impl Charter {
 
     /// Starts the next revision, without changes.
     pub fn next(&self, now_ms: WallMs) -> Terms {
-        Terms { issued_ms: now_ms, readmitted: BTreeSet::new(), ..self.0.terms.clone() }.after(self)
+        Terms { issued_ms: now_ms, readmitted: BTreeSet::new(), ..(**self).clone() }.after(self)
     }
 
     /// Validates the next revision. If its policy is new, the present one becomes a former policy.

@@ -49,7 +49,14 @@ impl Entity {
         if body != **newer || (older != newer && older.revision == newer.revision) {
             body.revision = body.revision.saturating_add(1);
         }
-        if body == **own { Ok(Vec::new()) } else { self.sign_and_store(body) }
+        if body == **own {
+            Ok(Vec::new())
+        } else if body == **published {
+            // Another version of the program may have written it, and a revision has one text.
+            self.store(published.clone())
+        } else {
+            self.sign_and_store(body)
+        }
     }
 
     /// Stores those of the other members' descriptors that need no approval, and skips the rest.

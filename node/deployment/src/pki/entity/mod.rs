@@ -468,8 +468,11 @@ impl Entity {
     }
 
     pub(super) fn sign_and_store(&mut self, body: Body) -> Result<Skipped, EntityError> {
+        self.store(Descriptor::sign(body, &self.identity)?)
+    }
+
+    fn store(&mut self, next: Descriptor) -> Result<Skipped, EntityError> {
         let mut trusted = self.draft()?;
-        let next = Descriptor::sign(body, &self.identity)?;
         trusted.add(&next)?;
         // A descriptor that fits into no bundle must not be saved.
         trusted.clone().sign(&self.identity)?;
