@@ -138,6 +138,7 @@ pub fn party(d: &Descriptor) -> Result<Party, Failure> {
         service_name: d.service_name.clone(),
         provider: d.provider.clone(),
         network: d.network.clone(),
+        contact: d.contact.clone(),
         allows_key_file: d.allows_key_file(),
         ca: ca::public_keys(&d.ca_pem).map_err(unusable)?,
         identity: d.lasting_id(),

@@ -96,6 +96,12 @@ pub fn audit(case: &Case, a: &Audit) -> String {
     }
     out.extend(a.homes.iter().map(|(home, of)| membership(case, home.as_str(), of)));
     out.extend(a.custodians.iter().map(|(custodian, of)| tenure(custodian.as_str(), of)));
+    for party in case.parties.iter().filter(|_| !a.clean()) {
+        let (name, entity) = (&party.name, one_line(&party.entity));
+        out.extend(
+            party.contact.iter().map(|at| format!("\n  to reach {name}, call {entity} ({at})")),
+        );
+    }
     out.extend(key_file_notice(&a.key_files).map(|text| format!("\n  {text}")));
     for (custodian, log) in &a.logs {
         let read = if log.read && log.from == 0 { "all read" } else { "not all read" };

@@ -10,6 +10,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::NodeId;
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::descriptor::{Body, parse_contact};
 use quorate_deployment::pki::enrolment::{NodeRequest, TOKEN_HOURS};
 use quorate_deployment::pki::entity::{Entity, EntityError, NEXT_IDENTITY_KEY, NodeSpec};
 use quorate_deployment::pki::files::{self, Access};
@@ -26,6 +27,13 @@ pub enum EntityCommand {
     MoveNode(MoveArgs),
     /// Allow a kind of key slot for good, and configure new nodes for it
     AllowSlot(AllowSlotArgs),
+    /// Change how the other companies reach your operators
+    SetContact {
+        /// The company's directory, with ca.key and identity.key
+        dir: PathBuf,
+        #[command(flatten)]
+        change: ContactChange,
+    },
     /// Bring an old copy of the company's directory up to date, from signed descriptors
     CatchUp {
         /// The old copy, with ca.key and identity.key
@@ -108,6 +116,39 @@ pub struct AllowSlotArgs {
     no_push: bool,
 }
 
+#[derive(Debug, clap::Args)]
+pub struct ContactChange {
+    /// A phone number, an address or a URL. The other companies' statuses and alerts show it
+    #[arg(value_parser = parse_contact, required_unless_present = "remove")]
+    contact: Option<String>,
+    /// Publish no contact
+    #[arg(long, conflicts_with = "contact")]
+    remove: bool,
+    /// Only sign the change; `quorate setup push` or `quorate identity publish` sends it later
+    #[arg(long)]
+    pub(crate) no_push: bool,
+}
+
+impl ContactChange {
+    /// Signs the next revision of the descriptor, unless it already has this contact.
+    pub(crate) fn sign(&self, entity: &mut Entity) -> Result<Vec<EntityError>, Failure> {
+        let contact = self.contact.clone().filter(|_| !self.remove);
+        if entity.descriptor.contact == contact {
+            return Ok(Vec::new());
+        }
+        entity.publish(Body { contact, ..(*entity.descriptor).clone() }).map_err(failed)
+    }
+}
+
+pub(crate) fn report_contact(own: &Descriptor, context: &Context) -> CommandResult {
+    context.done(&json!({"contact": own.contact, "revision": own.revision}), || {
+        match &own.contact {
+            Some(contact) => format!("Set the contact of {} to {contact}.", own.id),
+            None => format!("Removed the contact of {}.", own.id),
+        }
+    })
+}
+
 fn parse_node(text: &str) -> Result<(NodeId, NodeRequest), String> {
     let usage = "write ID=REQUEST, with the output of `quorate-node prepare HOST`; ids start at 1";
     let (id, request) = text.split_once('=').ok_or(usage)?;
@@ -182,6 +223,13 @@ pub(crate) async fn run(
         EntityCommand::NewNode(change) => new_node(role, change, context).await,
         EntityCommand::MoveNode(args) => move_nodes(role, args, context).await,
         EntityCommand::AllowSlot(args) => allow_slot(role, args, context).await,
+        EntityCommand::SetContact { dir, change } => {
+            let mut entity = open(role, &dir)?;
+            require_charter(&entity)?;
+            let skipped = change.sign(&mut entity)?;
+            announce(&entity, &skipped, change.no_push, context).await?;
+            report_contact(&entity.descriptor, context)
+        }
         EntityCommand::CatchUp { dir, descriptors } => catch_up(role, &dir, &descriptors, context),
         EntityCommand::Token { dir, node, request } => {
             let mut entity = open(role, &dir)?;

@@ -43,6 +43,8 @@ pub struct ClusterSpec {
     /// Network operator. Default: `undeclared`.
     #[serde(default = "undeclared")]
     pub network: String,
+    /// How the other companies reach its operators. Statuses and alerts show it.
+    pub contact: Option<String>,
     /// Number of nodes, 1 to 9. Default: 3.
     #[serde(default = "default_nodes")]
     pub nodes: usize,
@@ -73,6 +75,8 @@ pub struct AuthoritySpec {
     pub jurisdiction: String,
     /// Legal entity that runs it.
     pub entity: String,
+    /// How the other companies reach its operators.
+    pub contact: Option<String>,
 }
 
 fn default_authorities() -> Vec<AuthoritySpec> {
@@ -81,6 +85,7 @@ fn default_authorities() -> Vec<AuthoritySpec> {
             name: name.into(),
             jurisdiction: jurisdiction.into(),
             entity: entity.into(),
+            contact: None,
         })
         .into()
 }

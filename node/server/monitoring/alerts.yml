@@ -24,13 +24,13 @@ groups:
       # If only one node misses it, or no custodian answers, the home's own network is the likely cause.
       - alert: QuorateCustodianUnreachable
         expr: |
-          max by (company, custodian, entity) (quorate_home_custodian_state{state="unreachable"})
+          max by (company, custodian, entity, contact) (quorate_home_custodian_state{state="unreachable"})
           unless on (company, custodian) quorate_home_custodian_state{state!~"unreachable|unknown"}
           and on (company) quorate_home_custodian_state{state!~"unreachable|unknown"}
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Custodian {{ $labels.custodian }} does not answer, but others do. Call {{ $labels.entity }}."
+          summary: "Custodian {{ $labels.custodian }} does not answer, but others do. Call {{ $labels.entity }}{{ with $labels.contact }} ({{ . }}){{ end }}."
           runbook: docs/operations/alerts.md#quoratecustodianunreachable
 
       - alert: QuorateHomeCutOff
@@ -45,50 +45,50 @@ groups:
 
       - alert: QuorateHomeNotApproved
         expr: |
-          max by (company, custodian, entity) (quorate_home_custodian_state{state="not_approved"})
+          max by (company, custodian, entity, contact) (quorate_home_custodian_state{state="not_approved"})
           unless on (company, custodian) quorate_home_custodian_state{state="ok"}
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Custodian {{ $labels.custodian }} has not approved this home. Call the officers of {{ $labels.entity }}."
+          summary: "Custodian {{ $labels.custodian }} has not approved this home. Call the officers of {{ $labels.entity }}{{ with $labels.contact }} ({{ . }}){{ end }}."
           runbook: docs/operations/alerts.md#quoratehomenotapproved
 
       - alert: QuorateCustodianFrozen
         expr: |
-          max by (company, custodian, entity) (quorate_home_custodian_state{state="frozen"})
+          max by (company, custodian, entity, contact) (quorate_home_custodian_state{state="frozen"})
           unless on (company, custodian) quorate_home_custodian_state{state="ok"}
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Custodian {{ $labels.custodian }} is frozen. Call {{ $labels.entity }}."
+          summary: "Custodian {{ $labels.custodian }} is frozen. Call {{ $labels.entity }}{{ with $labels.contact }} ({{ . }}){{ end }}."
           runbook: docs/operations/alerts.md#quoratecustodianfrozen
 
       - alert: QuorateCertificateRefused
         expr: |
-          max by (company, custodian, entity, state) (quorate_home_custodian_state{state=~"untrusted_certificate|refuses_certificate"})
+          max by (company, custodian, entity, contact, state) (quorate_home_custodian_state{state=~"untrusted_certificate|refuses_certificate"})
           unless on (company, custodian) quorate_home_custodian_state{state="ok"}
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Custodian {{ $labels.custodian }} and this home disagree about a certificate ({{ $labels.state }}). Check your own, then call {{ $labels.entity }}."
+          summary: "Custodian {{ $labels.custodian }} and this home disagree about a certificate ({{ $labels.state }}). Check your own, then call {{ $labels.entity }}{{ with $labels.contact }} ({{ . }}){{ end }}."
           runbook: docs/operations/alerts.md#quoratecertificaterefused
 
       - alert: QuorateCustodianImpaired
         expr: |
-          max by (company, custodian, entity, state) (quorate_home_custodian_state{state=~"no_majority|not_ready|closed|wrong_clock|disk_full"})
+          max by (company, custodian, entity, contact, state) (quorate_home_custodian_state{state=~"no_majority|not_ready|closed|wrong_clock|disk_full"})
           unless on (company, custodian) quorate_home_custodian_state{state="ok"}
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Custodian {{ $labels.custodian }} reports {{ $labels.state }}. Call {{ $labels.entity }}."
+          summary: "Custodian {{ $labels.custodian }} reports {{ $labels.state }}. Call {{ $labels.entity }}{{ with $labels.contact }} ({{ . }}){{ end }}."
           runbook: docs/operations/alerts.md#quoratecustodianimpaired
 
       - alert: QuorateCustodianMisbehaves
-        expr: max by (company, custodian, entity, state) (quorate_home_custodian_state{state=~"withholding|false_shares"})
+        expr: max by (company, custodian, entity, contact, state) (quorate_home_custodian_state{state=~"withholding|false_shares"})
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Custodian {{ $labels.custodian }} is overloaded, withholds shares or sends false ones ({{ $labels.state }}). Call {{ $labels.entity }}."
+          summary: "Custodian {{ $labels.custodian }} is overloaded, withholds shares or sends false ones ({{ $labels.state }}). Call {{ $labels.entity }}{{ with $labels.contact }} ({{ . }}){{ end }}."
           runbook: docs/operations/alerts.md#quoratecustodianmisbehaves
 
       - alert: QuorateHomeReplaced

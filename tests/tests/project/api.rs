@@ -1,5 +1,8 @@
 //! Generates the files in docs/api that other languages read, and checks that they are current.
 
+#[path = "documents.rs"]
+mod documents;
+
 use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope};

@@ -8,7 +8,7 @@ use crate::commands::accounts::device::save_card;
 use crate::commands::accounts::restrict::{self, ConfirmArgs};
 use crate::commands::accounts::session::{self, unverified};
 use crate::commands::accounts::{announce, forks};
-use crate::commands::entity::{failed, open};
+use crate::commands::entity::{ContactChange, failed, open, report_contact};
 use crate::output::{remark, time};
 use quorate_authz::chain::ChainId;
 use quorate_authz::identity::{AccountChange, AccountPayload, account_id, device_id};
@@ -42,6 +42,13 @@ pub enum IdentityCommand {
         /// Send nothing; `quorate identity publish` does that later
         #[arg(long)]
         no_push: bool,
+    },
+    /// Change how the other companies reach you, and tell the custodians
+    SetContact {
+        #[command(flatten)]
+        authority: AuthorityArgs,
+        #[command(flatten)]
+        change: ContactChange,
     },
     /// Send the descriptor to the custodians, and fetch everybody's newest addresses
     Publish(AuthorityArgs),
@@ -124,6 +131,14 @@ pub async fn run(command: IdentityCommand, context: &Context) -> CommandResult {
             entity.issue_authority().map_err(failed)?;
             let path = entity.dir.join("authority.crt");
             context.done(&path, || format!("Renewed {}", path.display()))
+        }
+        IdentityCommand::SetContact { authority, change } => {
+            change.sign(&mut with_root_keys(&authority)?)?;
+            let authority = authority.load(context)?;
+            if !change.no_push {
+                authority.publish(THOROUGH).await?;
+            }
+            report_contact(&authority.descriptor, context)
         }
         IdentityCommand::Rotate { authority, forget_old, no_push } => {
             with_root_keys(&authority)?.rotate_statement_key(forget_old).map_err(failed)?;

@@ -67,7 +67,11 @@ impl ComparedCharter {
         let Some(new) = charter.new_identities(known).into_iter().find(is_unconfirmed) else {
             return Ok(());
         };
-        let next = "nothing was accepted; call that company, not the home. If it has replaced its key, add --new-identity with the fingerprint that it reads out";
+        // Whoever has swapped the key has also written the new contact.
+        let whom = known.members[&new.id].whom_to_call();
+        let next = format!(
+            "nothing was accepted; call that company, {whom}, not the home. If it has replaced its key, add --new-identity with the fingerprint that it reads out"
+        );
         Err(refused(CharterError::SwappedKey(new.id.clone()), next))
     }
 

@@ -16,6 +16,7 @@ use quorate_core::policy::{CustodianFacts, Facts, HomeFacts, load};
 use quorate_core::types::{CustodianId, DeploymentId};
 use quorate_deployment::config::{ClusterRole, HomeOptions, RaftOptions, StoreKind};
 use quorate_deployment::pki::Descriptor;
+use quorate_deployment::pki::descriptor::parse_contact;
 use quorate_deployment::pki::enrolment::NodeRequest;
 use quorate_deployment::pki::entity::{self, EntitySpec, NodeSpec};
 use quorate_deployment::pki::files;
@@ -68,6 +69,9 @@ struct CompanyArgs {
     /// The network that your nodes are connected to
     #[arg(long, default_value = "undeclared")]
     network: String,
+    /// How the other companies reach your operators, such as a phone number. Their statuses and alerts show it
+    #[arg(long, value_name = "TEXT", value_parser = parse_contact)]
+    contact: Option<String>,
     /// The request that `quorate-node prepare` printed on each node. They become nodes 1, 2, 3 in this order
     #[arg(long, value_name = "REQUEST,...", value_delimiter = ',')]
     nodes: Vec<NodeRequest>,
@@ -152,6 +156,7 @@ impl CompanyArgs {
             service_name: None,
             provider: self.provider,
             network: self.network,
+            contact: self.contact,
             nodes: (1..).zip(requests).map(|(id, r)| NodeSpec::of_request(role, id, r)).collect(),
             store: StoreKind::Redb,
             raft: RaftOptions::for_new_cluster(),

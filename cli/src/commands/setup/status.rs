@@ -41,13 +41,22 @@ struct Standing {
     state: String,
     /// Absent if the company has nothing left to do.
     next: Option<String>,
+    /// How to reach the company's operators, if it was asked and has published that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    contact: Option<String>,
     /// Whether only a command of the caller can change it.
     is_your_turn: bool,
 }
 
 impl Standing {
     fn done(name: &str, state: impl Into<String>) -> Self {
-        Self { name: name.into(), state: state.into(), next: None, is_your_turn: false }
+        Self {
+            name: name.into(),
+            state: state.into(),
+            next: None,
+            contact: None,
+            is_your_turn: false,
+        }
     }
 
     fn waits(name: &str, state: impl Into<String>, next: impl Into<String>) -> Self {
@@ -84,9 +93,10 @@ pub(super) async fn run(args: &SetupStatusArgs, context: &Context) -> CommandRes
 }
 
 fn describe(all: &[Standing], is_complete: bool) -> String {
-    let line = |Standing { name, state, next, .. }: &Standing| match next {
-        Some(next) => format!("{name}: {state}\n  next: {next}\n"),
-        None => format!("{name}: {state}\n"),
+    let line = |Standing { name, state, next, contact, .. }: &Standing| match (next, contact) {
+        (Some(next), Some(at)) => format!("{name}: {state}\n  next: {next}\n  contact: {at}\n"),
+        (Some(next), None) => format!("{name}: {state}\n  next: {next}\n"),
+        (None, _) => format!("{name}: {state}\n"),
     };
     let summary =
         if is_complete { "The set-up is complete." } else { "The set-up is not complete." };
@@ -237,7 +247,9 @@ async fn ask(member: &Descriptor, charter: &Charter) -> Standing {
     let addresses = member.addresses(|ports| ports.client.or(ports.audit));
     let nodes = join_few(addresses.into_iter().map(ask_node)).await;
     let slowest = nodes.into_iter().min_by_key(|node| node.next.is_none());
-    slowest.unwrap_or_else(|| Standing::done(name, "has no node to ask"))
+    let mut standing = slowest.unwrap_or_else(|| Standing::done(name, "has no node to ask"));
+    standing.contact.clone_from(&member.contact);
+    standing
 }
 
 async fn ask_home(node: &Client, name: &str) -> Result<Standing, Failure> {

@@ -178,6 +178,7 @@ pub(super) fn describe(charter: &Charter, accepted: Option<&Charter>) -> String 
     let roles = [ClusterRole::Home, ClusterRole::Custodian, ClusterRole::Authority];
     for member in roles.into_iter().flat_map(|role| charter.of_role(role)) {
         lines.push(format!("{}\n  fingerprint {}", title(member), member.fingerprint()));
+        lines.extend(member.contact.iter().map(|contact| format!("  contact {contact}")));
         if !member.endpoints.is_empty() {
             lines.push(format!("  nodes {}", listed(member.endpoints.values())));
         }

@@ -65,6 +65,8 @@ pub struct NamedPolicy {
 
 impl NamedPolicy {
     /// Formats the policy, as in `any 3 of br, ch, eu(any 1 of de, nl), is, sg`.
+    ///
+    /// Custodians endorse these words in the trust file, so they are part of the charter's format.
     pub fn in_words(&self) -> String {
         let names: GateNames = self
             .inner_blocs

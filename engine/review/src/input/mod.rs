@@ -81,6 +81,8 @@ pub struct Party {
     pub service_name: Option<String>,
     pub provider: String,
     pub network: String,
+    /// How to reach its operators, if it states that.
+    pub contact: Option<String>,
     pub allows_key_file: bool,
     /// Hashes of its CA's public keys.
     pub ca: BTreeSet<[u8; 32]>,

@@ -416,6 +416,7 @@ pub(super) fn party(name: &str, n: u8) -> Party {
         service_name: log.is_none().then(|| "Example Chat".into()),
         provider: format!("machines of {name}"),
         network: format!("network of {name}"),
+        contact: None,
         allows_key_file: false,
         ca: BTreeSet::from([[n; 32]]),
         identity: [n; 32],

@@ -27,7 +27,7 @@ pub use quorate_core::types::PublicKey;
 pub const DESCRIPTOR_FORMAT: u32 = 1;
 /// Bytes of a fingerprint: 160 bits resist second preimages with room to spare.
 const FINGERPRINT_BYTES: usize = 20;
-/// Longest free text (legal entity, provider, network), bytes.
+/// Longest free text (legal entity, provider, network, contact), bytes.
 const TEXT_BYTES_MAX: usize = 200;
 const ENDPOINTS_MAX: usize = 32;
 /// The [floor](Body::issuer_floor) of a revoked node.
@@ -59,6 +59,17 @@ pub enum DescriptorError {
 
 pub fn public_key(key: &SigningKey) -> PublicKey {
     PublicKey(key.verifying_key().to_bytes())
+}
+
+/// Accepts a phone number, an address or a URL that is safe in a terminal, a page and a metric.
+pub fn parse_contact(text: &str) -> Result<String, String> {
+    let is_plain = |c: char| matches!(c, ' '..='~') && !matches!(c, '"' | '\\' | '<' | '>');
+    match !text.trim().is_empty() && text.len() <= TEXT_BYTES_MAX && text.chars().all(is_plain) {
+        true => Ok(text.to_owned()),
+        false => Err(format!(
+            "a contact must be 1 to {TEXT_BYTES_MAX} printable ASCII characters, without \", \\, < and >"
+        )),
+    }
 }
 
 /// Returns `None` if the bytes are not a point on the curve.
@@ -106,6 +117,9 @@ pub struct Body {
     /// The hosting provider.
     pub provider: String,
     pub network: String,
+    /// How the other companies reach its operators. See [`parse_contact`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contact: Option<String>,
     pub ca_pem: String,
     /// When each former CA was replaced, by its [hash](Self::ca_hash) in hex.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -147,6 +161,9 @@ pub struct Body {
     /// accepts a new statement key on this evidence alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rotations: Vec<Envelope>,
+    /// Fields of later versions. A reader ignores those that it does not know, and a writer keeps them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ignorable: BTreeMap<String, String>,
 }
 
 /// A descriptor whose signature has been verified.
@@ -208,6 +225,14 @@ fn signed_bytes(text: &ExactText) -> Vec<u8> {
 }
 
 impl Body {
+    /// Names the company and its contact, for a message that says whom to call.
+    pub fn whom_to_call(&self) -> String {
+        match &self.contact {
+            Some(contact) => format!("{} ({contact})", self.legal_entity),
+            None => self.legal_entity.clone(),
+        }
+    }
+
     /// Returns whether both agree in everything that only a revision of the charter can change.
     pub fn has_terms_of(&self, other: &Self) -> bool {
         self.terms() == other.terms()
@@ -282,6 +307,8 @@ impl Body {
             key_slots: AllowedSlots::default(),
             statement_keys: Vec::new(),
             rotations: Vec::new(),
+            contact: None,
+            ignorable: BTreeMap::new(),
             ..self.clone()
         }
     }
@@ -530,6 +557,7 @@ fn check(b: &Body) -> Result<(), DescriptorError> {
             ));
         }
     }
+    b.contact.as_deref().map(parse_contact).transpose().map_err(|e| invalid(b, e))?;
     for officer in b.first_officers.iter().flat_map(|first| &first.officers) {
         if officer.name.len() > NAME_BYTES_MAX || officer.name.chars().any(char::is_control) {
             return Err(invalid(b, "an officer's name is too long, or not plain text"));

@@ -54,6 +54,7 @@ pub fn spec(role: ClusterRole, id: &str, nodes: u64) -> EntitySpec {
         service_name: None,
         provider: format!("{id} hosting"),
         network: format!("{id} network"),
+        contact: None,
         nodes: (1..=nodes).map(|n| node_spec(role, n, request(n))).collect(),
         first_officers: None,
         operator: "operator".into(),

@@ -82,6 +82,7 @@ fn set_custodian_gauges(cx: &Context, id: &CustodianId, descriptor: &Descriptor)
         }
     }
     set("quorate_home_erasures_pending", pending as f64);
+    labels.extend(descriptor.contact.clone().map(|contact| ("contact", contact)));
     labels.push(("state", condition.to_string()));
     gauge!("quorate_home_custodian_state", &labels).set(1);
     Ok(())

@@ -7,6 +7,7 @@ use crate::error::OperationError;
 use crate::forward::Home;
 use quorate_authz::RELEASE_AUTHORITY;
 use quorate_core::types::{CustodianId, NodeId};
+use quorate_deployment::pki::Descriptor;
 use quorate_home::condition::explain;
 use quorate_home::objects::Placement;
 use quorate_home::quorum::join_names;
@@ -26,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const LIED_MS: u64 = 3_600_000;
 const NO_LEADER: &str = "a shard of this home has no leader that this node reaches; start or reconnect the home's nodes";
 
-/// Who reads a status. Only operators learn which chats are frozen, and how workers fail.
+/// Who reads a status. Only operators learn contacts, frozen chats, and how workers fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
     Operator,
@@ -99,19 +100,23 @@ fn custodian_outage(cx: &Context) -> Option<String> {
 }
 
 /// Explains a custodian's condition, and names the company to call.
-fn cause(id: &CustodianId, entity: &str, condition: &Condition) -> Option<String> {
-    explain(condition)
-        .map(|(what, remedy)| format!("custodian {id} {what}; call {entity}: {remedy}"))
+fn cause(of: &Descriptor, condition: &Condition, audience: Audience) -> Option<String> {
+    let (what, remedy) = explain(condition)?;
+    let whom = match audience {
+        Audience::Operator => of.whom_to_call(),
+        Audience::User => of.legal_entity.clone(),
+    };
+    Some(format!("custodian {} {what}; call {whom}: {remedy}", of.id))
 }
 
 fn local_warnings(cx: &Context, audience: Audience) -> Vec<String> {
     let mut warnings = Vec::new();
     for (id, descriptor) in cx.transport.custodians() {
         let (condition, lied_at) = (cx.condition(&id), cx.custodians.state(&id).lied_at);
-        warnings.extend(cause(&id, &descriptor.legal_entity, &condition));
+        warnings.extend(cause(&descriptor, &condition, audience));
         let has_lied = lied_at.is_some_and(|at| cx.clock.mono().saturating_sub(at) < LIED_MS);
         if has_lied && condition != Condition::FalseShares {
-            warnings.extend(cause(&id, &descriptor.legal_entity, &Condition::FalseShares));
+            warnings.extend(cause(&descriptor, &Condition::FalseShares, audience));
         }
     }
     let (policy, available) = (&cx.active_policy().policy, cx.available_custodians());
@@ -299,7 +304,7 @@ fn custodian_cluster(cx: &Context, id: &CustodianId, audience: Audience) -> Opti
         jurisdiction: descriptor.jurisdiction.clone(),
         entity: descriptor.legal_entity.clone(),
         available,
-        cause: cause(id, &descriptor.legal_entity, &state),
+        cause: cause(&descriptor, &state, audience),
         state,
         freezes: freezes.collect(),
         nodes: nodes.collect(),

@@ -338,6 +338,8 @@ fn descriptor(id: &CustodianId, log_key: PublicKey) -> Descriptor {
         service_name: None,
         provider: name.clone(),
         network: name,
+        contact: None,
+        ignorable: Default::default(),
         ca_pem: CA_PEM.clone(),
         identity_key: public_key(&identity),
         statement_keys: Vec::new(),

@@ -166,7 +166,7 @@ const custodian = async (read, status) => {
 // Homes have no connections to each other, and a certificate opens the operator plane of only one.
 const otherHomes = (homes) => panel("homes", "Other homes",
   table("Other homes", ["name", "run by", "state"], homes.map((h) =>
-    [h.id, [h.legal_entity, el("div", {class: "soft"}, h.jurisdiction.toUpperCase())], pill("soft", "not asked")])),
+    [h.id, [h.legal_entity, el("div", {class: "soft"}, [h.jurisdiction.toUpperCase(), h.contact].filter(Boolean).join(", "))], pill("soft", "not asked")])),
   none("This page says nothing about them. Open their consoles, or run `quorate --home NAME status`."));
 
 const home = async (read, status) => {

@@ -31,6 +31,9 @@ impl Problems {
         add_missing(&mut found.warnings, node_warnings(node));
         found.notes.push(format!("release authority: {RELEASE_AUTHORITY}"));
         found.notes.extend(key_file_note(node));
+        if !(found.outages.is_empty() && found.warnings.is_empty()) {
+            found.notes.extend(contact_notes(node));
+        }
         if let Some(recovery) = &node.cluster.status().recovered {
             let lost: Vec<_> = recovery.given_up.iter().map(u64::to_string).collect();
             found.notes.extend(recovery.salvaged.iter().map(|group| format!(
@@ -100,6 +103,16 @@ pub(super) fn not_ready(node: &NodeState, scope: Scope) -> Vec<String> {
 
 pub(super) fn key_file_note(node: &NodeState) -> Option<String> {
     key_file_notice(node.trust.all().iter().filter(|d| d.allows_key_file()).map(|d| &d.id))
+}
+
+/// Lists the other companies' contacts, for a status with a problem that may need a call.
+pub(super) fn contact_notes(node: &NodeState) -> Vec<String> {
+    let mut others = node.trust.all();
+    others.retain(|d| d.id != node.config.cluster && d.contact.is_some());
+    others
+        .iter()
+        .map(|d| format!("to reach {} {}, call {}", d.role, d.id, d.whom_to_call()))
+        .collect()
 }
 
 pub(super) fn add_missing(texts: &mut Vec<String>, mut more: Vec<String>) {

@@ -28,7 +28,7 @@ INVITATION=$(at ae setup new ae --entity ae --keys command --nodes $(node ae-1 $
 answer ch shares $(node ch-1 $PORT_1 --passphrase),$(node ch-2 $PORT_2 --passphrase)
 answer is key-file $(node is-1 1)
 answer sg key-file $(node sg-1 11)
-at id setup join $INVITATION id --entity id --authority
+at id setup join $INVITATION id --entity id --authority --contact id@example.org
 at ae setup charter ??/*.answer --out charter
 HASH=$(quorate --json setup show charter | jq -r .hash)
 at ae setup accept charter --hash $HASH
@@ -99,6 +99,12 @@ fn vault_unlocks_a_node_unless_its_disk_alone_would() {
     ok(&shell, "quorate home allow-slot ae key-file --yes");
     until(&shell, add, 0, "is in use");
     until(&shell, "at ae status || true", 0, "note: key files are allowed at ae, is, sg,");
+
+    // A contact, too, changes without a new charter.
+    until(&shell, "at ae status || true", 0, "call id (id@example.org)");
+    until(&shell, "quorate home set-contact ae '<b>'", 2, "printable ASCII");
+    ok(&shell, "quorate home set-contact ae '+971 4 555 0100'");
+    until(&shell, "jq .descriptor.contact ae-1/trust/ae.json", 0, "+971 4 555 0100");
 }
 
 #[test]

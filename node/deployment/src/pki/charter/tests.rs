@@ -211,3 +211,41 @@ fn a_signature_counts_once_and_only_for_its_charter() {
     assert_refused(revise(&first, |_| {}).unwrap().with_signatures(&ch, &twice), "has not signed");
     assert_refused(line[..line.len() - 1].parse::<OfficerSignature>(), "whole line");
 }
+
+#[test]
+fn texts_of_another_writer_and_its_ignorable_fields_survive() {
+    use crate::pki::trust::bundle::Bundle;
+    use ed25519_dalek::Signer;
+    use serde_json::{Value, json};
+    let reversed = |value: Value| {
+        Value::Object(value.as_object().unwrap().clone().into_iter().rev().collect()).to_string()
+    };
+    let (_dir, ch, mut is, first) = founded();
+    let mut body = json!(*is.descriptor);
+    (body["revision"], body["ignorable"]) = (json!(2), json!({"status_page": "is.example"}));
+    let text = reversed(body);
+    let signature = is.identity.sign(format!("{}\0{text}", labels::SIGN_DESCRIPTOR).as_bytes());
+    let signature = hex::encode(signature.to_bytes());
+    let file = format!(r#"{{"format":1,"descriptor":{text},"signature":"{signature}"}}"#);
+    let foreign: Descriptor = serde_json::from_str(&file).unwrap();
+    assert!(foreign.has_terms_of(&is.descriptor));
+
+    let mut terms = first.next(2);
+    terms.insert(foreign.clone());
+    let text = reversed(json!(terms));
+    let charter = Charter::from_json(text.as_bytes()).unwrap();
+    assert_eq!(charter.hash().0, blake3::derive_key(labels::CHARTER_HASH, text.as_bytes()));
+    ch.accept_charter(&charter, &[]).unwrap();
+    let bundle: Bundle = serde_json::from_value(json!(ch.accepted().unwrap())).unwrap();
+    assert_eq!(bundle.charter.as_ref().unwrap().to_json(), text.as_bytes());
+    assert_eq!(Charter::in_dir(&ch.dir.join("trust")).unwrap().hash(), charter.hash());
+    assert_eq!(Descriptor::load(&ch.dir.join("trust/is.json")).unwrap(), foreign);
+
+    is.catch_up(&foreign).unwrap();
+    assert_eq!(is.descriptor, foreign);
+    is.publish(Body { contact: Some("+354 555 0100".into()), ..(*foreign).clone() }).unwrap();
+    crate::pki::trust::updates::check_update(&foreign, &is.descriptor).unwrap();
+    is.replace_ca().unwrap();
+    assert_eq!(is.descriptor.ignorable["status_page"], "is.example");
+    assert_eq!(is.descriptor.whom_to_call(), "is foundation (+354 555 0100)");
+}

@@ -180,6 +180,7 @@ pub struct EntitySpec {
     pub service_name: Option<String>,
     pub provider: String,
     pub network: String,
+    pub contact: Option<String>,
     /// Empty for an identity authority.
     pub nodes: Vec<NodeSpec>,
     pub store: StoreKind,
@@ -284,6 +285,7 @@ pub fn init_protected(
         service_name: spec.service_name.clone(),
         provider: spec.provider.clone(),
         network: spec.network.clone(),
+        contact: spec.contact.clone(),
         ca_pem: authority.cert_pem().to_owned(),
         retired_cas: Default::default(),
         identity_key: public_key(&identity),
@@ -301,6 +303,7 @@ pub fn init_protected(
         key_slots: spec.key_slots.clone(),
         statement_keys,
         rotations: Vec::new(),
+        ignorable: Default::default(),
     };
     let descriptor = Descriptor::sign(body, &identity)?;
     let interrupted = Bundle::accepted(&dir.join("trust"), &descriptor).ok();

@@ -1,7 +1,9 @@
 //! Operator routes of a home: service credentials, receipts, and disclosures.
 
 use super::handler::{Caller, Reply, confirm, to_failure};
-use crate::server::problems::{add_missing, key_file_note, node_warnings, not_ready};
+use crate::server::problems::{
+    add_missing, contact_notes, key_file_note, node_warnings, not_ready,
+};
 use crate::server::state::NodeState;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use quorate_authz::orders::order_id;
@@ -39,6 +41,9 @@ impl Handle<GetHomeStatus> for NodeState {
         add_missing(&mut status.outages, not_ready(self, Scope::Node));
         add_missing(&mut status.warnings, node_warnings(self));
         status.notes.extend(key_file_note(self));
+        if !(status.outages.is_empty() && status.warnings.is_empty()) {
+            status.notes.extend(contact_notes(self));
+        }
         Ok(status)
     }
 }

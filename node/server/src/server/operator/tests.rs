@@ -31,6 +31,7 @@ impl Deployment {
             for key in ["name", "jurisdiction", "entity", "provider", "network"] {
                 text += &format!("{key} = '{name}'\n");
             }
+            text += if name == "is" { "contact = '+354 1'\n" } else { "" };
         }
         text += "[policy.default]\nthreshold = 2\nmembers = ['ch', 'is', 'sg']\nwrite_margin = 1\n";
         text += "[options]\nshards = 2\n";
@@ -201,7 +202,7 @@ async fn status_metrics_and_readiness_agree_on_an_outage_and_its_causes() {
         "quorate_home_fault_tolerance -1",
         r#"quorate_ready{scope="cluster"} 1"#,
         r#"quorate_home_custodian_state{custodian="ch",entity="ch",state="frozen"} 1"#,
-        r#"quorate_home_custodian_state{custodian="is",entity="is",state="unreachable"} 1"#,
+        r#"quorate_home_custodian_state{custodian="is",entity="is",contact="+354 1",state="unreachable"} 1"#,
         r#"quorate_home_custodian_state{custodian="sg",entity="sg",state="ok"} 1"#,
     ];
     let page = deployment.wait_for_metrics(&outage).await;
@@ -209,6 +210,9 @@ async fn status_metrics_and_readiness_agree_on_an_outage_and_its_causes() {
     let status = deployment.call("ae", "/v1/deployment", "").await.1;
     assert!(status["outages"].to_string().contains("no key can be opened"), "{status}");
     assert!(status["warnings"].to_string().contains("ch is frozen; call ch"), "{status}");
+    assert!(status["warnings"].to_string().contains("call is (+354 1): "), "{status}");
+    let status = deployment.call("ch", "/v1/status", "").await.1;
+    assert!(status["notes"].to_string().contains("custodian is, call is (+354 1)"), "{status}");
     for (cluster, why) in [("ae", "no key can be opened"), ("ch", "frozen")] {
         let node = &deployment.nodes.node(cluster, 1).unwrap().state;
         assert!(node.not_ready(Scope::Service).concat().contains(why));
