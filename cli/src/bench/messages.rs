@@ -199,7 +199,7 @@ impl MessageBench {
 
     fn list(&self, chat: ChatId, from: usize) -> ListMessages {
         let (from, limit) = (Some(from as u64), PageLimit(self.load.batch));
-        ListMessages { chat, query: PageQuery { from, before: None, limit } }
+        ListMessages { chat, query: PageQuery { from, before: None, limit, annotations: false } }
     }
 
     fn random_chat(&self) -> ChatId {

@@ -415,6 +415,7 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         created_ms: 1_700_000_000_000,
         messages: room.messages.len() as u64 - 1,
         deleted: room.deleted,
+        annotations: None,
         pending_until_ms: None,
         allows_subscribers: false,
         ttl_s: None,
@@ -440,6 +441,7 @@ fn message(id: u64, account: AccountId, device: &str, content: Content) -> Messa
         epoch: 0,
         key_ms: None,
         views: None,
+        annotation: None,
         content,
     }
 }

@@ -16,6 +16,7 @@
     reason = "a benchmark needs a clock"
 )]
 
+use quorate_core::crypto::authorship::Authorship;
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::seal::{
     Receiver, RecipientKey, Sender, ShareBinding, StoreBinding, deal_info,
@@ -24,8 +25,8 @@ use quorate_core::crypto::subkeys::{Subkeys, key_check_holds};
 use quorate_core::crypto::wrap;
 use quorate_core::sharing;
 use quorate_core::types::{
-    ChatId, CustodianId, DataKey, DeploymentId, KeyEpoch, KeyId, KeyPurpose, KeyTerms, PolicyId,
-    Secret, Share, Structure, WrappingKey,
+    AccountId, ChatId, CustodianId, DataKey, DeploymentId, DeviceId, KeyEpoch, KeyId, KeyPurpose,
+    KeyTerms, PolicyId, Secret, Share, Structure, WrappingKey,
 };
 use rand::SeedableRng;
 use rand_chacha::ChaCha20Rng;
@@ -241,6 +242,7 @@ fn record_sealing(measure: bool, rows: bool) {
         revision: 0,
         key_id: KeyId([3; 16]),
         kind: RecordKind::Message,
+        authorship: Authorship::new(AccountId([4; 32]), DeviceId([5; 32]), 6),
     };
     if measure && !rows {
         println!("\nrecords, GB/s (10^9 bytes of plaintext), one core");

@@ -528,7 +528,9 @@ pub struct NewRecord {
     pub idempotency: String,
     /// Keyed digest of the content, under the data key's `digest` subkey.
     pub digest: [u8; 32],
-    /// Profile for message 0, else message.
+    /// The time of this revision, as the leader has bound it to the ciphertext.
+    pub at_ms: WallMs,
+    /// The profile if, and only if, the id is 0.
     pub kind: RecordKind,
     #[serde(with = "serde_bytes")]
     pub sealed: Vec<u8>,
@@ -689,6 +691,8 @@ pub enum ConflictReason {
     Intent,
     /// The epoch has opened, so it cannot be abandoned.
     AlreadyOpen,
+    /// The target of an annotation is hidden, gone, or not a message.
+    NoTarget,
 }
 
 /// An inclusion proof for receipts of one custodian.

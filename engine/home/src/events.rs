@@ -62,12 +62,13 @@ impl FromStr for Cursor {
 }
 
 impl ChatEvent {
-    /// Whether `account` gets this event. Deleted messages are not announced.
+    /// Whether `account` gets this event. Deleted messages and annotations are not announced.
     pub fn is_for(&self, kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<bool> {
         Ok(match self {
             Self::Written(id) | Self::Edited(EditRow { message: id, .. }) => {
                 !hides(kv, chat, account, (*id, *id))?
-                    && read::shown_header(kv, chat, *id)?.is_some()
+                    && read::shown_header(kv, chat, *id)?
+                        .is_some_and(|row| !row.kind.is_annotation())
             }
             Self::Deleted(removal) => removal.only_for.is_none_or(|only| only == *account),
             Self::Missed | Self::Members(_) => true,
@@ -280,6 +281,7 @@ mod tests {
                 created_ms: 0,
                 next: self.written + 1,
                 deleted: 0,
+                annotations: 0,
                 open: None,
                 last: None,
                 intent: None,

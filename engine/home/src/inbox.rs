@@ -3,6 +3,7 @@
 //! A row has a [`ChatPart`], which a node reads once for all accounts, and an [`AccountPart`],
 //! which a new message does not change.
 
+use crate::annotations::{count_before, run_before};
 use crate::deletion::read::{WALKED_RANGES_MAX, last_shown};
 use crate::deletion::withheld::{hidden_range, withheld_range};
 use crate::events::{Cursor, position};
@@ -108,11 +109,13 @@ struct Span {
     last: MessageId,
     last_ms: WallMs,
     last_key_ms: Option<WallMs>,
+    /// The chat's annotations before `first`, and up to `last`.
+    annotations: (u64, u64),
 }
 
 impl Span {
     fn empty(row: &ChatRow) -> Self {
-        Self { first: 0, last: 0, last_ms: row.created_ms, last_key_ms: None }
+        Self { first: 0, last: 0, last_ms: row.created_ms, last_key_ms: None, annotations: (0, 0) }
     }
 
     fn read(
@@ -125,7 +128,19 @@ impl Span {
             Some(open) if open.epoch == header.epoch => open.date_ms,
             _ => read::epoch(kv, &row.summary.chat, header.epoch)?.and_then(|it| it.terms.date_ms),
         };
-        Ok(Self { first, last, last_ms: header.sent_ms, last_key_ms })
+        Ok(Self { last_ms: header.sent_ms, last_key_ms, ..Self::between(kv, row, first, last)? })
+    }
+
+    fn between(
+        kv: &dyn KvRead,
+        row: &ChatRow,
+        first: MessageId,
+        last: MessageId,
+    ) -> KvResult<Self> {
+        let count = |end| count_before(kv, &row.summary.chat, end);
+        let annotations =
+            if row.annotations > 0 { (count(first)?, count(last + 1)?) } else { (0, 0) };
+        Ok(Self { first, last, annotations, ..Self::empty(row) })
     }
 }
 
@@ -151,6 +166,8 @@ pub struct ChatPart {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AccountPart {
     mark: Option<MessageId>,
+    /// The chat's annotations up to the mark.
+    marked_annotations: u64,
     partner_mark: MessageId,
     /// The first byte of the partner's id. It narrows down the dialogues that a block changes.
     pub partner_prefix: Option<u8>,
@@ -172,7 +189,7 @@ impl ChatPart {
         let profile = records::record_header(kv, chat, 0)?;
         let profile_revision = profile.map_or(0, |header| header.revision);
         let public_epoch = read::first_public_epoch(kv, &row)?.unwrap_or(0);
-        let span = match position.edits == 0 && row.deleted == 0 {
+        let span = match position.edits == 0 && row.deleted == 0 && row.annotations == 0 {
             true => whole_span(kv, &row)?,
             false => span(kv, &row, None, 1)?,
         };
@@ -215,8 +232,15 @@ impl ChatPart {
             }
             _ => None,
         };
+        let own_mark = mark(kv, chat, account)?;
+        // The mark may be newer than this part, so the part cannot tell that there are none.
+        let marked_annotations = match own_mark {
+            Some(id) => count_before(kv, chat, id + 1)?,
+            None => 0,
+        };
         let own = AccountPart {
-            mark: mark(kv, chat, account)?,
+            mark: own_mark,
+            marked_annotations,
             partner_mark: partner_mark.unwrap_or(0),
             partner_prefix: partner.map(|partner| partner.0[0]),
             role: member.map(|member| member.role),
@@ -269,6 +293,8 @@ impl ChatPart {
             }
             None => return None,
         };
+        let (before_first, through_last) = span.annotations;
+        let annotations = through_last.saturating_sub(before_first.max(own.marked_annotations));
         Some(InboxRow {
             chat: self.row.summary.chat,
             kind: self.row.summary.kind.name().into(),
@@ -286,11 +312,12 @@ impl ChatPart {
             last: span.last,
             last_ms: span.last_ms,
             last_key_ms: span.last_key_ms,
+            annotations: (annotations > 0).then_some(annotations),
         })
     }
 }
 
-/// Like [`span`] with fewer reads, for a chat in which nothing was ever deleted or hidden.
+/// Like [`span`] with fewer reads, for a chat without annotations, deletions or hidden messages.
 fn whole_span(kv: &dyn KvRead, row: &ChatRow) -> KvResult<Span> {
     let last = row.next - 1;
     let header = if last > 0 { records::record_header(kv, &row.summary.chat, last)? } else { None };
@@ -309,11 +336,13 @@ fn span(
     let (chat, mut first) = (&row.summary.chat, from);
     let none = Span::empty(row);
     for _ in 0..WALKED_RANGES_MAX {
-        let Some((id, _)) = read::headers(kv, chat, first..row.next, 1)?.pop() else {
+        let Some((id, header)) = read::headers(kv, chat, first..row.next, 1)?.pop() else {
             return Ok(none);
         };
         let own = account.map_or(Ok(None), |account| hidden_range(kv, chat, account, id))?;
-        let ranges = own.into_iter().chain(withheld_range(kv, chat, id)?);
+        let run = if header.kind.is_annotation() { run_before(kv, chat, id + 1)? } else { None };
+        let run = run.map(|run| (run.first, run.last.max(id)));
+        let ranges = own.into_iter().chain(withheld_range(kv, chat, id)?).chain(run);
         let hidden_until = ranges.filter(|range| range.0 <= id).map(|range| range.1).max();
         first = hidden_until.map_or(id, |last| last.saturating_add(1));
         if hidden_until.is_none() {
@@ -323,7 +352,7 @@ fn span(
     let (found, end) = last_shown(kv, chat, account, first..row.next, 1)?;
     Ok(match found.first() {
         Some(last) => Span::read(kv, row, first, *last)?,
-        None if end > first => Span { first, last: end - 1, ..none },
+        None if end > first => Span::between(kv, row, first, end - 1)?,
         None => none,
     })
 }

@@ -10,6 +10,7 @@
 //! [`apply`] turns a [`command`] into [`rows`], which [`read`] queries. [`quorum`] decides which
 //! custodians to ask for shares. Consensus, sockets, clocks and locked memory are in the node crates.
 #![forbid(unsafe_code)]
+pub mod annotations;
 pub mod apply;
 pub mod backup;
 pub mod command;

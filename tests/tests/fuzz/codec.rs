@@ -293,6 +293,7 @@ fn record(rng: &mut FuzzRng, n: u8) -> NewRecord {
         device: DeviceId([1; 32]),
         idempotency: format!("m{n}"),
         digest: [n; 32],
+        at_ms: 1_000,
         kind: if n == 0 { RecordKind::Profile } else { RecordKind::Message },
         sealed: rng.bytes(60),
     }

@@ -3,6 +3,7 @@
 use super::codec::name;
 use super::mutate::{FuzzRng, Kind};
 use super::run::Target;
+use quorate_core::crypto::authorship::Authorship;
 use quorate_core::crypto::blob::{self, BlobKey, Manifest};
 use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey, RecordKey};
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
@@ -40,6 +41,7 @@ pub(crate) fn sealed_bytes() -> Target {
         revision: 0,
         key_id: b.key_id,
         kind: RecordKind::Message,
+        authorship: Authorship::new(AccountId([4; 32]), DeviceId([5; 32]), 6),
     };
     let share = Share::generate(rng.inner());
     let recipient = RecipientKey::generate(rng.inner());

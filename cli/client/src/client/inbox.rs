@@ -352,6 +352,7 @@ mod tests {
             last: 0,
             last_ms: first_byte.into(),
             last_key_ms: None,
+            annotations: None,
         }
     }
 

@@ -128,7 +128,7 @@ impl Client {
         messages: Vec<NewMessage>,
     ) -> Result<Appended, ClientError> {
         let chat = id(chat)?;
-        let append = AppendMessages { chat, body: Append { messages } };
+        let append = AppendMessages { chat, body: Append::from(messages) };
         self.call_as_member(chat, &append).await.inspect(|_| self.use_home())
     }
 
@@ -169,7 +169,12 @@ impl Client {
 
     /// Lists messages from number `from` on, one page. The page is shorter where it would be too large.
     pub async fn page(&self, chat: &str, from: u64, limit: usize) -> Result<Page, ClientError> {
-        let query = PageQuery { from: Some(from), before: None, limit: PageLimit(limit) };
+        let query = PageQuery {
+            from: Some(from),
+            before: None,
+            limit: PageLimit(limit),
+            annotations: false,
+        };
         self.fitting_page(ListMessages { chat: id(chat)?, query }).await
     }
 
@@ -182,7 +187,24 @@ impl Client {
         before: u64,
         limit: usize,
     ) -> Result<Page, ClientError> {
-        let query = PageQuery { from: None, before: Some(before), limit: PageLimit(limit) };
+        let query = PageQuery {
+            from: None,
+            before: Some(before),
+            limit: PageLimit(limit),
+            annotations: false,
+        };
+        self.fitting_page(ListMessages { chat: id(chat)?, query }).await
+    }
+
+    /// Like [`Self::page`], but also lists annotations: records that are not messages.
+    pub async fn page_with_annotations(
+        &self,
+        chat: &str,
+        from: u64,
+        limit: usize,
+    ) -> Result<Page, ClientError> {
+        let (from, limit) = (Some(from), PageLimit(limit));
+        let query = PageQuery { from, before: None, limit, annotations: true };
         self.fitting_page(ListMessages { chat: id(chat)?, query }).await
     }
 

@@ -329,6 +329,7 @@ mod tests {
                 last: 0,
                 last_ms: 0,
                 last_key_ms: None,
+                annotations: None,
             };
             self.rows.insert(chat, row);
             self.cache.titles.insert(

@@ -127,7 +127,8 @@ fn load<T: DeserializeOwned>(dir: &Directory, name: &str) -> Option<T> {
 /// Returns [`ExportedChat::state`] as it is now.
 fn state_of(dir: &Directory, (id, chat): (ChatId, &Chat), version: &str) -> (u64, u64, String) {
     let lines = |name| hash_files(dir, format!("chats/{id}/{name}").into()).unwrap_or_default();
-    let hash = blake3::hash((lines("telegram") + &lines("objects") + version).as_bytes());
+    let files = ["telegram", "objects", "annotations"].map(lines).concat();
+    let hash = blake3::hash((files + version).as_bytes());
     (chat.messages, chat.deleted, hash.to_string())
 }
 
@@ -525,7 +526,29 @@ async fn write_chat(
     done.skipped.extend(summary.skipped.iter().map(ToString::to_string));
     let dir = Directory::containing(&messages)?.0;
     let client = client.with_old(&[id], Dates::ALL);
+    if chat.annotations.is_some() {
+        let written = write_annotations(&client, chat, &dir).await;
+        note_failure(written, &format!("annotations of chat {id}"), &mut done.skipped)?;
+    }
     write_objects(&client, id, &summary.objects, &dir, &mut done.skipped).await
+}
+
+/// Writes the records that are not messages, one on each line. Telegram's form has no place for them.
+async fn write_annotations(client: &Client, chat: &Chat, dir: &Directory) -> Result<(), Failure> {
+    let partial = dir.partial(b"annotations.jsonl")?;
+    partial.file.set_len(0).map_err(|e| partial.unwritable(&e))?;
+    let mut next = Some(1);
+    while let Some(from) = next.filter(|from| *from <= chat.messages) {
+        let page = client.page_with_annotations(&chat.id, from, PAGE).await;
+        let page = page.and_then(|page| client.require_open(&page, chat.messages).map(|()| page));
+        let page = page.inspect_err(|_| partial.discard())?;
+        let annotations = page.messages.iter().filter(|record| record.annotation.is_some());
+        let lines = String::from_iter(annotations.map(|record| json!(record).to_string() + "\n"));
+        std::io::Write::write_all(&mut &partial.file, lines.as_bytes())
+            .map_err(|e| partial.unwritable(&e))?;
+        next = page.next.filter(|next| *next > from);
+    }
+    partial.finish_unsynced(Path::new("annotations/all.jsonl")).map_err(|e| partial.unwritable(&e))
 }
 
 /// Downloads the objects that no message refers to.

@@ -2,7 +2,7 @@
 
 use crate::local::failed;
 use quorate_client::exit::Failure;
-use quorate_core::crypto::message::{self, RecordBinding};
+use quorate_core::crypto::message;
 use quorate_core::crypto::subkeys::{Subkeys, key_check_holds};
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
@@ -105,9 +105,7 @@ impl StolenDisk {
         let keys = Subkeys::derive(&key);
         let under = |(_, _, r): &&(ChatId, MessageId, RecordRow)| r.key_id == split.key.key_id;
         let open = |&(chat, message, ref row): &(ChatId, MessageId, RecordRow)| {
-            let (deployment, &RecordRow { revision, key_id, kind, .. }) = (self.deployment, row);
-            let binding = RecordBinding { deployment, chat, message, revision, key_id, kind };
-            message::open(&keys, &binding, &row.sealed).ok()
+            message::open(&keys, &row.binding(self.deployment, chat, message), &row.sealed).ok()
         };
         self.records.iter().filter(under).filter_map(open).count()
     }

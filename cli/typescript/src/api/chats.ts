@@ -233,7 +233,10 @@ export interface DeleteOptions extends DeletionWaitOptions, KeyOptions {
   keepFiles?: boolean;
 }
 
-/** A deletion. The levels `unreadable` and `purged` are verified on this device. */
+/**
+ * A deletion. The levels `unreadable` and `purged` are verified on this device.
+ * They do not cover annotations that go with a message, such as reactions.
+ */
 export interface Deletion {
   readonly id: string;
   readonly chat: string;

@@ -21,6 +21,7 @@ const fields = s.object({
   first: s.count,
   last: s.count,
   last_ms: s.count,
+  annotations: s.optional(s.count),
   genesis: genesisText,
 });
 const ROW_CHARS_MAX = 8 << 10;
@@ -43,6 +44,7 @@ export const rowShape =
 
 export function stateOf(row: Row): ChatState {
   const mark = row.mark ?? 0;
+  const unread = row.last - Math.max(mark, row.first - 1) - (row.annotations ?? 0);
   return {
     id: row.chat,
     home: row.home,
@@ -54,7 +56,7 @@ export function stateOf(row: Row): ChatState {
     request: row.mark === undefined,
     banned: row.banned,
     takedown: row.takedown,
-    unread: row.takedown === undefined ? Math.max(0, row.last - Math.max(mark, row.first - 1)) : 0,
+    unread: row.takedown === undefined ? Math.max(0, unread) : 0,
     mark,
     partnerMark: row.partner_mark,
     first: row.first,

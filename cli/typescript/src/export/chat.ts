@@ -187,7 +187,7 @@ export class ChatItems {
     for (let from = this.#row?.first || 1; from <= this.#chat.messages; this.#source.charge()) {
       const limit = from < singlyBelow ? 1 : PAGE_ITEMS;
       const page = await this.#source
-        .get({ ...call, query: { from, limit } }, pageShape)
+        .get({ ...call, query: { from, limit, annotations: "true" } }, pageShape)
         .catch((error: unknown) => {
           if (!hasCode(error, "corrupt")) throw error;
         });

@@ -9,6 +9,7 @@
 //! The blob key is random, one per blob, and wrapped under the `blob-wrap`
 //! subkey of an epoch's data key.
 
+use super::authorship::Authorship;
 use super::{aead, fields::Fields, labels, subkeys::Subkeys};
 use crate::types::{BlobId, ChatId, DeploymentId, KeyId, Secret};
 use rand_core::CryptoRng;
@@ -42,6 +43,7 @@ pub struct BlobBinding {
     /// The data key that wraps the blob key.
     pub key_id: KeyId,
     pub blob: BlobId,
+    pub authorship: Authorship,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,12 +63,13 @@ pub enum BlobError {
 }
 
 pub(super) fn key_associated_data(b: &BlobBinding) -> Vec<u8> {
-    Fields::new(labels::BLOB_KEY)
+    let place = Fields::new(labels::BLOB_KEY)
         .add(&b.deployment.0)
         .add(&b.chat.0)
         .add(&b.key_id.0)
         .add(&b.blob.0)
-        .finish()
+        .finish();
+    [&place[..], &b.authorship.fields()].concat()
 }
 
 /// Wraps a blob's key under the epoch's `blob-wrap` subkey. `nonce` must be fresh and random.

@@ -34,6 +34,13 @@ pub(crate) fn join_fixed<const N: usize>(fields: &[&[u8]]) -> [u8; N] {
     out
 }
 
+/// Encodes a number that may be absent: 1 and the number, or nine zeros.
+pub(crate) fn optional_u64(value: Option<u64>) -> [u8; 9] {
+    let mut out = [u8::from(value.is_some()); 9];
+    out[1..].copy_from_slice(&value.unwrap_or(0).to_le_bytes());
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

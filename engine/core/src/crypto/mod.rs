@@ -16,6 +16,7 @@
 
 pub mod aead;
 pub mod archive;
+pub mod authorship;
 pub mod blob;
 pub mod device_file;
 pub mod disclosure;

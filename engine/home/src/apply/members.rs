@@ -105,6 +105,7 @@ pub(super) fn create_chat(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<R
         created_ms: cx.now,
         next: 0,
         deleted: 0,
+        annotations: 0,
         open: None,
         last: None,
         intent: None,

@@ -3,6 +3,7 @@
 //! The idempotency check comes first, so a retry gets its original result even if the chat has
 //! changed since.
 
+use crate::annotations;
 use crate::apply::context::{Context, conflict};
 use crate::apply::{marks, rights};
 use crate::command::{
@@ -13,13 +14,14 @@ use crate::deletion::timers::{Writing, expiry_fits};
 use crate::events;
 use crate::limits::{
     EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MAX,
-    SEALED_BYTES_MAX, WRITE_RECORDS_MAX,
+    SEALED_BYTES_MAX, SMALL_RECORD_BYTES_MAX, WRITE_RECORDS_MAX,
 };
-use crate::quota::DEPOSIT_BYTES;
+use crate::quota::{DEPOSIT_BYTES, SMALL_ROW_BYTES};
 use crate::read::{self, shown_record};
 use crate::rows::{
     self, ChatRow, EditRow, IdempotencyRow, KeyList, KvResult, RecordRow, records, table,
 };
+use quorate_core::crypto::message::RecordKind;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::planted::forgotten;
 use quorate_core::types::{EpochNo, KeyId, PROFILE_EPOCH};
@@ -66,23 +68,36 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
             return Ok(Reply::Forbidden(why));
         }
     }
+    for record in &c.records {
+        if !annotations::is_target_shown(cx.kv, &c.key.chat, None, record.kind)? {
+            return Ok(conflict(&chat, ConflictReason::NoTarget));
+        }
+    }
     // An author has read its own message. With the profile, the creator accepts the chat.
-    let mut authors = BTreeMap::<_, (u64, u64)>::new();
+    let mut authors = BTreeMap::<_, (Option<u64>, u64)>::new();
     for (id, record) in (c.first..).zip(&c.records) {
         let (last_id, bytes) = authors.entry(record.account).or_default();
-        (*last_id, *bytes) = (id, *bytes + price(record));
+        *bytes += price(record);
+        if !record.kind.is_annotation() {
+            *last_id = Some(id);
+        }
     }
     for (account, (id, bytes)) in authors {
-        marks::put(cx, &NewMark { chat: c.key.chat, account, id })?;
+        if let Some(id) = id {
+            marks::put(cx, &NewMark { chat: c.key.chat, account, id })?;
+        }
         cx.pay(&account, bytes)?;
     }
     let mut results = Vec::with_capacity(c.records.len());
     for (id, (record, key)) in (c.first..).zip(c.records.into_iter().zip(&keys)) {
-        results.push(remember(cx, key, record.digest, c.key.key_id, id, 0)?);
+        results.push(remember(cx, key, &record, c.key.key_id, id, 0)?);
+        if let RecordKind::Annotation { target } = record.kind {
+            annotations::add(cx.kv, &mut chat, id, target)?;
+        }
         let row = RecordRow {
             kind: record.kind,
             revision: 0,
-            sent_ms: cx.now,
+            sent_ms: record.at_ms,
             edited_ms: None,
             account: record.account,
             device: record.device,
@@ -130,6 +145,9 @@ pub(super) fn edit_after(
         }
         return Ok(Reply::NotFound);
     };
+    if old.kind.is_annotation() || old.kind != c.record.kind {
+        return Ok(Reply::invalid("an annotation cannot be edited"));
+    }
     let action = rights::record_action(c.message, Some(old.account), &c.record.account);
     if let Some(why) = rights::refusal_in(cx.kv, &chat, &c.record.account, action)? {
         // A stain is not enough: a deletion looks for stains only before the message's epoch.
@@ -159,11 +177,11 @@ pub(super) fn edit_after(
     let item = ListItem::Record(c.message, 0);
     table::EPOCH_ITEM.delete(cx.kv, (c.key.chat, old.epoch, item))?;
     table::EPOCH_ITEM.insert(cx.kv, (c.key.chat, epoch, item))?;
-    let result = remember(cx, &key, c.record.digest, c.key.key_id, c.message, revision)?;
+    let result = remember(cx, &key, &c.record, c.key.key_id, c.message, revision)?;
     remember_time(cx, vec![key])?;
     let row = RecordRow {
         revision,
-        edited_ms: Some(cx.now),
+        edited_ms: Some(c.record.at_ms),
         account: c.record.account,
         device: c.record.device,
         epoch,
@@ -180,7 +198,8 @@ pub(super) fn edit_after(
 
 /// Returns the bytes that a record takes from its author's quota.
 fn price(record: &NewRecord) -> u64 {
-    DEPOSIT_BYTES + (record.sealed.len() + 2 * record.idempotency.len()) as u64
+    let index_bytes = if record.kind.is_annotation() { 2 * SMALL_ROW_BYTES } else { 0 };
+    DEPOSIT_BYTES + index_bytes + (record.sealed.len() + 2 * record.idempotency.len()) as u64
 }
 
 /// Returns why these records are invalid regardless of the state.
@@ -199,11 +218,13 @@ fn validate(records: &[NewRecord], first: u64) -> Option<String> {
         if let Some(reason) = check_idempotency(&r.idempotency) {
             return Some(reason.into());
         }
-        if r.sealed.len() > SEALED_BYTES_MAX {
+        // One command drops many annotations, and copies each during a legal hold.
+        let max = if r.kind.is_annotation() { SMALL_RECORD_BYTES_MAX } else { SEALED_BYTES_MAX };
+        if r.sealed.len() > max {
             return Some(format!("record {id} is {} bytes, too long", r.sealed.len()));
         }
         let kind = rows::record_kind(id);
-        if r.kind != kind {
+        if (r.kind == RecordKind::Profile) != (id == 0) {
             return Some(format!("record {id} must be a {kind:?}"));
         }
     }
@@ -288,14 +309,16 @@ fn note_duplicate(cx: &mut Context<'_>, key: &KeyRef, earlier: &WriteResult) -> 
 fn remember(
     cx: &mut Context<'_>,
     key: &[u8],
-    digest: [u8; 32],
+    record: &NewRecord,
     key_id: KeyId,
     id: u64,
     revision: u32,
 ) -> KvResult<WriteResult> {
-    let row = IdempotencyRow { digest, key_id, id, revision, at_ms: cx.now };
+    // A time after the entry time would keep the sweep from deleting the row.
+    let at_ms = record.at_ms.min(cx.now);
+    let row = IdempotencyRow { digest: record.digest, key_id, id, revision, at_ms };
     table::IDEMPOTENCY.put_stored(cx.kv, key, &row)?;
-    Ok(WriteResult { id, revision, at_ms: cx.now, repeat: Repeat::First })
+    Ok(WriteResult { id, revision, at_ms, repeat: Repeat::First })
 }
 
 /// Indexes a command's idempotency keys by entry time, in one row, for expiry.

@@ -71,6 +71,7 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
         header: ObjectHeader {
             account: c.account,
             device: c.device,
+            at_ms: c.at_ms,
             epoch,
             key_id: c.key.key_id,
             layout: c.layout,
@@ -178,7 +179,7 @@ fn complete(cx: &mut Context<'_>, c: &CompleteUpload) -> KvResult<Reply> {
     }
     table::UPLOAD_TIME.delete(cx.kv, (row.expires_ms, c.upload))?;
     table::UPLOAD.delete(cx.kv, c.upload)?;
-    let object = ObjectRow { header: row.header, idempotency: row.idempotency, at_ms: cx.now };
+    let object = ObjectRow { header: row.header, idempotency: row.idempotency };
     table::OBJECT.put(cx.kv, c.upload, &object)?;
     table::MANIFEST.put(cx.kv, c.upload, &c.manifest)?;
     Ok(Reply::Upload(UploadReply::Complete))

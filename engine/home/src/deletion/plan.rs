@@ -278,7 +278,7 @@ impl Plan {
             let Some(row) = read::object(kv, &of)? else { return Ok(false) };
             self.epochs.insert(row.header.epoch);
             self.foreign += usize::from(row.header.account != s.account);
-            self.old += usize::from(s.is_old(row.at_ms));
+            self.old += usize::from(s.is_old(row.header.at_ms));
         }
         Ok(true)
     }

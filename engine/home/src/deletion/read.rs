@@ -2,6 +2,7 @@
 
 use super::rows::{DeletionId, DeletionRow, EraseQueue, PendingRekey, RekeyRow, RetiredRow};
 use super::withheld::{bounded_page, first_shown, hides, last_hidden, shown_page};
+use crate::annotations;
 use crate::command::RetiredKeyId;
 use crate::limits::{COLLECTION_MS_MAX, REKEY_WAIT_MS_MAX};
 use crate::read::{self, shown_record};
@@ -60,14 +61,17 @@ pub fn rekey(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<RekeyRo
     Ok(table::REKEY.get(kv, (chat, epoch))?.unwrap_or_default())
 }
 
-/// Returns a record, unless `account` or a pending deletion has hidden it.
+/// Returns a message or profile, unless `account` or a pending deletion has hidden it.
 pub fn record_for(
     kv: &dyn KvRead,
     chat: &ChatId,
     account: &AccountId,
     id: MessageId,
 ) -> KvResult<Option<rows::RecordRow>> {
-    if hides(kv, chat, account, (id, id))? { Ok(None) } else { shown_record(kv, chat, id) }
+    if hides(kv, chat, account, (id, id))? {
+        return Ok(None);
+    }
+    Ok(shown_record(kv, chat, id)?.filter(|row| !row.kind.is_annotation()))
 }
 
 /// Like [`record_for`], but also returns `None` for a large record.
@@ -146,7 +150,7 @@ pub fn last_shown(
     ids: Range<MessageId>,
     limit: usize,
 ) -> KvResult<(Vec<(MessageId, RecordHeader)>, MessageId)> {
-    last_records(kv, chat, account, ids, limit).map(|last| (last.headers, last.end))
+    last_records(kv, chat, account, ids, limit, false).map(|last| (last.headers, last.end))
 }
 
 /// Like [`last_shown`], but keeps the small records, which the walk must load anyway.
@@ -156,13 +160,17 @@ pub fn last_records(
     account: Option<&AccountId>,
     ids: Range<MessageId>,
     limit: usize,
+    with_annotations: bool,
 ) -> KvResult<LastRecords> {
     let mut kept = Vec::new();
     let first_kept = read::cleared(kv, chat)?.map_or(1, |row| row.next);
     let floor = ids.start.max(first_kept).max(first_shown(kv, chat)?);
     let (mut found, mut end, mut ranges) = (Vec::new(), ids.end, 0);
     while end > floor && found.len() < limit && ranges < WALKED_RANGES_MAX {
-        let hidden = last_hidden(kv, chat, account, end)?;
+        let run = if with_annotations { None } else { annotations::run_before(kv, chat, end)? };
+        let skipped = run.map(|run| (run.first, run.last)).into_iter();
+        let hidden =
+            skipped.chain(last_hidden(kv, chat, account, end)?).max_by_key(|range| range.1);
         let start = hidden.map_or(floor, |(_, last)| last.saturating_add(1).clamp(floor, end));
         let large = table::LARGE_RECORD.between((chat, start), (chat, end)).reverse().first(kv)?;
         let large = large.map(|((_, id), header)| (id, header));

@@ -16,9 +16,12 @@
 
 pub mod placement;
 
-use quorate_core::crypto::blob::Layout;
+use quorate_core::crypto::authorship::Authorship;
+use quorate_core::crypto::blob::{BlobBinding, Layout};
 use quorate_core::types::table::StartsWith;
-use quorate_core::types::{AccountId, BlobId, ChatId, DeviceId, EpochNo, KeyId, WallMs};
+use quorate_core::types::{
+    AccountId, BlobId, ChatId, DeploymentId, DeviceId, EpochNo, KeyId, WallMs,
+};
 use quorate_protocol::api::operator::PlacementPhase as Phase;
 use quorate_protocol::peer::KeyRef;
 use serde::{Deserialize, Serialize};
@@ -76,6 +79,8 @@ pub struct BeginUpload {
     pub blob: BlobId,
     pub account: AccountId,
     pub device: DeviceId,
+    /// The time that the leader has bound to the wrapped key.
+    pub at_ms: WallMs,
     /// Unique per device and chat.
     pub idempotency: String,
     pub layout: Layout,
@@ -144,6 +149,8 @@ pub enum UploadReply {
 pub struct ObjectHeader {
     pub account: AccountId,
     pub device: DeviceId,
+    /// When the upload began.
+    pub at_ms: WallMs,
     pub epoch: EpochNo,
     /// The data key that wraps the object's key.
     pub key_id: KeyId,
@@ -153,6 +160,14 @@ pub struct ObjectHeader {
     /// Name and media type, encrypted.
     #[serde(with = "serde_bytes")]
     pub about: Vec<u8>,
+}
+
+impl ObjectHeader {
+    /// Returns the associated data of the wrapped key, so unwrapping it confirms author and time.
+    pub fn binding(&self, deployment: DeploymentId, of: &ObjectRef) -> BlobBinding {
+        let authorship = Authorship::new(self.account, self.device, self.at_ms);
+        BlobBinding { deployment, chat: of.chat, key_id: self.key_id, blob: of.blob, authorship }
+    }
 }
 
 /// An upload in progress.
@@ -173,8 +188,6 @@ pub struct UploadRow {
 pub struct ObjectRow {
     pub header: ObjectHeader,
     pub idempotency: String,
-    /// Entry time of its completion.
-    pub at_ms: WallMs,
 }
 
 /// A shard's folder in a bucket.

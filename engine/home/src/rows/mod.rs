@@ -1,6 +1,7 @@
 //! A shard's tables, and the rows that most commands use.
 //!
-//! [`table`] declares every table. Timestamps are in entry time (see [`crate::apply`]).
+//! [`table`] declares every table. Timestamps are in entry time (see [`crate::apply`]), except
+//! those of an [`Authorship`], which the leader chooses before it encrypts.
 
 pub mod records;
 pub mod rules;
@@ -9,6 +10,7 @@ pub mod table;
 use quorate_authz::membership::ChatSummary;
 use quorate_authz::service::ServiceKey;
 use quorate_authz::standing::Role;
+use quorate_core::crypto::authorship::Authorship;
 use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
 use quorate_core::sharing::reshare::Origin;
@@ -116,6 +118,8 @@ pub struct ChatRow {
     pub next: MessageId,
     /// Messages that were deleted for everyone, have expired, or were lost in a restore.
     pub deleted: u64,
+    /// How many of its ids were given to annotations.
+    pub annotations: u64,
     /// The epoch that accepts messages and objects.
     pub open: Option<OpenEpoch>,
     /// The last epoch that was opened for them.
@@ -210,15 +214,32 @@ pub struct RecordRow {
 
 impl RecordRow {
     /// Returns the associated data of the record's ciphertext.
+    ///
+    /// It has every field that describes the record, so opening the record confirms them all.
     pub fn binding(&self, deployment: DeploymentId, chat: ChatId, id: MessageId) -> RecordBinding {
-        let Self { revision, key_id, kind, .. } = *self;
-        RecordBinding { deployment, chat, message: id, revision, key_id, kind }
+        // No `..`, so that a new field must be bound or left out on purpose.
+        let Self {
+            kind,
+            revision,
+            sent_ms,
+            edited_ms,
+            account,
+            device,
+            epoch: _,
+            key_id,
+            sealed: _,
+        } = *self;
+        let authorship = Authorship { account, device, sent_ms, edited_ms };
+        RecordBinding { deployment, chat, message: id, revision, key_id, kind, authorship }
     }
 }
 
 /// What deletions and pages must know about a record before, or without, loading its ciphertext.
+///
+/// No key has confirmed it. Take a record's author and times from its opened [`RecordRow`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordHeader {
+    pub kind: RecordKind,
     pub revision: Revision,
     pub sent_ms: WallMs,
     pub account: AccountId,
@@ -232,13 +253,13 @@ pub struct RecordHeader {
 
 impl From<&RecordRow> for RecordHeader {
     fn from(row: &RecordRow) -> Self {
-        let RecordRow { revision, sent_ms, account, epoch, key_id, .. } = *row;
+        let RecordRow { kind, revision, sent_ms, account, epoch, key_id, .. } = *row;
         let nonce = row.sealed.first_chunk().copied().unwrap_or_default();
-        Self { revision, sent_ms, account, epoch, key_id, bytes: row.sealed.len(), nonce }
+        Self { kind, revision, sent_ms, account, epoch, key_id, bytes: row.sealed.len(), nonce }
     }
 }
 
-/// Record 0 is the chat's profile.
+/// Returns the kind of a record that is no annotation. Record 0 is the chat's profile.
 pub fn record_kind(id: MessageId) -> RecordKind {
     if id == 0 { RecordKind::Profile } else { RecordKind::Message }
 }

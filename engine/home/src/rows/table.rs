@@ -292,13 +292,23 @@ quorate_core::tables! {
 
     // ---- Records
 
-    /// Messages and profiles.
+    /// Messages, annotations and profiles.
     pub RECORD: Table<(ChatId, MessageId), RecordRow> =
         Table::new(0x04, "record").up_to(RECORD_BYTES_MAX).migrated_by_simulated_version(), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// Describes each large record, so that its ciphertext need not be loaded.
     pub LARGE_RECORD: Table<(ChatId, MessageId), RecordHeader> = Table::new(0x2d, "large-record"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// Each run of annotations by its first id: its last id, and the chat's annotations up to that.
+    pub ANNOTATION_RUN: Table<(ChatId, MessageId), (MessageId, u64)> =
+        Table::new(0x2e, "annotation-run"), {
+        owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// A message, and an annotation whose target it is. Dropping the row removes the annotation.
+    pub ANNOTATION: Table<(ChatId, MessageId, MessageId), Nothing> =
+        Table::new(0x2f, "annotation"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
     /// The first result of each write. The SDKs' keys sort by time, so new rows share a page.

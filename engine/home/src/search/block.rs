@@ -126,7 +126,7 @@ impl TextBlock {
                         break 'all;
                     }
                     loaded_bytes += row.sealed.len();
-                    if row.epoch != epoch.number {
+                    if row.epoch != epoch.number || row.kind.is_annotation() {
                         continue;
                     }
                     let place = row.binding(opener.deployment, chat, id);

@@ -119,7 +119,10 @@ impl Search {
             for limit in once(1).chain(repeat(HEADERS_MAX)) {
                 let page =
                     page_for(kv, &self.chat, &self.reader, ids.clone(), limit, read::headers)?;
-                if page.iter().any(|(_, header)| header.epoch == epoch.number) {
+                if page
+                    .iter()
+                    .any(|(_, row)| row.epoch == epoch.number && !row.kind.is_annotation())
+                {
                     return Ok(true);
                 }
                 let Some((last, _)) = page.get(limit - 1) else { break };

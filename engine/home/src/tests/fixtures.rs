@@ -1,9 +1,10 @@
 //! Shared fixtures: a policy, an in-memory shard and in-memory custodians.
 
 use crate::command::{
-    ChatStatement, Command, EpochAck, EpochIntent, NewRecord, Proposal, Reply, SealedLeaf,
-    SetPolicy, SplitLeaf, WriteMessages,
+    ChatStatement, Command, DeletionStep, EpochAck, EpochIntent, NewRecord, Proposal, Reply,
+    SealedLeaf, SetPolicy, SplitLeaf, WriteMessages,
 };
+use crate::objects::UploadStep;
 use crate::{apply, read};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
@@ -79,7 +80,25 @@ impl Shard {
     pub fn apply(&mut self, now_ms: WallMs, command: Command) -> Reply {
         self.index += 1;
         let at = Position { term: 1, index: self.index };
-        apply::apply(&mut self.kv, at, Proposal { now_ms, command }).unwrap()
+        let proposal = self.proposal(now_ms, command);
+        apply::apply(&mut self.kv, at, proposal).unwrap()
+    }
+    /// Returns the time that a leader would give to content.
+    pub fn content_time_ms(&self, now_ms: WallMs) -> WallMs {
+        now_ms.max(read::meta(&self.kv).unwrap().time_ms)
+    }
+    /// Gives the present time to the command's content, if that has the time 0.
+    pub fn proposal(&self, now_ms: WallMs, mut command: Command) -> Proposal {
+        let times = match &mut command {
+            Command::WriteMessages(c) => c.records.iter_mut().map(|r| &mut r.at_ms).collect(),
+            Command::Deletion(DeletionStep::Edit(c, _)) => vec![&mut c.record.at_ms],
+            Command::Upload(UploadStep::Begin(c)) => vec![&mut c.at_ms],
+            _ => Vec::new(),
+        };
+        for at_ms in times.into_iter().filter(|at_ms| **at_ms == 0) {
+            *at_ms = self.content_time_ms(now_ms);
+        }
+        Proposal { now_ms, command }
     }
     pub fn chat(&mut self, nonce: &str) -> ChatId {
         match self.apply(10, Command::CreateChat(genesis(nonce))) {
@@ -209,6 +228,7 @@ pub fn record(id: u64, idempotency: &str, content: u8) -> NewRecord {
         device: DeviceId([1; 32]),
         idempotency: idempotency.into(),
         digest: [content; 32],
+        at_ms: 0,
         kind: if id == 0 { RecordKind::Profile } else { RecordKind::Message },
         sealed: vec![content; 60],
     }

@@ -104,7 +104,7 @@ impl Run {
     fn apply(&mut self, command: Command) -> Reply {
         self.now += 1;
         let now_ms = self.now;
-        self.log.push(Proposal { now_ms, command: command.clone() });
+        self.log.push(self.shard.proposal(now_ms, command.clone()));
         self.shard.apply(now_ms, command)
     }
     fn key(&self, chat: u8, key: u8) -> KeyRef {

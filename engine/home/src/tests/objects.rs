@@ -39,6 +39,7 @@ fn new(key: KeyRef, n: u8, name: &str, chunks: u32) -> BeginUpload {
         account: account(1),
         blob: BlobId([n; 16]),
         device: DeviceId([1; 32]),
+        at_ms: 0,
         idempotency: name.into(),
         layout: Layout::new(u64::from(chunks * CHUNK - 3), CHUNK).unwrap(),
         wrapped_key: vec![n; WRAPPED_KEY_LEN],
@@ -118,7 +119,7 @@ fn an_upload_becomes_an_object_when_its_manifest_is_of_the_chunks_that_are_there
         assert_eq!(complete(&mut shard, now, at, 3, 2), done);
     }
     let object = read::object(&shard.kv, &at).unwrap().unwrap();
-    assert_eq!((object.at_ms, object.header.epoch), (36, 0));
+    assert_eq!((object.header.at_ms, object.header.epoch), (30, 0));
     assert_eq!(read::objects(&shard.kv, &key.chat, None, 9).unwrap().rows, [(at.blob, object)]);
     assert_eq!(read::objects(&shard.kv, &key.chat, Some(&at.blob), 9).unwrap().rows, []);
     assert_eq!(read::chunks(&shard.kv, &at, 0, 9).unwrap(), [(0, [4; 16]), (1, [6; 16])]);
@@ -336,7 +337,7 @@ proptest! {
                     continue;
                 }
             };
-            log.push((now, Command::Upload(step.clone())));
+            log.push((now, shard.proposal(now, Command::Upload(step.clone())).command));
             let reply = apply(&mut shard, now, step);
             let expected = expect(&mut model, now, fresh, &op);
             prop_assert_eq!(reply, expected, "{:?}", op);

@@ -259,6 +259,9 @@ pub struct Disclosed {
     pub sender: String,
     /// The device or service that wrote this revision.
     pub device: String,
+    /// Set if the record is not a message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub annotation: Option<super::Annotation>,
     #[serde(deserialize_with = "super::deserialize_content")]
     pub content: Content,
 }

@@ -5,8 +5,9 @@
 use super::search::Needles;
 use super::shares::{self, Scan};
 use super::{Attack, OpenKeys, allows, read};
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+use quorate_core::crypto::message::RECORD_OVERHEAD;
 use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey, RecordKey};
-use quorate_core::crypto::message::{self, RECORD_OVERHEAD, RecordBinding, RecordKind};
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::sharing::combine;
 use quorate_core::types::{ChatId, CustodianId, DataKey, KeyEpoch, KeyId, Share, WallMs};
@@ -17,10 +18,8 @@ use std::path::{Path, PathBuf};
 
 /// Search distance after a key id: one page of the store.
 const NEAR: usize = 4096;
-/// The lengths, ids and revisions that messages of the workload `deletion` have.
+/// The lengths that messages of the workload `deletion` have.
 const SEALED_BYTES: Range<usize> = 80..88;
-const IDS: Range<u64> = 1..62;
-const REVISIONS: Range<u32> = 0..6;
 const LIST_ENTRY_BYTES: usize = 45;
 
 /// The fate of one data key, according to the disks at the end of the run.
@@ -107,8 +106,16 @@ fn search_disks(
     Ok((found, ciphertexts))
 }
 
-fn number(plain: &[u8]) -> Option<i64> {
-    serde_json::from_slice::<serde_json::Value>(plain).ok()?["v"].as_i64()
+/// Decrypts a record without checking its tag, so the attacker needs no associated data.
+fn number(key: &RecordKey, sealed: &[u8]) -> Option<i64> {
+    let (nonce, rest) = sealed.split_first_chunk::<24>()?;
+    let (mut short, mut text) = ([0; 12], rest.split_last_chunk::<16>()?.0.to_vec());
+    short[4..].copy_from_slice(&nonce[16..]);
+    let key = LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, key.0.expose()).ok()?);
+    // With a stream cipher, encrypting again decrypts.
+    let nonce = Nonce::assume_unique_for_key(short);
+    let _tag = key.seal_in_place_separate_tag(nonce, Aad::empty(), &mut text).ok()?;
+    serde_json::from_slice::<serde_json::Value>(&text).ok()?["v"].as_i64()
 }
 
 /// Attacks the sites of `attack`, and searches the home's memory dumps in `cores`.
@@ -133,21 +140,10 @@ pub fn recover(
     let (mut out, deployment) = (Recovered::default(), attack.deployment);
     for (n, data_key) in &live {
         let KeyRecord { key: key_id, chat, epoch, .. } = keys[*n];
-        let kind = RecordKind::Message;
-        let at = |key_id, message, revision| RecordBinding {
-            deployment,
-            chat,
-            message,
-            revision,
-            key_id,
-            kind,
-        };
         let subkeys = Subkeys::derive(data_key);
         for sealed in &ciphertexts[*n].records {
-            let mut places =
-                REVISIONS.flat_map(|revision| IDS.map(move |id| at(key_id, id, revision)));
-            out.by_key
-                .extend(places.find_map(|at| number(&message::open(&subkeys, &at, sealed).ok()?)));
+            let key = RecordKey::derive(&subkeys, ListItem::Record(0, 0), sealed);
+            out.by_key.extend(number(&key, sealed));
         }
         let open_list = |(removals, sealed): &(u8, Vec<u8>)| {
             let removals = u64::from(*removals);
@@ -155,11 +151,9 @@ pub fn recover(
             ListKey::derive(data_key).open(&at, sealed).unwrap_or_default()
         };
         let open_record = |(item, key): (ListItem, RecordKey)| {
-            let ListItem::Record(id, revision) = item else { return None };
+            let ListItem::Record(..) = item else { return None };
             let of_chat = keys.iter().zip(&ciphertexts).filter(|(old, _)| old.chat == chat);
-            let mut all =
-                of_chat.flat_map(|(old, found)| found.records.iter().map(|r| (old.key, r)));
-            all.find_map(|(old, sealed)| number(&key.open(&at(old, id, revision), sealed).ok()?))
+            of_chat.flat_map(|(_, found)| &found.records).find_map(|sealed| number(&key, sealed))
         };
         out.by_list
             .extend(ciphertexts[*n].lists.iter().flat_map(open_list).filter_map(open_record));

@@ -123,7 +123,7 @@ impl Client {
         access: &ChatAccess,
         messages: Vec<api::NewMessage>,
     ) -> Result<api::Appended, Failure> {
-        let body = api::Append { messages };
+        let body = api::Append::from(messages);
         self.call(access, &api::AppendMessages { chat: access.id, body }).await
     }
 
@@ -159,7 +159,12 @@ impl Client {
     pub async fn messages(&mut self, access: &ChatAccess) -> Result<Vec<api::Message>, Failure> {
         let (mut all, mut from) = (Vec::new(), 1);
         loop {
-            let query = PageQuery { from: Some(from), before: None, limit: PageLimit(256) };
+            let query = PageQuery {
+                from: Some(from),
+                before: None,
+                limit: PageLimit(256),
+                annotations: false,
+            };
             let page = self.call(access, &ListMessages { chat: access.id, query }).await;
             let page = page.map_err(Failure::without_effect)?;
             all.extend(page.messages);

@@ -6,8 +6,7 @@ use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
 use crate::error::Result;
 use crate::objects::damaged;
-use quorate_core::crypto::blob::{self, BlobBinding, BlobError, BlobKey};
-use quorate_core::types::{DeploymentId, KeyId};
+use quorate_core::crypto::blob::{self, BlobError, BlobKey};
 use quorate_home::deletion::list::Ciphertext;
 use quorate_home::objects::{ObjectHeader, ObjectRef};
 use quorate_protocol::peer::{KeyRef, Reason};
@@ -38,11 +37,6 @@ impl Description {
     }
 }
 
-/// Returns the associated data of an object's wrapped key.
-pub fn binding(deployment: DeploymentId, of: &ObjectRef, key_id: KeyId) -> BlobBinding {
-    BlobBinding { deployment, chat: of.chat, key_id, blob: of.blob }
-}
-
 /// Unwraps an object's key with its epoch's data key.
 pub fn unwrap_key(
     cx: &Context,
@@ -50,7 +44,7 @@ pub fn unwrap_key(
     header: &ObjectHeader,
     lease: &LeasedKey,
 ) -> Result<BlobKey> {
-    let binding = binding(cx.config.deployment, of, header.key_id);
+    let binding = header.binding(cx.config.deployment, of);
     let key = cx.record_key(&mut cx.opener(lease), Ciphertext::object(of.blob, header))?;
     key.unwrap_blob_key(&binding, &header.wrapped_key).map_err(|e| damaged(of, &e))
 }

@@ -45,7 +45,7 @@ fn to_api(cx: &Context, of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -
         device: header.device.to_string(),
         epoch: header.epoch,
         key_ms: cx.key_facts(&of.chat, header.epoch)?.terms.date_ms,
-        at_ms: row.at_ms,
+        at_ms: header.at_ms,
         opened,
         name: about.name,
         media_type: about.media_type,

@@ -9,7 +9,10 @@ use crate::objects::{Objects, damaged, download, no_object, no_upload, replicas}
 use crate::shard::{Shard, blocking};
 use bytes::Bytes;
 use quorate_authz::membership::{ChatAction, ChatRefusal};
-use quorate_core::crypto::blob::{self, BlobKey, CHUNK_BYTES_MAX, CHUNKS_MAX, Layout, Manifest};
+use quorate_core::crypto::authorship::Authorship;
+use quorate_core::crypto::blob::{
+    self, BlobBinding, BlobKey, CHUNK_BYTES_MAX, CHUNKS_MAX, Layout, Manifest,
+};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::command::Reply;
 use quorate_home::deletion::timers::Writing;
@@ -102,13 +105,16 @@ pub async fn begin(
         let blob = BlobId(rand::random());
         let of = ObjectRef { chat, blob };
         let blob_key = BlobKey::generate(&mut system_rng());
-        let place = description::binding(data_keys.cx.config.deployment, &of, key.key_id);
+        let (deployment, at_ms) = (data_keys.cx.config.deployment, shard.content_time_ms().await?);
+        let authorship = Authorship::new(who.account(), device, at_ms);
+        let place = BlobBinding { deployment, chat, key_id: key.key_id, blob, authorship };
         let wrapped = blob::wrap_key(&lease.subkeys(), &place, rand::random(), &blob_key);
         let step = UploadStep::Begin(objects::BeginUpload {
             key,
             blob,
             account: who.account(),
             device,
+            at_ms,
             idempotency: idempotency.clone(),
             layout,
             wrapped_key: wrapped.to_vec(),

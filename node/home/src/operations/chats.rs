@@ -14,6 +14,7 @@ use futures::future::join_all;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::{ChatKind, ChatPayload};
+use quorate_core::crypto::message::RecordKind;
 use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH, StatementHash};
 use quorate_home::command::{ChatStatement, Reply};
 use quorate_home::deletion::pending::next_due_ms;
@@ -52,7 +53,7 @@ impl LeaderOperation for AddChat {
             && create(leader, (id, kind), &creator, statement).await?;
         let who = if is_new { creator.into_creator_of(id) } else { leader.writer(id).await? };
         let messages = vec![(format!("{PROFILE_KEY}{}", request.idempotency_key), profile)];
-        let records = NewRecords { who: Author::Person(who), profile: true, messages };
+        let records = NewRecords { who: Author::Person(who), kind: RecordKind::Profile, messages };
         let (written, _) = leader.writers.append(&leader.data_keys, id, records).await?;
         Ok((written, Chat { profile: Some(request.profile), ..show(&leader.shard, &id)? }))
     }
@@ -280,6 +281,7 @@ fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
         created_ms: row.created_ms,
         messages: row.next.saturating_sub(1),
         deleted,
+        annotations: (row.annotations > 0).then_some(row.annotations),
         pending_until_ms,
         ttl_s: row.summary.ttl_s(),
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),

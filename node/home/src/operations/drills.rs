@@ -157,7 +157,8 @@ async fn open(
     }
     let (turn, cx) = (data_keys.large_reads.turn(reader).await, data_keys.cx.clone());
     let work = move || {
-        let loaded = open_records::load(&cx, &chat, &reader, 1, MESSAGES_MAX, Some(&turn))?;
+        let wanted = open_records::Wanted { limit: MESSAGES_MAX, annotations: false };
+        let loaded = open_records::load(&cx, &chat, &reader, 1, wanted, Some(&turn))?;
         let (records, _) = loaded.unwrap_or_default();
         let mut out = Vec::with_capacity(records.len());
         for (id, row) in records {

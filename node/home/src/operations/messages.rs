@@ -2,8 +2,10 @@
 
 use crate::access::{self, Author, HeldGrant};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
+use crate::operations::open_records::Wanted;
 use crate::operations::write_records::{self, NewRecords};
 use crate::operations::{deletions, open_records, planted};
+use quorate_core::crypto::message::RecordKind;
 use quorate_core::types::MessageId;
 use quorate_protocol::api::{
     AppendMessages, Appended, EditMessage, GetMessage, JsonText, ListMessages, RawMessage, Written,
@@ -18,7 +20,7 @@ impl LeaderOperation for AppendMessages {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let records = NewRecords {
             who: access::author(&leader.access, &leader.shard, &leader.caller, self.chat).await?,
-            profile: false,
+            kind: self.body.annotation.map_or(RecordKind::Message, RecordKind::from),
             messages: write_records::contents(self.body)?,
         };
         let (index, messages) =
@@ -82,12 +84,13 @@ impl LeaderOperation for ListMessages {
             }
         };
         let who = access::admit_reader(&leader.access, &leader.caller, chat, ahead).await?;
-        let keys = &leader.data_keys;
+        let (keys, wanted) =
+            (&leader.data_keys, Wanted { limit, annotations: self.query.annotations });
         let page = match self.query.before {
             Some(before) => {
-                Box::pin(open_records::last_page(keys, &who, chat, from..before, limit)).await
+                Box::pin(open_records::last_page(keys, &who, chat, from..before, wanted)).await
             }
-            None => open_records::page(keys, &who, chat, from..MessageId::MAX, limit).await,
+            None => open_records::page(keys, &who, chat, from..MessageId::MAX, wanted).await,
         }?;
         Ok((leader.index, page.finish()))
     }

@@ -12,6 +12,7 @@ use crate::error::{OperationError, Result, no_chat, not_done, not_found};
 use crate::shard::blocking;
 use quorate_core::crypto::message::{MessageKey, RECORD_OVERHEAD};
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId, WallMs};
+use quorate_home::annotations::{end_of_runs, is_target_shown, records_without};
 use quorate_home::dates::{Direction, PageGaps};
 use quorate_home::deletion::list::{Ciphertext, Opener};
 use quorate_home::deletion::read::{
@@ -22,7 +23,7 @@ use quorate_home::rows::{RecordHeader, RecordRow};
 use quorate_home::{PAGE_BYTES_MAX, marks, read};
 use quorate_http::home_api::HomeError;
 use quorate_platform::panics;
-use quorate_protocol::api::{JsonText, Message, RawMessage};
+use quorate_protocol::api::{Annotation, JsonText, Message, RawMessage};
 use quorate_protocol::peer::{KeyRef, Reason};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -41,6 +42,13 @@ type Open<T> = fn(&Context, &LeasedKey, &ChatId, MessageId, RecordRow) -> Result
 const FIELDS_BYTES_MAX: usize = 352;
 const PAGE_START: &[u8] = br#"{"messages":["#;
 const NOT_AN_OBJECT: &str = "its content is not a JSON object";
+
+/// Which records a page has.
+#[derive(Clone, Copy)]
+pub struct Wanted {
+    pub limit: usize,
+    pub annotations: bool,
+}
 
 /// A [`Page`](quorate_protocol::api::Page) whose JSON is written up to its last message.
 pub struct RawPage {
@@ -92,13 +100,13 @@ impl RecordKeys {
     }
 }
 
-/// Returns the first `limit` messages in `ids`. The caller must have run ReadIndex.
+/// Returns the first messages in `ids`. The caller must have run ReadIndex.
 pub async fn page(
     data_keys: &Arc<DataKeys>,
     who: &AuthorizedCaller,
     chat: ChatId,
     ids: Range<MessageId>,
-    limit: usize,
+    wanted: Wanted,
 ) -> Result<RawPage> {
     let (from, end) = (ids.start, ids.end);
     let (mut keys, mut is_large) = (LeasedKeys::new(), false);
@@ -107,7 +115,7 @@ pub async fn page(
         let (work, allowed) = (data_keys.cx.clone(), who.clone());
         let attempt = in_turn(data_keys, who.account(), is_large, move |turn| {
             let turn = is_large.then_some(turn);
-            let loaded = load(&work, &chat, &allowed.account(), from, limit, turn)?;
+            let loaded = load(&work, &chat, &allowed.account(), from, wanted, turn)?;
             let Some((records, next)) = loaded else { return Ok((Attempt::Large, keys)) };
             let attempt = open_page(&work, &allowed, &chat, records, end, next, &mut keys)?;
             Result::<_>::Ok((attempt, keys))
@@ -132,15 +140,17 @@ pub async fn last_page(
     who: &AuthorizedCaller,
     chat: ChatId,
     ids: Range<MessageId>,
-    limit: usize,
+    wanted: Wanted,
 ) -> Result<RawPage> {
     let (cx, allowed, account) = (data_keys.cx.clone(), who.clone(), who.account());
     let (first, before) = (ids.start, ids.end);
     let walk = move |_: &Turn| {
         let shard = cx.shard(&chat);
         shard.chat(&chat)?;
-        let LastRecords { mut headers, mut small, mut end } =
-            shard.view(|kv| last_records(kv, &chat, Some(&account), first..before, limit))?;
+        let Wanted { limit, annotations } = wanted;
+        let LastRecords { mut headers, mut small, mut end } = shard.view(|kv| {
+            last_records(kv, &chat, Some(&account), first..before, limit, annotations)
+        })?;
         let messages = headers.iter().map(|(id, header)| (*id, header.epoch));
         let gaps = find_gaps(&cx, &allowed, &chat, messages, Direction::Backwards)?;
         if let Some(beyond) = gaps.beyond {
@@ -178,7 +188,8 @@ pub async fn last_page(
     let mut all = RawPage { json: PAGE_START.to_vec(), skipped: 0, next, gaps };
     // A page ends early at large messages, even at those that the reader has hidden.
     while let Some(&(from, _)) = headers.last() {
-        let part = page(data_keys, who, chat, from..ids.end, headers.len()).await?;
+        let wanted = Wanted { limit: headers.len(), ..wanted };
+        let part = page(data_keys, who, chat, from..ids.end, wanted).await?;
         all.append(&part);
         headers.retain(|(id, _)| *id > from && part.next.is_some_and(|next| *id >= next));
     }
@@ -254,7 +265,8 @@ async fn read_one<T: Send + 'static>(
         let ids = id..id.saturating_add(1);
         let header =
             cx.shard(&chat).view(|kv| page_for(kv, &chat, &account, ids.clone(), 1, read::headers));
-        let (_, header) = header?.pop().ok_or_else(missing)?;
+        let (_, header) =
+            header?.pop().filter(|(_, row)| !row.kind.is_annotation()).ok_or_else(missing)?;
         let key = KeyRef { chat, key_id: header.key_id };
         let lease = Box::pin(data_keys.key(key, header.epoch, Reason::Read, who)).await?;
         let is_large = header.bytes > SMALL_READ_BYTES_MAX;
@@ -302,8 +314,8 @@ pub fn prefetch(
             )?;
             Ok(found.unwrap_or_default())
         });
-        let epochs: BTreeSet<_> =
-            headers.iter().flatten().map(|(_, header)| header.epoch).collect();
+        let messages = headers.iter().flatten().filter(|(_, header)| !header.kind.is_annotation());
+        let epochs: BTreeSet<_> = messages.map(|(_, header)| header.epoch).collect();
         // Custodians would refuse and log each epoch from before the membership.
         let account = &grant.parsed.claims().account;
         let first = cx.shard(&chat).view(|kv| read::first_readable_epoch(kv, &chat, account));
@@ -323,7 +335,7 @@ pub fn load(
     chat: &ChatId,
     reader: &AccountId,
     from: MessageId,
-    limit: usize,
+    Wanted { limit, annotations }: Wanted,
     turn: Option<&Turn>,
 ) -> Result<Option<(Records, Option<MessageId>)>> {
     let bytes_max = if turn.is_some() { PAGE_BYTES_MAX } else { SMALL_READ_BYTES_MAX };
@@ -332,12 +344,17 @@ pub fn load(
             return Ok(None);
         };
         let mut end = read::page_end(kv, chat, from, limit, bytes_max)?.min(row.next);
+        let skips = !annotations && row.annotations > 0;
+        if skips {
+            end = end.min(end_of_runs(kv, chat, from)?);
+        }
+        let read = if skips { records_without } else { read::records };
         let records = match turn {
             Some(_) => {
                 end = end.min(end_of_hidden(kv, chat, reader, from)?);
-                Some(page_for(kv, chat, reader, from..end, limit, read::records)?)
+                Some(page_for(kv, chat, reader, from..end, limit, read)?)
             }
-            None => short_page_for(kv, chat, reader, from..end, limit, read::records)?,
+            None => short_page_for(kv, chat, reader, from..end, limit, read)?,
         };
         Ok(Some((records, end, row.next)))
     })?;
@@ -367,6 +384,8 @@ fn open_page(
     keys: &mut LeasedKeys,
 ) -> Result<Attempt> {
     records.retain(|(id, _)| *id < end);
+    let hidden = hidden_annotations(cx, chat, &who.account(), &records)?;
+    records.retain(|(id, _)| !hidden.contains(id));
     let messages = records.iter().map(|(id, row)| (*id, row.epoch));
     let gaps = find_gaps(cx, who, chat, messages, Direction::Forwards)?;
     let (end, next) = gaps.beyond.map_or((end, next), |beyond| (beyond.id, None));
@@ -378,6 +397,22 @@ fn open_page(
     }
     let json = open_all(cx, chat, &records, keys)?;
     Ok(Attempt::Done(RawPage { json, skipped: skipped as u64, next, gaps }))
+}
+
+/// Finds the annotations whose target the reader does not get.
+fn hidden_annotations(
+    cx: &Context,
+    chat: &ChatId,
+    reader: &AccountId,
+    records: &[(MessageId, RecordRow)],
+) -> Result<BTreeSet<MessageId>> {
+    let mut hidden = BTreeSet::new();
+    for (id, row) in records.iter().filter(|(_, row)| row.kind.target().is_some()) {
+        if !cx.shard(chat).view(|kv| is_target_shown(kv, chat, Some(reader), row.kind))? {
+            hidden.insert(*id);
+        }
+    }
+    Ok(hidden)
 }
 
 /// Finds the messages that the reader would get with other dates in its grant.
@@ -460,7 +495,7 @@ pub fn open(
     let plain = key.open(&place, &row.sealed).map_err(|e| corrupt(chat, id, e.to_string()))?;
     let content =
         serde_json::from_slice(&plain).map_err(|_| corrupt(chat, id, NOT_AN_OBJECT.to_owned()))?;
-    let RecordRow { revision, sent_ms, edited_ms, account, device, epoch, .. } = row;
+    let RecordRow { kind, revision, sent_ms, edited_ms, account, device, epoch, .. } = row;
     let (device, key_ms) = (device.to_string(), cx.key_facts(chat, epoch)?.terms.date_ms);
     Ok(Message {
         id,
@@ -472,6 +507,7 @@ pub fn open(
         epoch,
         key_ms,
         views: None,
+        annotation: Annotation::of(kind),
         content,
     })
 }
@@ -509,6 +545,9 @@ fn write_message(
     write_field(json, r#","key_ms":"#, keys.date_ms);
     if views.is_some() {
         write_field(json, r#","views":"#, views);
+    }
+    if let Some(annotation) = Annotation::of(row.kind) {
+        write_field(json, r#","annotation":"#, annotation);
     }
     json.extend_from_slice(br#","content":"#);
     let (start, place) = (json.len(), row.binding(cx.config.deployment, *chat, id));

@@ -12,9 +12,11 @@ use crate::error::{OperationError, Result, invalid, no_chat, not_done, not_found
 use crate::shard::{Shard, blocking};
 use parking_lot::Mutex;
 use quorate_authz::membership::ChatAction;
-use quorate_core::crypto::message::{self, RecordBinding};
+use quorate_core::crypto::authorship::Authorship;
+use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::subkeys::Subkeys;
-use quorate_core::types::{ChatId, DeploymentId, MessageId};
+use quorate_core::types::{ChatId, DeviceId, MessageId};
+use quorate_home::annotations::is_target_shown;
 use quorate_home::apply::{preview, rights};
 use quorate_home::command::{
     DeletionStep, EditMessage, NewRecord, RecordDeletion, Repeat, Reply, WriteMessages, WriteResult,
@@ -24,7 +26,9 @@ use quorate_home::read::{shown_header, shown_record};
 use quorate_home::rows::{ChatRow, IdempotencyRow, record_kind};
 use quorate_home::{Command, IDEMPOTENCY_MS_MAX, read};
 use quorate_http::home_api::HomeError;
-use quorate_protocol::api::{self, CONTENT_BYTES_MAX, Content, MESSAGES_PER_CALL_MAX, Written};
+use quorate_protocol::api::{
+    self, ANNOTATION_BYTES_MAX, CONTENT_BYTES_MAX, Content, MESSAGES_PER_CALL_MAX, Written,
+};
 use quorate_protocol::peer::KeyRef;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -46,15 +50,18 @@ const BLOCKING_BYTES_MIN: usize = 64 << 10;
 /// One request's records.
 pub struct NewRecords {
     pub who: Author,
-    /// Whether it is the chat's profile, record 0.
-    pub profile: bool,
+    pub kind: RecordKind,
     /// Idempotency key and content bytes of each. The keys must be distinct.
     pub messages: Vec<(String, Arc<[u8]>)>,
 }
 
 impl NewRecords {
+    fn is_profile(&self) -> bool {
+        self.kind == RecordKind::Profile
+    }
+
     fn action(&self) -> ChatAction {
-        if self.profile { ChatAction::WriteProfile } else { ChatAction::Write }
+        if self.is_profile() { ChatAction::WriteProfile } else { ChatAction::Write }
     }
 }
 
@@ -81,7 +88,12 @@ pub fn contents(request: api::Append) -> Result<Vec<(String, Arc<[u8]>)>> {
     }
     let mut out = Vec::with_capacity(count);
     for m in request.messages {
-        out.push((m.idempotency_key, encode_content(&m.content)?));
+        let content = encode_content(&m.content)?;
+        let (bytes, max) = (content.len(), ANNOTATION_BYTES_MAX);
+        if request.annotation.is_some() && bytes > max {
+            return Err(invalid(format!("the annotation has {bytes} bytes; at most {max}")));
+        }
+        out.push((m.idempotency_key, content));
     }
     Ok(out)
 }
@@ -259,7 +271,7 @@ async fn reject_forbidden(shard: &Shard, chat: &ChatId, group: &mut [AppendJob])
         if job.done.is_none() {
             continue;
         }
-        let (account, profile) = (job.append.who.account(), job.append.profile);
+        let (account, profile) = (job.append.who.account(), job.append.is_profile());
         let action = job.append.action();
         let decision = match decided.entry((account, profile)) {
             Entry::Occupied(known) => known.into_mut(),
@@ -351,7 +363,7 @@ async fn answer_repeats(
         if job.done.is_none() {
             continue;
         }
-        if row.next == 0 && !job.append.profile {
+        if row.next == 0 && !job.append.is_profile() {
             job.finish(Err(no_chat(chat)));
             continue;
         }
@@ -361,7 +373,12 @@ async fn answer_repeats(
             job.finish(known.map(|known| (job.index, known)));
             continue;
         }
-        if job.append.profile && row.next > 0 {
+        // Otherwise the command would fail for the whole group.
+        if let Err(e) = require_target(shard, chat, &job.append).await {
+            job.finish(Err(e));
+            continue;
+        }
+        if job.append.is_profile() && row.next > 0 {
             // The profile exists, but its idempotency key has expired.
             let written = Written {
                 id: 0,
@@ -387,6 +404,18 @@ async fn answer_repeats(
     Ok(WritePlan { row, permitted, fresh })
 }
 
+/// Fails if the records are annotations of something that is not a shown message.
+async fn require_target(shard: &Shard, chat: &ChatId, append: &NewRecords) -> Result<()> {
+    let Some(target) = append.kind.target() else { return Ok(()) };
+    let is_shown = || shard.view(|kv| is_target_shown(kv, chat, None, append.kind));
+    if is_shown()? {
+        return Ok(());
+    }
+    // A new or deposed leader may have looked at old state.
+    shard.read_index().await?;
+    is_shown()?.then_some(()).ok_or_else(|| not_found(format!("message {target} of chat {chat}")))
+}
+
 /// Returns the original results of a job's repeated records. Fails if a content differs.
 async fn repeated(
     data_keys: &Arc<DataKeys>,
@@ -399,7 +428,10 @@ async fn repeated(
         let Some(row) = row else { continue };
         out.push(match job.wrote.get(&place) {
             Some(own) => own.clone(),
-            None => compare(data_keys, &job.append.who, chat, row, key, content).await?,
+            None => {
+                let NewRecords { who, kind, .. } = &job.append;
+                compare(data_keys, who, chat, row, key, (*kind, content)).await?
+            }
         });
     }
     Ok(out)
@@ -414,7 +446,7 @@ async fn compare(
     chat: &ChatId,
     row: &IdempotencyRow,
     idempotency: &str,
-    content: &[u8],
+    content: (RecordKind, &[u8]),
 ) -> Result<Written> {
     let key = KeyRef { chat: *chat, key_id: row.key_id };
     let (epoch, record) = data_keys
@@ -425,7 +457,8 @@ async fn compare(
     let first = Written { id, revision, at_ms, repeated: true, deleted };
     // A comparison would let the writer's device confirm guesses of deleted content.
     let Some((epoch, _)) = epoch.filter(|_| !deleted) else { return Ok(first) };
-    let is_same = |keys: &Subkeys| digest(keys, who, idempotency, content).ct_eq(&row.digest);
+    let is_same =
+        |keys: &Subkeys| digest(keys, who.device(), idempotency, content).ct_eq(&row.digest);
     match data_keys.key_to_write(key, epoch, who).await {
         Ok(lease) if bool::from(is_same(&lease.subkeys())) => {}
         Ok(_) => return Err(HomeError::IdempotencyMismatch.into()),
@@ -437,50 +470,57 @@ async fn compare(
 /// Computes the digest that a repeated write is compared with.
 ///
 /// It is stored unencrypted, so it must differ between writes of equal contents.
-fn digest(keys: &Subkeys, who: &Author, idempotency: &str, content: &[u8]) -> [u8; 32] {
-    keys.digest(&[&keys.digest(content)[..], &who.device().0, idempotency.as_bytes()].concat())
-}
-
-fn binding(deployment: DeploymentId, key: KeyRef, id: MessageId, revision: u32) -> RecordBinding {
-    let KeyRef { chat, key_id } = key;
-    RecordBinding { deployment, chat, message: id, revision, key_id, kind: record_kind(id) }
+fn digest(
+    keys: &Subkeys,
+    device: DeviceId,
+    idempotency: &str,
+    (kind, content): (RecordKind, &[u8]),
+) -> [u8; 32] {
+    let (kind, target) = kind.fields();
+    let parts = [&keys.digest(content)[..], &kind, &target, &device.0, idempotency.as_bytes()];
+    keys.digest(&parts.concat())
 }
 
 async fn seal_all(
     cx: &Arc<Context>,
-    key: KeyRef,
+    KeyRef { chat, key_id }: KeyRef,
     lease: LeasedKey,
     first: MessageId,
     group: &[AppendJob],
     fresh: &[RecordIndex],
 ) -> Result<Vec<NewRecord>> {
-    let plain =
-        |&(j, m): &RecordIndex| (group[j].append.who.clone(), group[j].append.messages[m].clone());
-    let plain: Vec<_> = fresh.iter().map(plain).collect();
-    let deployment = cx.config.deployment;
+    let (deployment, sent_ms) = (cx.config.deployment, cx.shard(&chat).content_time_ms().await?);
+    let plain = |(message, &(j, m)): (MessageId, &RecordIndex)| {
+        let NewRecords { ref who, kind, ref messages } = group[j].append;
+        let authorship = Authorship::new(who.account(), who.device(), sent_ms);
+        let at = RecordBinding { deployment, chat, message, revision: 0, key_id, kind, authorship };
+        (at, messages[m].clone())
+    };
+    let plain: Vec<_> = (first..).zip(fresh).map(plain).collect();
     let bytes: usize = plain.iter().map(|(_, (_, content))| content.len()).sum();
     let seal = move || {
         let keys = lease.subkeys();
-        let sealed = (first..).zip(plain).map(|(id, (who, (idempotency, content)))| {
-            record(&keys, &binding(deployment, key, id, 0), &who, idempotency, &content, &content)
+        let sealed = plain.into_iter().map(|(at, (idempotency, content))| {
+            record(&keys, &at, idempotency, &content, &content)
         });
         sealed.collect()
     };
     if bytes < BLOCKING_BYTES_MIN { Ok(seal()) } else { blocking(seal).await }
 }
 
+/// Encrypts a record. Its visible fields come from the binding, so the two cannot differ.
 fn record(
     keys: &Subkeys,
     place: &RecordBinding,
-    who: &Author,
     idempotency: String,
     content: &[u8],
     digested: &[u8],
 ) -> NewRecord {
     let sealed = message::seal(keys, place, rand::random(), content);
-    let (account, device) = (who.account(), who.device());
-    let digest = digest(keys, who, &idempotency, digested);
-    NewRecord { account, device, idempotency, digest, kind: place.kind, sealed }
+    let Authorship { account, device, sent_ms, edited_ms } = place.authorship;
+    let (at_ms, kind) = (edited_ms.unwrap_or(sent_ms), place.kind);
+    let digest = digest(keys, device, &idempotency, (kind, digested));
+    NewRecord { account, device, idempotency, digest, at_ms, kind, sealed }
 }
 
 /// Replaces a record's content if the record is at the expected revision.
@@ -494,16 +534,22 @@ pub async fn edit(
     let api::EditMessage { chat, id, revision, body } = edit;
     let (content, idempotency) = (encode_content(&body.content)?, body.idempotency_key);
     let (shard, device) = (cx.shard(&chat), who.device());
+    let kind = record_kind(id);
     // The digest covers the target, so the same content for another message is a different request.
     let digested = [&id.to_le_bytes()[..], &revision.to_le_bytes(), &content].concat();
     for _ in 0..ATTEMPTS_MAX {
         if let Some(row) = shard.view(|kv| read::first_result(kv, &chat, &device, &idempotency))? {
-            return Ok((0, compare(data_keys, who, &chat, &row, &idempotency, &digested).await?));
+            return Ok((
+                0,
+                compare(data_keys, who, &chat, &row, &idempotency, (kind, &digested)).await?,
+            ));
         }
-        let author = shard.view(|kv| shown_header(kv, &chat, id))?.map(|row| row.account);
-        let action = rights::record_action(id, author, &who.account());
+        // The whole row, because the new revision must be bound to the time that `apply` keeps.
+        let old = shard.view(|kv| shown_record(kv, &chat, id))?.filter(|row| row.kind == kind);
+        let old = old.map(|row| (row.account, row.sent_ms));
+        let action = rights::record_action(id, old.map(|(author, _)| author), &who.account());
         require_right(shard, &chat, who.account(), action).await?;
-        author.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
+        let (_, sent_ms) = old.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
         let (row, what) = (shard.chat(&chat)?, Writing::Again(id));
         let exemption = row.summary.timer.map(|_| &former.statement);
         let (target, now_ms) = ((chat, id, revision), cx.clock.wall());
@@ -534,8 +580,17 @@ pub async fn edit(
             exemption,
         )
         .await?;
-        let at = binding(cx.config.deployment, key, id, revision.saturating_add(1));
-        let record = record(&lease.subkeys(), &at, who, idempotency.clone(), &content, &digested);
+        let edited_ms = Some(shard.content_time_ms().await?);
+        let at = RecordBinding {
+            deployment: cx.config.deployment,
+            chat,
+            message: id,
+            revision: revision.saturating_add(1),
+            key_id: key.key_id,
+            kind,
+            authorship: Authorship { account: who.account(), device, sent_ms, edited_ms },
+        };
+        let record = record(&lease.subkeys(), &at, idempotency.clone(), &content, &digested);
         let edit = Box::new(EditMessage { key, message: id, revision, record });
         let command = Command::Deletion(DeletionStep::Edit(edit, former.clone()));
         // A deletion does not cover a version that follows it in the raft log.
@@ -575,7 +630,7 @@ mod tests {
                 idempotency_key: key.to_owned(),
                 content: Content::default(),
             };
-            let checked = contents(api::Append { messages: keys.map(message).into() }).ok()?;
+            let checked = contents(Vec::from(keys.map(message)).into()).ok()?;
             Some(checked.into_iter().map(|(key, _)| key).collect::<String>())
         };
         assert_eq!(accepted(["c", "a", "b"]).as_deref(), Some("cab"));

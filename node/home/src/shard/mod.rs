@@ -136,6 +136,14 @@ impl Shard {
         self.propose_at(self.clock.wall(), command).await
     }
 
+    /// Returns the time for content that is about to be encrypted.
+    ///
+    /// The entry time of its command is not known yet. Like that, it does not precede earlier ones.
+    pub async fn content_time_ms(&self) -> Result<u64> {
+        self.clock.wait_checked().await;
+        Ok(self.clock.wall().max(self.view(read::meta)?.time_ms))
+    }
+
     /// Returns the shard's refusal of `command`, if that needs no log entry.
     pub async fn refusal(&self, command: &Command) -> Result<Option<Reply>> {
         self.clock.wait_checked().await;

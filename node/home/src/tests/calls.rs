@@ -67,7 +67,12 @@ impl Home {
         from: MessageId,
         limit: usize,
     ) -> HomeResult<Page> {
-        let query = PageQuery { from: Some(from), before: None, limit: PageLimit(limit) };
+        let query = PageQuery {
+            from: Some(from),
+            before: None,
+            limit: PageLimit(limit),
+            annotations: false,
+        };
         self.perform(caller, ListMessages { chat, query }).await.map(as_received)
     }
     pub async fn chat_statement(

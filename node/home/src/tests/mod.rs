@@ -1,6 +1,7 @@
 //! The home over shards and custodians in memory.
 
 pub mod accounts;
+mod annotations;
 mod batches;
 mod calls;
 mod clocks;

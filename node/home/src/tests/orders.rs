@@ -12,11 +12,14 @@ use quorate_authz::officers::{
 };
 use quorate_authz::orders::order_id;
 use quorate_core::crypto::labels::SIGN_OFFICER;
+use quorate_core::crypto::message::RecordKind;
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{BlobId, ChatId, EpochNo, HomeId, Secret};
 use quorate_home::command::DeletionStep;
 use quorate_home::deletion::read::rekey;
+use quorate_home::objects::ObjectRef;
+use quorate_home::rows::{RecordRow, table};
 use quorate_home::{Command, read};
 use quorate_http::home_api::{HomeApi, HomeError};
 use quorate_protocol::api::disclosure::objects::{ObjectsOf, open_objects};
@@ -363,6 +366,56 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
     for home in &w.homes {
         assert!(home.parts.cx.leases.get(&key_of(&w, chat, 0)).is_none());
     }
+
+    // Somebody who can edit rows gives the photo another author.
+    {
+        let mut held = w.groups[w.home().parts.cx.shard(&chat).number as usize].kv.lock().unwrap();
+        let of = ObjectRef { chat, blob: object };
+        let mut row = table::OBJECT.get(&held.0, of).unwrap().unwrap();
+        row.header.account.0[0] ^= 1;
+        table::OBJECT.put(&mut held.0, of, &row).unwrap();
+    }
+    let forged = asked(ObjectsOf::After(None)).await.unwrap_err();
+    assert!(format!("{forged:?}").contains("cannot unwrap"), "{forged:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_with_another_author_or_time_fails_in_a_read_and_in_an_order() {
+    let w = World::new().await;
+    let (chat, sent) = written(&w).await;
+    let shard = w.home().parts.cx.shard(&chat);
+    let real = shard.view(|kv| read::record(kv, &chat, 1)).unwrap().unwrap();
+    let store = |row: &RecordRow| {
+        let mut held = w.groups[shard.number as usize].kv.lock().unwrap();
+        table::RECORD.put(&mut held.0, (chat, 1u64), row).unwrap();
+    };
+    let changes: [fn(&mut RecordRow); 4] = [
+        |row| row.account.0[0] ^= 1,
+        |row| row.device.0[0] ^= 1,
+        |row| row.sent_ms += 1,
+        |row| row.edited_ms = Some(row.sent_ms),
+    ];
+    let forge = |change: fn(&mut RecordRow)| {
+        let mut row = real.clone();
+        change(&mut row);
+        store(&row);
+    };
+    let is_corrupt = |result| matches!(result, Err(HomeError::Corrupt { message: 1, .. }));
+    for change in changes {
+        forge(change);
+        assert!(is_corrupt(w.home().message(caller(), chat, 1).await.map(drop)));
+        assert!(is_corrupt(w.home().page(caller(), chat, 1, 9).await.map(drop)));
+    }
+    store(&real);
+    let signed_order = signed_order(&[chat], sent[0], sent[1]);
+    approve(&w, &signed_order, &ALL).await;
+    assert_eq!(result(&w, &signed_order).await.1[0].account, real.account);
+    for change in changes {
+        forge(change);
+        assert!(is_corrupt(ask(&w, &signed_order, chat).await.map(drop)));
+    }
+    forge(|row| row.kind = RecordKind::Annotation { target: None });
+    assert!(is_corrupt(ask(&w, &signed_order, chat).await.map(drop)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -100,7 +100,7 @@ async fn send(w: &World, chat: ChatId, contents: impl IntoIterator<Item = Value>
         content: serde_json::from_value::<Content>(value).unwrap(),
     };
     let messages = contents.into_iter().map(message).collect();
-    w.home().append(caller(), chat, Append { messages }).await.unwrap();
+    w.home().append(caller(), chat, Append { messages, annotation: None }).await.unwrap();
 }
 
 async fn close_epoch(w: &World, chat: ChatId) {

@@ -237,7 +237,8 @@ async fn pages_go_backwards_over_large_messages_and_show_views() {
     let shard = w.home().parts.cx.shard(&chat).number as usize;
     table::VIEWS.put(&mut w.groups[shard].kv.lock().unwrap().0, (chat, 5u64), &7).unwrap();
     let page = async |from, before, limit| {
-        let query = PageQuery { from, before: Some(before), limit: PageLimit(limit) };
+        let query =
+            PageQuery { from, before: Some(before), limit: PageLimit(limit), annotations: false };
         let page = w.homes[1].perform(caller(), ListMessages { chat, query }).await.unwrap();
         let text = page.value.0;
         let page: Page = serde_json::from_slice(&text).unwrap();

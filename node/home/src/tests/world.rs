@@ -406,5 +406,5 @@ impl World {
 pub fn append(texts: &[&str]) -> Append {
     let messages =
         texts.iter().map(|t| NewMessage { idempotency_key: format!("k-{t}"), content: content(t) });
-    Append { messages: messages.collect() }
+    Append { messages: messages.collect(), annotation: None }
 }

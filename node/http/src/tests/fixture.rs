@@ -88,6 +88,7 @@ fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
         created_ms: 1,
         messages: messages.len() as u64 - 1,
         deleted: 0,
+        annotations: None,
         pending_until_ms: None,
         allows_subscribers: false,
         ttl_s: None,
@@ -110,6 +111,7 @@ fn record(id: MessageId, device: &str, content: serde_json::Map<String, Value>) 
         epoch: 0,
         key_ms: None,
         views: None,
+        annotation: None,
         content,
     }
 }

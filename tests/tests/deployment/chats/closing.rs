@@ -3,14 +3,16 @@
 use super::rights::person::{Person, outcome};
 use crate::audits::audit::{auditor, text, value};
 use crate::simulated::skip;
-use crate::world::{CUSTODIANS, HOME, World, eventually, node, sleep, topology};
+use crate::world::{CUSTODIANS, HOME, World, eventually, message, node, sleep, topology};
 use anyhow::ensure;
 use quorate_authz::identity::{AccountChange, Intent, absence_ms};
 use quorate_client::accounts::enrolment::{
     LocalAuthorities, SigningRequest, sign_restriction, sign_statement,
 };
 use quorate_client::{now_ms, small_file};
-use quorate_protocol::api::{PostStatement, SubmitAccountStatement};
+use quorate_protocol::api::{
+    Annotation, Append, AppendMessages, PostStatement, SubmitAccountStatement,
+};
 use quorate_protocol::releases::ListKeyReleases;
 use quorate_tests::deployment::http_get;
 use serde_json::{Value, json};
@@ -124,12 +126,17 @@ fn a_continued_export_has_nothing_that_was_deleted_meanwhile() {
     fs::write(&file, "secret").unwrap();
     let object = world.quorate_ok(&["--json", "object", "put", &unfinished, text(&file)]);
     let object: Value = serde_json::from_str(object.lines().last().unwrap()).unwrap();
+    let body =
+        Append { messages: vec![message("vote")], annotation: Some(Annotation { target: None }) };
+    world.wait(world.client().call(&AppendMessages { chat: kept.parse().unwrap(), body })).unwrap();
     let export = || {
         world.quorate_ok(&["account", "export", text(&dir)]);
         let signed = fs::read_to_string(dir.join("BLAKE3SUMS")).unwrap();
         [&deleted, "note.txt", &unfinished, &kept].map(|name| signed.contains(name))
     };
     assert_eq!(export(), [true; 4]);
+    let annotation = read_json(&dir.join(format!("chats/{kept}/annotations/all.jsonl")));
+    assert_eq!(annotation["content"]["text"], "vote");
 
     // A power cut can leave this.
     fs::remove_file(dir.join("signature.json")).unwrap();

@@ -6,7 +6,9 @@ use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::DeletionScope;
 use quorate_client::{Client, Contact, Deployment, InboxChange, Keystore, content};
 use quorate_core::types::{AccountId, ChatId};
-use quorate_protocol::api::{Content, DeletionTarget, Edit, EditMessage, NewMessage};
+use quorate_protocol::api::{
+    Annotation, Append, AppendMessages, Content, DeletionTarget, Edit, EditMessage, NewMessage,
+};
 use quorate_tests::deployment::binary;
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -126,6 +128,17 @@ fn two_devices_see_the_same_titles_unread_counts_and_requests() {
     assert!(bo.ok("message history News").contains("post-1 (1 view)"));
     laptop.ok("inbox read News");
     assert_eq!(inbox(&phone, "chats"), json!([["Tea", "News"], [0, 0]]));
+
+    // An annotation is neither unread nor shown, and does not make its chat the latest.
+    let messages = vec![NewMessage { idempotency_key: "pin".into(), content: Content::new() }];
+    let body = Append { messages, annotation: Some(Annotation { target: Some(5) }) };
+    w.wait(bo.client().call(&AppendMessages { chat: news.parse().unwrap(), body })).unwrap();
+    assert_eq!(inbox(&phone, "chats"), json!([["Tea", "News"], [0, 0]]));
+    bo.ok("message send News post-7");
+    assert_eq!(inbox(&phone, "chats"), json!([["News", "Tea"], [1, 0]]));
+    assert_eq!(phone.lines("message history News --limit 2", "/id"), json!([5, 7]));
+    let page = w.wait(phone.client().page_with_annotations(&news, 6, 1)).unwrap();
+    assert_eq!(page.messages[0].annotation, Some(Annotation { target: Some(5) }));
 
     laptop.ok("chat leave News");
     assert_eq!(inbox(&phone, "chats"), json!([["Tea"], [0]]));

@@ -208,7 +208,7 @@ fn subscribers_only_read_until_they_join_or_the_chat_becomes_private() {
     world.send(group, &["second".into()]);
     assert!(matches!(world.wait(stream.next()), Ok(Event::Message { id: 2, .. })));
 
-    let append = AppendMessages { chat, body: Append { messages: vec![message("intrusion")] } };
+    let append = AppendMessages { chat, body: Append::from(vec![message("intrusion")]) };
     assert_eq!(outcome(world.wait(bo.client.call(&append))), "subscriber");
     assert_eq!(run("bo", &["message", "delete", group, "1"]), "subscriber");
     assert_eq!(run("bo", &["chat", "members", group]), "subscriber");

@@ -14,6 +14,7 @@ use quorate_authz::officers::testkit::D;
 use quorate_authz::standing::Role;
 use quorate_core::crypto::blob::{CHUNKS_MAX, Layout, WRAPPED_KEY_LEN};
 use quorate_core::crypto::labels::{SIGN_CANCELLATION, SIGN_DELETION, SIGN_MEMBERSHIP};
+use quorate_core::crypto::message::RecordKind;
 use quorate_core::types::{AccountId, BlobId, ChatId, Nonce, PublicKey, RequestId, StatementHash};
 use quorate_home::command::{
     ChatStatement, DeletionStep, EditMessage, ModerationStep, NewRecord, RecordDeletion,
@@ -107,6 +108,7 @@ impl World {
             device,
             idempotency,
             digest: [1; 32],
+            at_ms: self.now_ms,
             kind: record_kind(1),
             sealed: vec![1; bytes],
         }
@@ -228,6 +230,22 @@ pub fn write_and_edit(w: &mut World) {
     }
 }
 
+/// Gives one message many annotations, each a run of its own, and deletes that message.
+pub fn annotate_and_delete(w: &mut World) {
+    let chat = w.shared_chat();
+    w.write(chat, 0, 1, 40);
+    for _ in 0..w.often(200) {
+        let (key, first, record) = (w.writable_key(chat, 1), w.chat(chat).next, w.record(1, 40));
+        let records =
+            vec![NewRecord { kind: RecordKind::Annotation { target: Some(1) }, ..record }];
+        let reply = w.at_home(Command::WriteMessages(WriteMessages { key, first, records }));
+        assert!(matches!(reply, Reply::Written(_)), "{reply:?}");
+        w.write(chat, 1, 1, 40);
+    }
+    w.delete((chat, 0, Own), |d| d.messages = vec![1]);
+    w.work();
+}
+
 /// Makes more ranges than one statement may span, and then hides all, in halves if necessary.
 pub fn hide_every_second_message(w: &mut World) {
     let (chat, count) = (w.shared_chat(), w.often(8_300));
@@ -339,6 +357,7 @@ pub fn upload(w: &mut World) {
             blob,
             account: w.account(0),
             device: device_id(&public(0)),
+            at_ms: w.now_ms,
             idempotency: w.longest_key(),
             layout,
             wrapped_key: vec![1; WRAPPED_KEY_LEN],

@@ -19,8 +19,9 @@ use world::World;
 
 type Step = (&'static str, fn(&mut World));
 
-const STEPS: [Step; 15] = [
+const STEPS: [Step; 16] = [
     ("large messages", accounts::write_and_edit),
+    ("annotations", accounts::annotate_and_delete),
     ("hidden ranges", accounts::hide_every_second_message),
     ("single deletions", accounts::delete_one_by_one),
     ("cancelled deletions", accounts::delete_and_cancel),

@@ -105,6 +105,9 @@ pub(super) fn describe(deletion: &Deletion, is_verified: bool) -> String {
             "\npending:    until {until}; it is then destroyed, unless an admin runs `quorate deletion cancel CHAT`"
         );
     }
+    for what in deletion.not_covered.iter().filter(|_| is_verified) {
+        text += &format!("\nexcludes:   {what}");
+    }
     for claim in &deletion.reported_by_home {
         text += &format!("\nassumes:    the home's word that {claim}");
     }

@@ -1,13 +1,14 @@
-//! Sealing of records: a chat's profile and its messages.
+//! Sealing of records: a chat's profile, its messages and its annotations.
 //!
-//! XChaCha20-Poly1305 under the `message` subkey with a fresh random nonce. The
-//! associated data binds deployment, chat, message id, revision, key id, kind
-//! and format version, each length-prefixed: a record that was moved to another
-//! chat, renumbered, rolled back to another revision or relabelled does not open.
+//! XChaCha20-Poly1305 under the `message` subkey with a fresh random nonce. The associated data is
+//! the [`RecordBinding`]: a record does not open if it was moved to another chat, renumbered, rolled
+//! back to another revision, relabelled, or given another author or time.
 
 pub mod record_keys;
 
-use super::{aead, fields::join_fixed, labels};
+use super::authorship::{AUTHORSHIP_LEN, Authorship};
+use super::fields::{join_fixed, optional_u64};
+use super::{aead, labels};
 use crate::crypto::subkeys::{self, Subkeys};
 use crate::types::{ChatId, DataKey, DeploymentId, KeyId, MessageId, Revision, Secret};
 
@@ -15,23 +16,38 @@ use crate::types::{ChatId, DataKey, DeploymentId, KeyId, MessageId, Revision, Se
 pub const RECORD_VERSION: u8 = 1;
 /// Bytes of nonce and tag.
 pub const RECORD_OVERHEAD: usize = aead::OVERHEAD;
-/// Bytes of the associated data: eight fields, each after its length.
-const ASSOCIATED_LEN: usize = 8 * 4 + labels::RECORD.len() + 1 + 16 + 32 + 8 + 4 + 16 + 1;
+/// Bytes of the associated data before the authorship: nine fields, each after its length.
+const PLACE_LEN: usize = 9 * 4 + labels::RECORD.len() + 1 + 16 + 32 + 8 + 4 + 16 + 1 + 9;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum RecordKind {
     /// A chat's profile (message 0).
     Profile,
     Message,
+    /// A record that is not a message, such as a reaction. It is hidden and dropped with `target`.
+    Annotation {
+        target: Option<MessageId>,
+    },
 }
 
 impl RecordKind {
-    /// Returns the frozen encoding in the associated data.
-    fn byte(self) -> u8 {
-        match self {
-            RecordKind::Profile => 0,
-            RecordKind::Message => 1,
-        }
+    pub fn is_annotation(self) -> bool {
+        matches!(self, Self::Annotation { .. })
+    }
+
+    /// Returns the message that an annotation belongs to.
+    pub fn target(self) -> Option<MessageId> {
+        if let Self::Annotation { target } = self { target } else { None }
+    }
+
+    /// Returns the frozen encoding in the associated data: the kind, and the target.
+    pub fn fields(self) -> ([u8; 1], [u8; 9]) {
+        let byte = match self {
+            Self::Profile => 0,
+            Self::Message => 1,
+            Self::Annotation { .. } => 2,
+        };
+        ([byte], optional_u64(self.target()))
     }
 }
 
@@ -44,11 +60,13 @@ pub struct RecordBinding {
     pub revision: Revision,
     pub key_id: KeyId,
     pub kind: RecordKind,
+    pub authorship: Authorship,
 }
 
 impl RecordBinding {
-    fn associated_data(&self) -> [u8; ASSOCIATED_LEN] {
-        join_fixed(&[
+    fn associated_data(&self) -> [u8; PLACE_LEN + AUTHORSHIP_LEN] {
+        let (kind, target) = self.kind.fields();
+        let place: [u8; PLACE_LEN] = join_fixed(&[
             labels::RECORD.as_bytes(),
             &[RECORD_VERSION],
             &self.deployment.0,
@@ -56,8 +74,13 @@ impl RecordBinding {
             &self.message.to_le_bytes(),
             &self.revision.to_le_bytes(),
             &self.key_id.0,
-            &[self.kind.byte()],
-        ])
+            &kind,
+            &target,
+        ]);
+        let mut all = [0; PLACE_LEN + AUTHORSHIP_LEN];
+        all[..PLACE_LEN].copy_from_slice(&place);
+        all[PLACE_LEN..].copy_from_slice(&self.authorship.fields());
+        all
     }
 }
 
@@ -104,7 +127,13 @@ impl MessageKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::crypto::blob::{self, BlobBinding, BlobKey};
+    use crate::types::{AccountId, BlobId, DeviceId};
     use proptest::prelude::*;
+    use serde_json::Value;
+
+    pub(super) const AUTHORSHIP: Authorship =
+        Authorship::new(AccountId([0x66; 32]), DeviceId([0x77; 32]), 1_700_000_000_000);
 
     fn keys(byte: u8) -> Subkeys {
         Subkeys::derive(&DataKey(Secret::from_slice(&[byte; 32]).unwrap()))
@@ -126,6 +155,7 @@ mod tests {
                 revision,
                 key_id: KeyId(k),
                 kind: if profile { RecordKind::Profile } else { RecordKind::Message },
+                authorship: AUTHORSHIP,
             })
     }
 
@@ -135,7 +165,7 @@ mod tests {
             let n = bit as usize % (bytes.len() * 8);
             bytes[n / 8] ^= 1 << (n % 8);
         };
-        let mut all = vec![b; 6];
+        let mut all = vec![b; 11];
         flip(&mut all[0].deployment.0);
         flip(&mut all[1].chat.0);
         all[2].message ^= 1 << (bit % 64);
@@ -143,8 +173,13 @@ mod tests {
         flip(&mut all[4].key_id.0);
         all[5].kind = match b.kind {
             RecordKind::Profile => RecordKind::Message,
-            RecordKind::Message => RecordKind::Profile,
+            _ => RecordKind::Profile,
         };
+        all[6].kind = RecordKind::Annotation { target: None };
+        flip(&mut all[7].authorship.account.0);
+        flip(&mut all[8].authorship.device.0);
+        all[9].authorship.sent_ms ^= 1 << (bit % 64);
+        all[10].authorship.edited_ms = Some(0);
         all
     }
 
@@ -197,14 +232,60 @@ mod tests {
             revision: 1,
             key_id: KeyId([0x33; 16]),
             kind: RecordKind::Message,
+            authorship: Authorship { edited_ms: Some(1_700_000_060_000), ..AUTHORSHIP },
         };
         assert_eq!(
             hex::encode(b.associated_data()),
-            "1000000071756f726174652f7265636f72642f3101000000011000000011111111111111111111111111111111200000002222222222222222222222222222222222222222222222222222222222222222080000000700000000000000040000000100000010000000333333333333333333333333333333330100000001"
+            "1000000071756f726174652f7265636f72642f310100000001100000001111111111111111111111111111111120000000222222222222222222222222222222222222222222222222222222222222222208000000070000000000000004000000010000001000000033333333333333333333333333333333010000000109000000000000000000000000200000006666666666666666666666666666666666666666666666666666666666666666200000007777777777777777777777777777777777777777777777777777777777777777080000000068e5cf8b01000009000000016052e6cf8b01000000000000"
         );
         assert_eq!(
             hex::encode(seal(&keys(0x44), &b, [0x55; 24], b"hello")),
-            "5555555555555555555555555555555555555555555555550bc87afdcb5a61a954a524a248e81f3f9f6e49193a"
+            "5555555555555555555555555555555555555555555555550bc87afdcb6f16eaca6e1fbbb56209f44cafa01db9"
         );
+    }
+
+    /// Seals a vector's plaintext with these fields, and tries to open the vector's ciphertext.
+    fn seal_and_open(case: &Value, fields: &Value) -> (String, bool) {
+        let bytes = |value: &Value| hex::decode(value.as_str().unwrap()).unwrap();
+        let number = |name: &str| fields[name].as_u64();
+        let (plain, sealed, keys) = (bytes(&case["plaintext"]), bytes(&case["sealed"]), keys(0x44));
+        let (deployment, chat) = (DeploymentId([0x11; 16]), ChatId([0x22; 32]));
+        let key_id = KeyId([0x33; 16]);
+        let authorship = Authorship {
+            account: AccountId(bytes(&fields["account"]).try_into().unwrap()),
+            device: DeviceId(bytes(&fields["device"]).try_into().unwrap()),
+            sent_ms: number("sent_ms").unwrap(),
+            edited_ms: number("edited_ms"),
+        };
+        let kind = match fields["kind"].as_str().unwrap() {
+            "profile" => RecordKind::Profile,
+            "message" => RecordKind::Message,
+            "annotation" => RecordKind::Annotation { target: number("target") },
+            _ => {
+                let b =
+                    BlobBinding { deployment, chat, key_id, blob: BlobId([0xb1; 16]), authorship };
+                let key = BlobKey(Secret::from_slice(&plain).unwrap());
+                let wrapped = blob::wrap_key(&keys, &b, [0x55; 24], &key);
+                return (hex::encode(wrapped), blob::unwrap_key(&keys, &b, &sealed).is_ok());
+            }
+        };
+        let (message, revision) = (number("message").unwrap(), number("revision").unwrap() as u32);
+        let b = RecordBinding { deployment, chat, message, revision, key_id, kind, authorship };
+        (hex::encode(seal(&keys, &b, [0x55; 24], &plain)), open(&keys, &b, &sealed).is_ok())
+    }
+
+    #[test]
+    fn the_published_vectors_open_only_with_their_author_times_kind_and_target() {
+        let file = include_str!("../../../../../docs/api/vectors/records.json");
+        let file: Value = serde_json::from_str(file).unwrap();
+        for case in file["cases"].as_array().unwrap() {
+            let expected = case["sealed"].as_str().unwrap().to_owned();
+            assert_eq!(seal_and_open(case, &case["fields"]), (expected, true));
+            for change in case["refused"].as_array().unwrap() {
+                let mut fields = case["fields"].clone();
+                fields.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
+                assert!(!seal_and_open(case, &fields).1, "{change}");
+            }
+        }
     }
 }

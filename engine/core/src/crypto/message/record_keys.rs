@@ -181,6 +181,7 @@ mod tests {
         revision: 1,
         key_id: KeyId([0x33; 16]),
         kind: RecordKind::Message,
+        authorship: message::tests::AUTHORSHIP,
     };
 
     fn data_key(byte: u8) -> DataKey {

@@ -1,7 +1,7 @@
 //! Swapped, truncated, added and replaced chunks are all detected.
 
 use super::*;
-use crate::types::DataKey;
+use crate::types::{AccountId, DataKey, DeviceId};
 use proptest::prelude::*;
 
 const BLOB: BlobId = BlobId([0xb1; 16]);
@@ -118,7 +118,8 @@ proptest! {
 
     #[test]
     fn wrapped_keys_open_in_their_place_only(ids in any::<([u8; 16], [u8; 32], [u8; 16], [u8; 16])>(), bit in any::<u32>()) {
-        let b = BlobBinding { deployment: DeploymentId(ids.0), chat: ChatId(ids.1), key_id: KeyId(ids.2), blob: BlobId(ids.3) };
+        let authorship = Authorship::new(AccountId([1; 32]), DeviceId([2; 32]), 3);
+        let b = BlobBinding { deployment: DeploymentId(ids.0), chat: ChatId(ids.1), key_id: KeyId(ids.2), blob: BlobId(ids.3), authorship };
         let epoch = |byte| Subkeys::derive(&DataKey(Secret::from_slice(&[byte; 32]).unwrap()));
         let wrapped = wrap_key(&epoch(1), &b, [5; 24], &key(7));
         prop_assert_eq!(*unwrap_key(&epoch(1), &b, &wrapped).unwrap().0.expose(), [7; 32]);

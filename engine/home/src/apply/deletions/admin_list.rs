@@ -27,6 +27,9 @@ pub fn keep(
     else {
         return Ok(());
     };
+    if record.kind.is_annotation() {
+        return Ok(());
+    }
     let deadline_ms =
         Writing::Again(id).deadline(cx.kv, &row, cx.now)?.map_or(u64::MAX, |d| d.at_ms);
     let until_ms = deadline_ms.min(cx.now.saturating_add(ADMIN_LIST_MS));

@@ -34,6 +34,8 @@ const STEP: usize = 4;
 const ACCOUNT_ROWS_MAX: usize = 16;
 
 /// Removes a record without an event, and returns its header.
+///
+/// Later commands drop its annotations. As with an expired message, their epochs keep their keys.
 pub fn remove_message(
     cx: &mut Context<'_>,
     chat: &ChatId,
@@ -47,10 +49,16 @@ pub fn remove_message(
     }
     table::FORMER_EPOCHS.delete(cx.kv, (chat, id))?;
     table::VIEWS.delete(cx.kv, (chat, id))?;
+    if let Some(target) = row.kind.target() {
+        table::ANNOTATION.delete(cx.kv, (chat, target, id))?;
+    }
     table::EPOCH_ITEM.delete(cx.kv, (chat, row.epoch, ListItem::Record(id, 0)))?;
     cx.meta.records = cx.meta.records.saturating_sub(1);
     cx.count_removal(chat, row.epoch, Some(id))?;
     if let Some(of) = cx.chat(chat)?.filter(|_| id > 0) {
+        if of.annotations > 0 && table::ANNOTATION.under((chat, id)).any(cx.kv)? {
+            cx.add_garbage(table::ANNOTATION.under((chat, id)))?;
+        }
         cx.put_chat(chat, &ChatRow { deleted: of.deleted + 1, ..of })?;
         count_deleted(cx, chat, id)?;
     }
@@ -191,7 +199,9 @@ fn hide_until(
     until: ClearedRow,
     deleted_later: u64,
 ) -> KvResult<()> {
+    let mut has_annotations = false;
     if let Some(row) = cx.chat(chat)? {
+        has_annotations = row.annotations > 0;
         let deleted = row.deleted.max(until.next - 1 + deleted_later);
         cx.put_chat(chat, &ChatRow { deleted, ..row })?;
     }
@@ -204,6 +214,10 @@ fn hide_until(
     cx.add_garbage(table::RECORD.between(from, to))?;
     cx.add_garbage(table::FORMER_EPOCHS.between(from, to))?;
     cx.add_garbage(table::VIEWS.between(from, to))?;
+    if has_annotations {
+        // From 0, because a range is stored under its start, and that of message 1 may be queued.
+        cx.add_garbage(table::ANNOTATION.between((chat, 0u64), to))?;
+    }
     cx.add_garbage(table::REMOVED_TEXT.between(from, to))?;
     cx.add_garbage(table::EPOCH_ITEM.under(chat).from((chat, 0)).through((chat, last_epoch)))
 }
@@ -257,6 +271,12 @@ fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
     } else if table::EPOCH_ITEM.holds(key) {
         if let Ok((chat, _, ListItem::Object(blob))) = table::EPOCH_ITEM.decode_key(key) {
             remove_object(cx, &ObjectRef { chat, blob })?;
+        }
+    } else if table::ANNOTATION.holds(key) {
+        if let Ok((chat, _, id)) = table::ANNOTATION.decode_key(key)
+            && read::header(cx.kv, &chat, id)?.is_some()
+        {
+            remove_message(cx, &chat, id)?;
         }
     } else if table::MARK.holds(key)
         && let Ok((account, chat)) = table::MARK.decode_key(key)

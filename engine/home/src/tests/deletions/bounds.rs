@@ -2,7 +2,7 @@
 
 use super::scene::{Scene, signed};
 use crate::apply::{self, preview};
-use crate::command::{Command, DeletionStep, EpochIntent, Proposal, Reply, TimerStep};
+use crate::command::{Command, DeletionStep, EpochIntent, Reply, TimerStep};
 use crate::deletion::admin_list::{UnsealedKeys, admin_key_id};
 use crate::deletion::read::{deletion, has_garbage, retired};
 use crate::deletion::status::KeyReport;
@@ -52,8 +52,9 @@ impl Kv for MeteredKv<'_> {
 fn metered(s: &mut Scene, command: Command) -> (Reply, usize) {
     s.shard.index += 1;
     let at = Position { term: s.term, index: s.shard.index };
+    let proposal = s.shard.proposal(s.now, command);
     let mut kv = MeteredKv(&mut s.shard.kv, Cell::new(0));
-    (apply::apply(&mut kv, at, Proposal { now_ms: s.now, command }).unwrap(), kv.1.get())
+    (apply::apply(&mut kv, at, proposal).unwrap(), kv.1.get())
 }
 
 /// Appends messages of account 1 with so many bytes of ciphertext.

@@ -23,7 +23,7 @@ fn custodians() -> Vec<CustodianId> {
 }
 
 /// Lets all custodians but this one hold the chat.
-fn hold(s: &mut Scene, except: usize) {
+pub(super) fn hold(s: &mut Scene, except: usize) {
     let holders = &policy().custodians() - &[custodians().remove(except)].into();
     assert_eq!(s.step(DeletionStep::Hold(s.chat, holders)), Reply::Done);
 }
@@ -39,7 +39,7 @@ fn sweep_after(s: &mut Scene, ms: u64) {
 }
 
 /// Decrypts the preserved records, each with a key that was still in use in its era.
-fn preserved(s: &Scene) -> BTreeSet<String> {
+pub(super) fn preserved(s: &Scene) -> BTreeSet<String> {
     let (kv, mut texts, mut at) = (&s.shard.kv, BTreeSet::new(), (0, 0));
     let Some(hold) = Hold::in_force(kv, &s.chat).unwrap() else { return texts };
     while let Some((id, found)) = hold.record_from(kv, at).unwrap() {

@@ -1,5 +1,6 @@
 //! Deletions in a shard's state.
 
+mod annotations;
 mod announcements;
 mod backups;
 mod bounds;

@@ -11,8 +11,9 @@ use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload};
+use quorate_core::crypto::authorship::Authorship;
 use quorate_core::crypto::message::record_keys::{ListBinding, ListKey};
-use quorate_core::crypto::message::{self, RecordBinding};
+use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::types::machine::Position;
 use quorate_core::types::*;
@@ -93,7 +94,8 @@ impl Scene {
     pub fn apply(&mut self, command: Command) -> Reply {
         self.shard.index += 1;
         let at = Position { term: self.term, index: self.shard.index };
-        apply::apply(&mut self.shard.kv, at, Proposal { now_ms: self.now, command }).unwrap()
+        let proposal = self.shard.proposal(self.now, command);
+        apply::apply(&mut self.shard.kv, at, proposal).unwrap()
     }
 
     pub fn step(&mut self, step: DeletionStep) -> Reply {
@@ -185,14 +187,39 @@ impl Scene {
         (message, revision): (MessageId, Revision),
         text: &str,
     ) -> NewRecord {
-        let (KeyRef { chat, key_id }, kind) = (self.key_for(message), rows::record_kind(message));
-        let at = RecordBinding { deployment: DEPLOYMENT, chat, message, revision, key_id, kind };
+        self.seal_as(rows::record_kind(message), by, (message, revision), text)
+    }
+
+    pub fn seal_as(
+        &mut self,
+        kind: RecordKind,
+        by: u8,
+        (message, revision): (MessageId, Revision),
+        text: &str,
+    ) -> NewRecord {
+        let KeyRef { chat, key_id } = self.key_for(message);
+        let at_ms = self.shard.content_time_ms(self.now);
+        let new = NewRecord { account: account(by), at_ms, kind, ..record(message, text, 1) };
+        let old = read::header(&self.shard.kv, &chat, message).unwrap().filter(|_| revision > 0);
+        let sent_ms = old.map_or(at_ms, |old| old.sent_ms);
+        let edited_ms = (revision > 0).then_some(at_ms);
+        let authorship =
+            Authorship { account: new.account, device: new.device, sent_ms, edited_ms };
+        let at = RecordBinding {
+            deployment: DEPLOYMENT,
+            chat,
+            message,
+            revision,
+            key_id,
+            kind,
+            authorship,
+        };
         let nonce =
             *blake3::hash(&self.sealed.len().to_be_bytes()).as_bytes().first_chunk().unwrap();
         let sealed =
             message::seal(&Subkeys::derive(&data_key(key_id)), &at, nonce, text.as_bytes());
         self.sealed.push((at, sealed.clone()));
-        NewRecord { account: account(by), sealed, ..record(message, text, 1) }
+        NewRecord { sealed, ..new }
     }
 
     pub fn write_command(&mut self, by: u8, text: &str) -> Command {

@@ -44,6 +44,9 @@ pub struct Chat {
     pub messages: u64,
     /// How many of them were deleted for everyone, have expired, or were lost in a restore.
     pub deleted: u64,
+    /// How many of `messages` were written as annotations. Absent if none was.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub annotations: Option<u64>,
     /// When the next pending deletion begins to destroy content, Unix milliseconds.
     pub pending_until_ms: Option<u64>,
     /// The timer: seconds after which new messages and objects are deleted.

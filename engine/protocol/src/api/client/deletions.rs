@@ -170,6 +170,9 @@ pub struct Deletion {
     pub waits_for: Vec<String>,
     /// The keys that have to be destroyed. Empty in lists.
     pub keys: Vec<OldKey>,
+    /// What goes with the content although the level does not apply to it, in words.
+    #[serde(default)]
+    pub not_covered: Vec<String>,
     /// After a verification: what the level rests on although custodians cannot confirm it.
     #[serde(default)]
     pub reported_by_home: Vec<String>,
@@ -183,6 +186,10 @@ impl Deletion {
     pub fn new(mandate: &quorate_authz::deletion::Mandate, recorded_ms: u64) -> Self {
         let d = mandate.deletion();
         let (messages, objects) = (d.messages.clone(), d.objects.clone());
+        // This follows from the statement alone, so no home can leave it out of a proof.
+        let drops_annotations =
+            d.what != DeletionScope::Former && !d.what.ends_epochs() && d.ranges().next().is_some();
+        let annotations = "any annotations of the messages, such as reactions; they go too, but no key is replaced for them";
         Self {
             id: mandate.id(),
             account: d.account,
@@ -203,6 +210,7 @@ impl Deletion {
             level: DeletionLevel::Hidden,
             waits_for: Vec::new(),
             keys: Vec::new(),
+            not_covered: Vec::from_iter(drops_annotations.then(|| annotations.to_owned())),
             reported_by_home: Vec::new(),
             ignored: Vec::new(),
         }

@@ -9,6 +9,7 @@ use crate::api::registry;
 use crate::api::schema;
 use crate::code::ErrorCode;
 use crate::operation::{InvalidRequest, PageLimit, RequestBody, check_idempotency_key};
+use quorate_core::crypto::message::RecordKind;
 use quorate_core::types::bound::AtMost;
 use quorate_core::types::{AccountId, ChatId, MessageId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -24,6 +25,41 @@ pub struct Append {
     #[schema(min_items = 1, max_items = 256)]
     #[serde(with = "AtMost::<MESSAGES_PER_CALL_MAX>")]
     pub messages: Vec<NewMessage>,
+    /// Appends all of them as annotations. The content of each then has at most 2,000 bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub annotation: Option<Annotation>,
+}
+
+impl From<Vec<NewMessage>> for Append {
+    fn from(messages: Vec<NewMessage>) -> Self {
+        Self { messages, annotation: None }
+    }
+}
+
+/// Limit for the content of an annotation, as JSON.
+pub const ANNOTATION_BYTES_MAX: usize = 2_000;
+
+/// Marks a record that is not a message, such as a reaction, a pin or a vote.
+///
+/// It is never unread or a chat's last message, and cannot be edited. Skip it unless you know its content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Annotation {
+    /// The message with which it is hidden and dropped. No key is replaced for that.
+    pub target: Option<u64>,
+}
+
+impl Annotation {
+    /// Returns `None` for a message or profile.
+    pub fn of(kind: RecordKind) -> Option<Self> {
+        kind.is_annotation().then_some(Self { target: kind.target() })
+    }
+}
+
+impl From<Annotation> for RecordKind {
+    fn from(Annotation { target }: Annotation) -> Self {
+        Self::Annotation { target }
+    }
 }
 
 /// One message to append.
@@ -51,7 +87,7 @@ pub struct Written {
     pub id: u64,
     /// Revision; also its `ETag`.
     pub revision: u32,
-    /// Unix milliseconds of the committed entry.
+    /// When this revision was written, Unix milliseconds.
     pub at_ms: u64,
     /// True when an earlier request with this idempotency key had written it.
     pub repeated: bool,
@@ -101,6 +137,9 @@ pub struct Message {
     /// In a page of a channel, how many read marks have passed it. Absent if none has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub views: Option<u64>,
+    /// Set if the record is not a message. Only a page that asks for annotations has such records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub annotation: Option<Annotation>,
     #[schema(value_type = schema::JsonObject)]
     #[serde(deserialize_with = "super::content::deserialize_content")]
     pub content: Content,
@@ -135,7 +174,7 @@ impl<'de> Deserialize<'de> for JsonText {
 /// `GET /v1/chats/{chat}/messages?from=ID&limit=N`
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Page {
-    /// In order of id, also when going backwards. Deleted messages leave gaps.
+    /// In order of id, also when going backwards. Deleted messages and annotations leave gaps.
     pub messages: Vec<Message>,
     /// Messages of this page that are left out, because the membership begins with a later epoch.
     pub skipped: u64,
@@ -211,6 +250,9 @@ pub struct PageQuery {
     #[param(value_type = Option<usize>, minimum = 1, maximum = 256)]
     #[serde(default)]
     pub limit: PageLimit<50>,
+    /// Also list annotations: records that are not messages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub annotations: bool,
 }
 
 operation! {
@@ -228,7 +270,7 @@ operation! {
 }
 
 operation! {
-    /// Get a message. The `ETag` is its revision, and can be used in `If-None-Match`.
+    /// Get a message, but no annotation. The `ETag` is its revision, and can be used in `If-None-Match`.
     GetMessage "message" GET "/v1/chats/{chat}/messages/{id}" {
         /// Chat id, 64 hex characters
         chat: ChatId,

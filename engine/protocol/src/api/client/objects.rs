@@ -90,9 +90,10 @@ pub struct Object {
     /// The date of that key, Unix milliseconds. Settings have none.
     #[serde(default)]
     pub key_ms: Option<u64>,
-    /// Unix milliseconds of its completion.
+    /// When its upload began, Unix milliseconds.
     pub at_ms: u64,
     /// Whether name and media type were decrypted. In a list, a missing grant or quorum prevents it.
+    /// Only then has the key confirmed `account`, `device` and `at_ms`.
     pub opened: bool,
     /// File name, if the uploader gave one.
     pub name: Option<String>,

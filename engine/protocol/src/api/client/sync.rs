@@ -63,6 +63,9 @@ pub struct InboxRow {
     pub last_ms: u64,
     /// The date of that message's key, Unix milliseconds.
     pub last_key_ms: Option<u64>,
+    /// How many ids after the mark, from `first` to `last`, are annotations. They are not unread.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub annotations: Option<u64>,
     /// The payload of the chat's genesis. Check that it has this id, and names this home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<String>,
@@ -85,14 +88,15 @@ impl InboxRow {
         truncate(blake3::hash(&json))
     }
 
-    /// Counts the ids after the mark, from the first message to the last.
+    /// Counts the ids after the mark, from the first message to the last, without annotations.
     ///
     /// Deleted messages between unread ones count too. A chat that is taken down has none.
     pub fn unread(&self) -> u64 {
         if self.takedown.is_some() {
             return 0;
         }
-        self.last.saturating_sub(self.mark.unwrap_or(0).max(self.first.saturating_sub(1)))
+        let passed = self.mark.unwrap_or(0).max(self.first.saturating_sub(1));
+        self.last.saturating_sub(passed).saturating_sub(self.annotations.unwrap_or(0))
     }
 }
 
@@ -276,6 +280,7 @@ mod tests {
             last,
             last_ms: 0,
             last_key_ms: None,
+            annotations: None,
         }
     }
 

@@ -86,7 +86,7 @@ pub struct ListedObject {
     pub object: BlobId,
     /// The epoch whose data key wraps the object's key.
     pub epoch: EpochNo,
-    /// The time of completion, which must be within the order's dates.
+    /// When the upload began, which must be within the order's dates.
     pub at_ms: WallMs,
     /// Its length in bytes.
     pub length: u64,
@@ -102,7 +102,7 @@ pub struct ListedObject {
 pub struct DisclosedObject {
     pub chat: ChatId,
     pub object: BlobId,
-    /// When the upload was completed.
+    /// When the upload began.
     pub at_ms: WallMs,
     /// It was deleted, or has expired. A legal hold has preserved it.
     #[serde(default)]

@@ -69,6 +69,7 @@ fn part(
             edited_ms: None,
             preserved: false,
             device: "d".into(),
+            annotation: None,
             content: Content::new(),
         };
         let nonce = [u8::try_from(*message).unwrap(); 24];

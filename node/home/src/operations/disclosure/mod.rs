@@ -26,6 +26,7 @@ use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, MessageId, Revision, WallMs};
+use quorate_home::annotations::is_target_shown;
 use quorate_home::deletion::holds::{EraRecord, Hold};
 use quorate_home::deletion::list::Ciphertext;
 use quorate_home::deletion::pending::next_due_ms;
@@ -39,7 +40,7 @@ use quorate_protocol::api::disclosure::{
     Disclosed, ExecuteOrder, Listed, Listing, Manifest, PART_BYTES_MAX, PART_LOOKED_AT_MAX,
     PART_RECORDS_MAX, Part, Withheld, WithheldEpoch,
 };
-use quorate_protocol::api::{Content, sender_label};
+use quorate_protocol::api::{Annotation, Content, sender_label};
 use scope::{Accounts, OrderScope, in_force, resolve_accounts, resolve_scope, view_with_hold};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -224,6 +225,9 @@ fn scan(shard: &Shard, chat: &ChatId, from: Place, scope: &OrderScope) -> Result
                 break;
             }
             looked_at += 1;
+            if hold.is_none() && !is_target_shown(kv, chat, None, row.kind)? {
+                continue;
+            }
             let key = || match hold.zip(era) {
                 Some(of) => NeededKey::of_preserved(kv, of, row.epoch, row.key_id),
                 None => NeededKey::of_live(kv, chat, row.epoch, row.key_id),
@@ -278,6 +282,7 @@ fn seal_part(
             account: row.account,
             sender: sender_label(&row.account.to_string(), &content),
             device: row.device.to_string(),
+            annotation: Annotation::of(row.kind),
             content,
         };
         let record = serde_json::to_vec(&record).map_err(|e| corrupt(e.to_string()))?;

@@ -4,7 +4,7 @@
 
 use crate::context::Context;
 use crate::error::{Result, unavailable};
-use crate::objects::description::{self, Description};
+use crate::objects::description::Description;
 use crate::objects::{Objects, damaged, no_object, replicas};
 use crate::operations::disclosure::keys::{
     NeededKey, Openers, OrderKeys, list_opened, obtain_keys,
@@ -111,7 +111,7 @@ fn scan(
         all.sort_by_key(|(blob, ..)| *blob);
         let (mut found, mut bytes) = (Vec::new(), 0);
         for (blob, row, era) in all {
-            if !scope.contains(&row.header.device, row.at_ms) {
+            if !scope.contains(&row.header.device, row.header.at_ms) {
                 continue;
             }
             let (epoch, own) = (row.header.epoch, row.header.key_id);
@@ -156,7 +156,7 @@ fn seal(
             continue;
         };
         let of = ObjectRef { chat: place.chat, blob };
-        let binding = description::binding(place.deployment, &of, header.key_id);
+        let binding = header.binding(place.deployment, &of);
         let broken = |e| damaged(&of, &e);
         let key = key.unwrap_blob_key(&binding, &header.wrapped_key).map_err(broken)?;
         // Detect damage here, not at the recipient.
@@ -165,7 +165,7 @@ fn seal(
         let value = DisclosedObject {
             chat: place.chat,
             object: blob,
-            at_ms: row.at_ms,
+            at_ms: row.header.at_ms,
             preserved: needed.is_preserved,
             device: header.device.to_string(),
             name: about.name,
@@ -179,7 +179,7 @@ fn seal(
         manifest.objects.push(ListedObject {
             object: blob,
             epoch: header.epoch,
-            at_ms: row.at_ms,
+            at_ms: row.header.at_ms,
             length: header.layout.length(),
             chunk_bytes: header.layout.chunk_bytes(),
             sealed: HexBytes(hash(&sealed)),

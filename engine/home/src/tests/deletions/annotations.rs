@@ -1,0 +1,138 @@
+//! Annotations are never unread or the latest, and go with their target.
+
+use super::holds::{hold, preserved};
+use super::scene::Scene;
+use super::statements::{group, rows_of};
+use crate::annotations::{is_target_shown, records_without};
+use crate::command::{Command, ConflictReason, DeletionStep, NewMark, Reply};
+use crate::deletion::read::{has_garbage, last_shown};
+use crate::inbox::ChatPart;
+use crate::read;
+use crate::rows::{ChatEvent, table};
+use crate::tests::fixtures::{account, write};
+use quorate_authz::deletion::DeletionScope::{Anyone, Clear, Me};
+use quorate_core::crypto::message::RecordKind;
+use quorate_core::types::MessageId;
+use rand_chacha::ChaCha20Rng;
+use rand_core::{Rng, SeedableRng};
+
+/// Lets account 1 write `count` annotations, whose texts are "note ID".
+fn annotate(s: &mut Scene, target: Option<MessageId>, count: u64) -> Reply {
+    let (key, first, kind) = (s.open_key(), s.row().next, RecordKind::Annotation { target });
+    let records =
+        (first..first + count).map(|id| s.seal_as(kind, 1, (id, 0), &format!("note {id}")));
+    let records = records.collect();
+    s.apply(write(key, first, records))
+}
+
+fn is_shown(s: &Scene, reader: u8, target: MessageId) -> bool {
+    let kind = RecordKind::Annotation { target: Some(target) };
+    is_target_shown(&s.shard.kv, &s.chat, Some(&account(reader)), kind).unwrap()
+}
+
+fn drop_garbage(s: &mut Scene) -> usize {
+    let mut steps = 0;
+    while has_garbage(&s.shard.kv).unwrap() {
+        s.step(DeletionStep::DropGarbage);
+        steps += 1;
+    }
+    steps
+}
+
+#[test]
+fn pages_events_and_the_inbox_pass_over_annotations() {
+    for seed in 0..8 {
+        let (mut s, mut rng) = (Scene::dialogue(), ChaCha20Rng::seed_from_u64(seed));
+        let (mut messages, mut mark) = (Vec::<MessageId>::new(), 0);
+        for step in 0..40 {
+            s.now += 1;
+            match rng.next_u32() % 4 {
+                0 => messages.push(s.write(1, &format!("text {step}"))),
+                1 => {
+                    mark = mark.max(rng.next_u64() % s.row().next);
+                    let new = NewMark { chat: s.chat, account: account(2), id: mark };
+                    s.apply(Command::SetMarks(vec![new]));
+                }
+                count => {
+                    let reply = annotate(&mut s, messages.last().copied(), count.into());
+                    assert!(matches!(reply, Reply::Written(_)), "{reply:?}");
+                }
+            }
+            let (kv, chat, next) = (&s.shard.kv, &s.chat, s.row().next);
+            let part = ChatPart::read(kv, chat).unwrap().unwrap();
+            let row = |n| part.read_row(kv, &account(n)).unwrap().1.unwrap();
+            let [first, last] = [messages.first(), messages.last()].map(|id| *id.unwrap_or(&0));
+            let unread = messages.iter().filter(|id| **id > mark).count() as u64;
+            assert_eq!((row(2).first, row(2).last, row(2).unread()), (first, last, unread));
+            assert_eq!(row(1).mark, Some(last), "only a message moves its author's mark");
+            let from = 1 + rng.next_u64() % next;
+            let forwards = records_without(kv, chat, from..next, 3).unwrap();
+            let expected = messages.iter().filter(|id| **id >= from).take(3);
+            assert!(forwards.iter().map(|(id, _)| id).eq(expected));
+            let (backwards, _) = last_shown(kv, chat, None, 1..from, 3).unwrap();
+            let expected = messages.iter().rev().filter(|id| **id < from).take(3);
+            assert!(backwards.iter().map(|(id, _)| id).eq(expected));
+            let is_sent = |id: &u64| ChatEvent::Written(*id).is_for(kv, chat, &account(2)).unwrap();
+            assert_eq!(Vec::from_iter((1..next).filter(is_sent)), messages);
+        }
+    }
+}
+
+#[test]
+fn only_a_shown_message_can_be_a_target() {
+    let mut s = group();
+    annotate(&mut s, None, 1);
+    s.delete(1, Anyone, &[3]);
+    for target in [0, 3, 4, 5] {
+        let reply = annotate(&mut s, Some(target), 1);
+        assert!(
+            matches!(reply, Reply::Conflict(c) if c.why == ConflictReason::NoTarget),
+            "{target}"
+        );
+    }
+}
+
+#[test]
+fn annotations_are_hidden_at_once_and_dropped_in_steps_without_a_new_key() {
+    let mut s = group();
+    let key = s.open_key();
+    (0..12).for_each(|_| _ = annotate(&mut s, Some(1), 100));
+    annotate(&mut s, Some(2), 1);
+    s.delete(1, Anyone, &[1]);
+    assert!(!is_shown(&s, 1, 1) && is_shown(&s, 1, 2));
+    assert!(drop_garbage(&mut s) > 1);
+    s.finish();
+    assert_eq!(s.texts(1), ["profile", "b", "c", "note 1204"]);
+    assert_eq!((rows_of(&s, table::ANNOTATION.id), s.row().deleted), (1, 1_201));
+    assert_eq!(read::current_key(&s.shard.kv, &s.chat, 1).unwrap(), Some(key.key_id));
+    assert!(s.exposed().contains("note 4"));
+    // The epoch's next key has no key for them.
+    s.delete(1, Anyone, &[3]);
+    s.finish();
+    assert!(!s.exposed().contains("note 4") && s.exposed().contains("note 1204"));
+}
+
+#[test]
+fn annotations_follow_a_target_that_is_hidden_for_one_account_or_cleared() {
+    let mut s = group();
+    annotate(&mut s, Some(3), 1);
+    s.delete(2, Me, &[3]);
+    assert!(is_shown(&s, 1, 3) && !is_shown(&s, 2, 3));
+    s.submit(&s.statement(1, Clear, &[]), true).unwrap();
+    assert!(!is_shown(&s, 1, 3));
+    assert_eq!(rows_of(&s, table::ANNOTATION.id), 1, "a cancellation would show it again");
+    s.end_pending();
+    drop_garbage(&mut s);
+    assert_eq!([table::ANNOTATION.id, table::RECORD.id].map(|id| rows_of(&s, id)), [0, 1]);
+}
+
+#[test]
+fn a_hold_preserves_the_annotations_of_a_deleted_message() {
+    let mut s = group();
+    annotate(&mut s, Some(3), 1);
+    hold(&mut s, 0);
+    s.delete(1, Anyone, &[3]);
+    drop_garbage(&mut s);
+    s.finish();
+    assert_eq!(Vec::from_iter(preserved(&s)), ["c", "note 4"]);
+}
