@@ -26,7 +26,12 @@ pub struct SignedTip {
     pub restrictions: [u8; 32],
     /// A log entry at which the statement was in force.
     pub entry: u64,
+    /// The time of that entry.
     pub time_ms: WallMs,
+    /// When the custodian read this as the account's tip, after it confirmed that its state is current.
+    ///
+    /// It is 0 in an acknowledgement and in a voucher, which say nothing about later statements.
+    pub signed_ms: WallMs,
     /// Ed25519 by the custodian's log key over [`SignedTip::signed_bytes`], 64 bytes.
     #[serde(with = "ByteString::<SIGNATURE_LEN>")]
     pub signature: Vec<u8>,
@@ -46,7 +51,7 @@ impl SignedTip {
             .signed(deployment, log_key)
     }
 
-    /// Creates one without restrictions, for [`Self::signed`] or [`Voucher::sign`].
+    /// Creates one without restrictions and `signed_ms`, for [`Self::signed`] or [`Voucher::sign`].
     pub fn unsigned(
         custodian: CustodianId,
         chain: ChainId,
@@ -54,7 +59,17 @@ impl SignedTip {
         (entry, time_ms): (u64, WallMs),
     ) -> Self {
         let (restrictions, signature) = ([0; 32], Vec::new());
-        Self { custodian, chain, number, hash, restrictions, entry, time_ms, signature }
+        Self {
+            custodian,
+            chain,
+            number,
+            hash,
+            restrictions,
+            entry,
+            time_ms,
+            signed_ms: 0,
+            signature,
+        }
     }
 
     #[must_use]
@@ -67,9 +82,21 @@ impl SignedTip {
     }
 
     fn bytes_under(&self, label: &str, deployment: &DeploymentId) -> Vec<u8> {
-        let Self { custodian, chain, number, hash, restrictions, entry, time_ms, signature: _ } =
-            self;
-        signed(label, &(deployment, custodian, chain, number, hash, restrictions, entry, time_ms))
+        let Self {
+            custodian,
+            chain,
+            number,
+            hash,
+            restrictions,
+            entry,
+            time_ms,
+            signed_ms,
+            signature: _,
+        } = self;
+        signed(
+            label,
+            &(deployment, custodian, chain, number, hash, restrictions, entry, time_ms, signed_ms),
+        )
     }
 
     /// Checks the custodian, the chain and the signature.
@@ -178,12 +205,13 @@ mod tests {
         let account = ChainId::Account(quorate_core::types::AccountId([5; 32]));
         assert_eq!(tip.verify(&d, &ch, &account, &vk), Err(StatementError::Chain(ch.clone())));
         let bad = Err(StatementError::Signature(ch.clone()));
-        let changed: [fn(&mut SignedTip); 6] = [
+        let changed: [fn(&mut SignedTip); 7] = [
             |h| h.restrictions = [7; 32],
             |h| h.number = 3,
             |h| h.hash = [7; 32],
             |h| h.entry = 5,
             |h| h.time_ms = 6,
+            |h| h.signed_ms = 6,
             |h| h.signature[0] ^= 1,
         ];
         for change in changed {

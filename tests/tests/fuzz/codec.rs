@@ -261,6 +261,7 @@ pub(crate) fn custodian_reply() -> Target {
             restrictions: [0; 32],
             entry: 300,
             time_ms: 1_800_000_000_000,
+            signed_ms: 0,
             signature: rng.bytes(64),
         })),
         CustodianReply::Statement(Err(StatementRefused {

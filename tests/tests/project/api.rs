@@ -24,17 +24,17 @@ const ACCOUNT: AccountId = AccountId([0xac; 32]);
 const CHAT: ChatId = ChatId([1; 32]);
 const NOW_MS: u64 = 1_800_000_000_000;
 
-fn require_current(name: &str, text: &str) {
+pub fn require_current(name: &str, text: &str) {
     let path = root().join("docs/api").join(name);
     if std::env::var_os("QUORATE_WRITE_TABLE").is_some() {
         std::fs::write(&path, text).unwrap();
     }
-    let update = "QUORATE_WRITE_TABLE=1 cargo test -p quorate-tests --test project api";
+    let update = "QUORATE_WRITE_TABLE=1 cargo test -p quorate-tests --test project";
     let is_current = std::fs::read_to_string(path).is_ok_and(|found| found == text);
     assert!(is_current, "docs/api/{name} is out of date; run `{update}`");
 }
 
-fn require_vectors(name: &str, vectors: &Value) {
+pub fn require_vectors(name: &str, vectors: &Value) {
     require_current(&format!("vectors/{name}.json"), &format!("{vectors:#}\n"));
 }
 
@@ -180,7 +180,9 @@ fn the_vectors_of_custodians_are_current() {
             &entry,
             &key,
         );
-        for tip in [tip.clone(), SignedTip { number: number + 1, ..tip }] {
+        let redated = SignedTip { signed_ms: NOW_MS + 5_000, ..tip.clone() };
+        let current = redated.clone().signed(&DEPLOYMENT, &key);
+        for tip in [tip.clone(), SignedTip { number: number + 1, ..tip }, current, redated] {
             let valid = tip.verify(&DEPLOYMENT, &custodian, &chain, &key.public()).is_ok();
             let signed_bytes = hex::encode(tip.signed_bytes(&DEPLOYMENT));
             let ack = StatementAck::from(&tip);

@@ -4,6 +4,7 @@ use super::card::Tip;
 use super::enrolment::{follows, not_linked, update_needed};
 use super::keystore::Keystore;
 use super::registry::AccountViews;
+use super::signer::now_ms;
 use super::trust::{Acceptance, TrustedCustodians};
 use crate::client::Client;
 use crate::exit::Failure;
@@ -11,15 +12,59 @@ use crate::small_file;
 use quorate_authz::chain::{Assurance, ChainId, Names};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
-    AccountChange, AccountPayload, AccountStatement, account_id, device_id,
+    AccountChange, AccountPayload, AccountStatement, RECOVERY_WAIT_MS_MIN, account_id, device_id,
 };
-use quorate_core::types::{DeviceId, PublicKey, StatementHash};
+use quorate_core::types::{DeviceId, PublicKey, StatementHash, WallMs};
 use quorate_protocol::api::{ChainQuery, GetAccountChain, StatementAcks};
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The file in the keystore that has the newest statement that the user was told of.
 const SHOWN_FILE: &str = "notices.json";
+/// The file in the keystore that has the newest [`Freshness::signed_ms`].
+const FRESHNESS_FILE: &str = "freshness.json";
+/// After this age of a tip, two thirds of the shortest wait are left for a veto.
+const TIP_AGE_MS_MAX: u64 = RECOVERY_WAIT_MS_MIN / 3;
+
+/// Up to when this device knows the account's statements. A home can hide later ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Freshness {
+    /// When a blocking set of custodians signed a tip as the newest, or 0 if none did.
+    pub signed_ms: WallMs,
+}
+
+impl Freshness {
+    /// Whether the user must be warned that a recovery could be hidden.
+    ///
+    /// This uses the device's own clock, because the home can correct every other.
+    pub fn is_stale(self) -> bool {
+        now_ms().saturating_sub(self.signed_ms) > TIP_AGE_MS_MAX
+    }
+
+    /// Returns the newest one that [`Notices::read`] has found. Use it when that fails.
+    ///
+    /// If there is none, the time counts from the first call.
+    pub fn last_known(keystore: &Keystore) -> Self {
+        Self::stored(keystore).unwrap_or_else(|| {
+            let first = Self { signed_ms: now_ms() };
+            first.store(keystore);
+            first
+        })
+    }
+
+    fn stored(keystore: &Keystore) -> Option<Self> {
+        let text = small_file::read_limited(&keystore.dir.join(FRESHNESS_FILE)).ok()?;
+        Some(Self { signed_ms: serde_json::from_slice(&text).ok()? })
+    }
+
+    /// If the file cannot be written, a warning comes too early.
+    fn store(self, keystore: &Keystore) {
+        if Self::stored(keystore).is_none_or(|stored| stored.signed_ms < self.signed_ms) {
+            let signed_ms = self.signed_ms.min(now_ms());
+            let _ = small_file::save(&keystore.dir.join(FRESHNESS_FILE), &signed_ms);
+        }
+    }
+}
 
 /// Statements that link to a tip which a blocking set of custodians has signed.
 pub struct VerifiedChain {
@@ -29,6 +74,8 @@ pub struct VerifiedChain {
     pub tip: Tip,
     /// Who signed for it.
     pub acceptance: Acceptance,
+    /// When they last signed a tip. Warn the user if it is stale.
+    pub freshness: Freshness,
     /// The account at each custodian. It is not signed.
     pub views: AccountViews,
     /// The devices that a blocking set of custodians has revoked.
@@ -93,6 +140,10 @@ impl VerifiedChain {
         let trusted = trusted.updated(chain, &shown.acks).await;
         let acceptance = trusted.judge(chain, tip, &shown);
         acceptance.require_done("the account's newest statement", false)?;
+        // A custodian that has just started signs no time, which alone is no reason for a warning.
+        let earlier_ms = Freshness::stored(keystore).map_or(0, |stored| stored.signed_ms);
+        let signed_ms = trusted.signed_ms(chain, tip, &shown.acks).max(earlier_ms);
+        let freshness = Freshness { signed_ms };
         let mut revoked_at = BTreeMap::<DeviceId, Names>::new();
         for custodian in trusted.signers(chain, &shown.acks) {
             let view = views.get(custodian.as_str());
@@ -108,7 +159,16 @@ impl VerifiedChain {
             trusted.assurance(names) >= Assurance::InForce
         });
         let without_veto = revoked_at.into_keys().collect();
-        Ok(Self { statements, tip, acceptance, views, revoked, without_veto, distrusted })
+        Ok(Self {
+            statements,
+            tip,
+            acceptance,
+            freshness,
+            views,
+            revoked,
+            without_veto,
+            distrusted,
+        })
     }
 
     /// Whether these statements add `device`, and no custodian has revoked it. It may have expired.
@@ -147,6 +207,8 @@ pub struct Notices {
     pub has_unknown: bool,
     /// The statement up to which the chain was read.
     pub tip: Tip,
+    /// If it is stale, warn the user that notices may be missing.
+    pub freshness: Freshness,
 }
 
 impl Notices {
@@ -172,7 +234,8 @@ impl Notices {
         statements.drain(..first);
         statements.retain(|(_, s)| is_notice(&s.change));
         let has_unknown = !chain.statements.iter().all(is_understood);
-        Ok(Self { statements, has_unknown, tip: chain.tip })
+        chain.freshness.store(keystore);
+        Ok(Self { statements, has_unknown, tip: chain.tip, freshness: chain.freshness })
     }
 
     /// Records that the user has seen them. If that fails, they are shown again.

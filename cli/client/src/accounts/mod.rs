@@ -24,7 +24,7 @@ pub mod submission;
 pub mod trust;
 
 pub use card::{AccountCard, Tip};
-pub use chain::{Notices, VerifiedChain};
+pub use chain::{Freshness, Notices, VerifiedChain};
 pub use keystore::Keystore;
 pub use known_devices::KnownDevices;
 pub use registry::RegistryClient;

@@ -475,15 +475,38 @@ impl TrustedCustodians {
         Ok(if self.replaced_cas.contains(name) { KeyStanding::Retired } else { standing })
     }
 
+    /// Returns the latest time at which a blocking set has signed `tip` as the newest, or 0.
+    pub fn signed_ms(&self, chain: ChainId, (number, hash): Tip, acks: &[StatementAck]) -> WallMs {
+        let of_tip = acks.iter().filter(|ack| ack.number == number && ack.hash == hash.to_string());
+        let valid = of_tip.filter_map(|ack| Some((ack.signed_ms, self.verify(chain, ack)?)));
+        let mut signed = BTreeSet::new();
+        for (signed_ms, custodian) in BTreeSet::from_iter(valid).into_iter().rev() {
+            signed.insert(custodian);
+            if self.unblocked(&signed).is_none() {
+                return signed_ms;
+            }
+        }
+        0
+    }
+
     fn verify(&self, chain: ChainId, ack: &StatementAck) -> Option<CustodianId> {
         let custodian = CustodianId::new(&ack.custodian).ok()?;
         let key = self.log_key(&custodian)?;
-        let StatementAck { number, entry, time_ms, .. } = *ack;
+        let StatementAck { number, entry, time_ms, signed_ms, .. } = *ack;
         let hash = hex::FromHex::from_hex(&ack.hash).ok()?;
         let signature = hex::decode(&ack.signature).ok()?;
         let restrictions = hex::FromHex::from_hex(&ack.restrictions).ok()?;
-        let tip =
-            SignedTip { custodian, chain, number, hash, restrictions, entry, time_ms, signature };
+        let tip = SignedTip {
+            custodian,
+            chain,
+            number,
+            hash,
+            restrictions,
+            entry,
+            time_ms,
+            signed_ms,
+            signature,
+        };
         tip.verify(&self.deployment, &tip.custodian, &chain, key).is_ok().then_some(tip.custodian)
     }
 
@@ -626,6 +649,34 @@ mod tests {
 
     fn said(acks: Vec<StatementAck>) -> StatementAcks {
         StatementAcks { acks, refused: Vec::new(), unreachable: Vec::new() }
+    }
+
+    #[test]
+    fn a_home_cannot_pass_off_an_old_tip_or_an_acknowledgement_as_fresh() {
+        let (chain, tip) =
+            (ChainId::Account(quorate_core::types::AccountId([5; 32])), (3, [8; 32]));
+        let (now, old) = (now_ms(), now_ms() - 25 * 3_600_000);
+        let signed = |n: usize, tip, signed_ms| {
+            let tip = SignedTip::unsigned(id(NAMES[n]), chain, tip, (7, now));
+            let tip = SignedTip { signed_ms, ..tip }.signed(&DeploymentId([1; 16]), &key(n as u8));
+            StatementAck::from(&tip)
+        };
+        let judge = |second: StatementAck| {
+            let acks = [signed(0, tip, now), signed(2, tip, old), second];
+            let signed_ms = known().signed_ms(chain, (3, StatementHash([8; 32])), &acks);
+            (signed_ms, crate::accounts::Freshness { signed_ms }.is_stale())
+        };
+        assert_eq!(judge(signed(1, tip, now - 5)), (now - 5, false));
+        let replays = [
+            signed(1, tip, old),
+            signed(1, tip, 0),
+            signed(0, tip, now - 5),
+            signed(1, (4, [9; 32]), now),
+            StatementAck { signed_ms: now, ..signed(1, tip, old) },
+        ];
+        for replay in replays {
+            assert_eq!(judge(replay), (old, true));
+        }
     }
 
     #[test]

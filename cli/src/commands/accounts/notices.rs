@@ -4,19 +4,41 @@ use crate::commands::Context;
 use crate::output::{remark, time};
 use quorate_authz::identity::{AccountChange, AccountStatement, Intent};
 use quorate_client::Client;
-use quorate_client::accounts::Notices;
+use quorate_client::accounts::{Freshness, Notices};
 use quorate_client::exit::Failure;
 use quorate_core::types::StatementHash;
 use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// `quorate inbox` waits this long for the custodians.
 const READ_WAIT: Duration = Duration::from_secs(5);
 /// The home announces a statement before the custodians have it.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// A stream waits this long for the custodians.
+const FOLLOW_WAIT: Duration = Duration::from_secs(60);
+/// A stream reads the chain this often, because a home that hides a statement announces none.
+const READ_EVERY: Duration = Duration::from_secs(3_600);
+
+/// Warns on standard error if a recovery could be hidden.
+pub(crate) fn warn_if_stale(context: &Context, freshness: Freshness) {
+    if !freshness.is_stale() {
+        return;
+    }
+    let since = match freshness.signed_ms {
+        0 => "recently".to_owned(),
+        signed_ms => format!("since {}", time(signed_ms)),
+    };
+    remark(match context.global.json {
+        true => json!({"event": "stale_tip", "signed_ms": freshness.signed_ms}).to_string(),
+        false => format!(
+            "Warning: the custodians have not confirmed your account's statements {since}, so your home could be hiding a recovery. Check this device's clock. If it is right, ask your identity authority whether a recovery has begun."
+        ),
+    });
+}
 
 fn describe(hash: &StatementHash, s: &AccountStatement) -> String {
     let device = s.change.device().map(|device| device.to_string()).unwrap_or_default();
@@ -54,17 +76,31 @@ fn describe(hash: &StatementHash, s: &AccountStatement) -> String {
     format!("Your account, {}: {what}. If that was not you, {remedy}.", time(s.at_ms))
 }
 
-/// Gives each new notice to `show`, and returns the number up to which the chain was read.
+/// Gives each new notice to `show`, and returns the number up to which the chain was read, if any.
 async fn show_new(
     context: &Context,
+    wait: Duration,
     mut show: impl FnMut(Value, String) -> Result<(), Failure>,
-) -> Result<u64, Failure> {
+) -> Result<Option<u64>, Failure> {
     let deployment = context.deployment()?;
-    let Some(trusted) = context.trusted(Some(&deployment))? else { return Ok(u64::MAX) };
+    let Some(trusted) = context.trusted(Some(&deployment))? else { return Ok(Some(u64::MAX)) };
     let keystore = context.keystore(&deployment)?;
     let (trusted, keystore) = (&trusted, &keystore);
     let read = |client: Client| async move { Notices::read(&client, trusted, keystore).await };
-    let notices = context.homes()?.ask_any(read).await?;
+    let homes = context.homes()?;
+    let notices = match tokio::time::timeout(wait, homes.ask_any(read)).await {
+        Ok(Ok(notices)) => notices,
+        failed => {
+            if let Ok(Err(e)) = failed
+                && e.code == quorate_protocol::code::ErrorCode::UpdateNeeded
+            {
+                remark(format!("Update this program: {}.", e.what));
+            }
+            warn_if_stale(context, Freshness::last_known(keystore));
+            return Ok(None);
+        }
+    };
+    warn_if_stale(context, notices.freshness);
     for (hash, s) in &notices.statements {
         let value = json!({
             "event": "notice", "change": s.change.name(), "device": s.change.device(),
@@ -77,7 +113,7 @@ async fn show_new(
         show(json!({"event": "notice", "change": "unknown"}), text.to_owned())?;
     }
     notices.mark_shown(keystore);
-    Ok(notices.tip.0)
+    Ok(Some(notices.tip.0))
 }
 
 /// Prints new notices to standard error. After a failure, the next call prints them.
@@ -86,21 +122,19 @@ pub(crate) async fn remark_new(context: &Context) {
         remark(if context.global.json { value.to_string() } else { text });
         Ok(())
     };
-    if let Ok(Err(e)) = tokio::time::timeout(READ_WAIT, Box::pin(show_new(context, show))).await
-        && e.code == quorate_protocol::code::ErrorCode::UpdateNeeded
-    {
-        remark(format!("Update this program: {}.", e.what));
-    }
+    let _ = Box::pin(show_new(context, READ_WAIT, show)).await;
 }
 
-/// Prints notices whenever the chain has not been read up to `announced`.
+/// Prints notices whenever the chain has not been read up to `announced`, or not for an hour.
 pub(crate) async fn follow(mut announced: watch::Receiver<u64>, context: &Context) -> Infallible {
     let (mut read, mut pause) = (None, FIRST_PAUSE);
+    let mut due = Instant::now() + READ_EVERY;
     loop {
         let wanted = Some(*announced.borrow_and_update());
-        if read < wanted {
+        if read < wanted || due <= Instant::now() {
+            due = Instant::now() + READ_EVERY;
             let show = |value: Value, text| context.show(&value, || text);
-            read = Box::pin(show_new(context, show)).await.ok().or(read);
+            read = Box::pin(show_new(context, FOLLOW_WAIT, show)).await.ok().flatten().or(read);
         }
         tokio::select! {
             biased;

@@ -205,6 +205,7 @@ impl<'a> Session<'a> {
             VerifiedChain::read(&client, trusted, keystore, tip).await
         };
         let chain = Box::pin(homes.ask_in_turn(read, |chain| chain.is_ok())).await?;
+        super::notices::warn_if_stale(self.context, chain.freshness);
         chain.record_devices(&mut self.keystore);
         self.views.clone_from(&chain.views);
         Ok(chain)

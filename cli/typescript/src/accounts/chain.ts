@@ -1,6 +1,6 @@
 // Reads the account's chain, and believes it only if enough custodians have signed its tip.
 
-import type { Device, Notice, Waiting } from "../api/accounts.ts";
+import type { Device, Freshness, Notice, Waiting } from "../api/accounts.ts";
 import { readPayload, requiresShape, updateNeeded, variant } from "../core/payload.ts";
 import {
   REVOKED,
@@ -17,6 +17,7 @@ import {
   acksShape,
   isBlocking,
   requireSigned,
+  signedMsOf,
   tipFields,
   validAcks,
 } from "../core/trust.ts";
@@ -31,6 +32,8 @@ const DAY_MS = 24 * 3_600_000;
 const ANNOUNCEMENT_WAIT_MS = 14 * DAY_MS;
 /** Each custodian's officers choose the wait, and no tip has their signature for it. */
 const RECOVERY_WAIT_MS_MIN = 3 * DAY_MS;
+/** After this age of a tip, two thirds of the shortest wait are left for a veto. */
+const TIP_AGE_MS_MAX = RECOVERY_WAIT_MS_MIN / 3;
 /** The longest wait, the 30 days after it, and a day for the statement to arrive. */
 const OPEN_MS_MAX = 45 * DAY_MS;
 
@@ -163,6 +166,7 @@ export class AccountChain {
   links: readonly Link[] = [];
   /** The homes that custodians serve. It is not signed, so it can only add to the trust file's. */
   servedHomes: string[] = [];
+  #signedMs: number | undefined;
   readonly #views = new Map<string, View>();
   readonly #d: Deployment;
   readonly #homes: readonly Connection[];
@@ -187,7 +191,7 @@ export class AccountChain {
         return { ...found, tip, at };
       };
       const own = this.#homes.find(({ isOwn }) => isOwn)?.name;
-      const { links, views, tip, at } = await askAny(this.#homes, own, read, signal);
+      const { links, views, signedMs, tip, at } = await askAny(this.#homes, own, read, signal);
       // A wrong clock would spoil the account's statements at all homes.
       if (at.isOwn || this.#homes.length === 1) this.#d.clock.observe(at.clock.now());
       const lists = [...views.values()].map(({ homes = [] }) => homes);
@@ -200,8 +204,22 @@ export class AccountChain {
       for (const [name, view] of views) {
         if (view.entry >= (this.#views.get(name)?.entry ?? 0)) this.#views.set(name, view);
       }
+      this.#signedMs = Math.max(this.#signedMs ?? 0, Math.min(signedMs, Date.now()));
       return this.links.at(-1) ?? tip;
     });
+  }
+
+  /** Reads the chain, and says how old the newest tip is that this device has seen. */
+  async freshness(): Promise<Freshness> {
+    // A home hides a recovery just as well by refusing to answer.
+    await this.refresh().catch(() => undefined);
+    const [{ store }, name] = [this.#d, `${this.#signer.account}/signed`];
+    const stored = (await store.get(name)) as number | undefined;
+    const known = [stored, this.#signedMs].filter((ms) => ms !== undefined);
+    const signedMs = known.length > 0 ? Math.max(...known) : Date.now();
+    if (signedMs !== stored) await store.set(name, signedMs);
+    // Homes correct every other clock.
+    return { signedMs, isStale: Date.now() - signedMs > TIP_AGE_MS_MAX };
   }
 
   async #extend({ home }: Connection, links: Link[], signal: AbortSignal) {
@@ -221,15 +239,14 @@ export class AccountChain {
         if (links.push(link) > STATEMENTS_MAX || chars > CHARS_MAX) return undefined;
       }
       if (links[reply.number]?.hash === reply.hash) {
-        const views = await this.#verify(reply);
-        return { links: links.slice(0, reply.number + 1), views };
+        return { links: links.slice(0, reply.number + 1), ...(await this.#verify(reply)) };
       }
       if (reply.statements.length === 0) return undefined;
     }
   }
 
   /** A tip counts only with the restrictions that it names, so that a home cannot hide one. */
-  async #verify(reply: s.Of<typeof replyShape>): Promise<Map<string, View>> {
+  async #verify(reply: s.Of<typeof replyShape>) {
     const [{ trust }, chain] = [this.#d, { account: this.#signer.account }];
     const views = new Map<string, View>();
     const shown = (await validAcks(trust, chain, reply.acks)).filter((ack) => {
@@ -244,7 +261,7 @@ export class AccountChain {
       }
     });
     await requireSigned(trust, chain, reply, shown, false);
-    return views;
+    return { views, signedMs: signedMsOf(trust, reply, shown) };
   }
 
   /** Returns the custodians that have any of these restrictions. */

@@ -112,6 +112,7 @@ export function manageAccount(
       await chain.refresh();
       return notices();
     },
+    freshness: () => chain.freshness(),
     dismissNotice: async (id) => addIds(store, account, "dismissed", [s.givenId(id, "a notice")]),
     waiting: () => readWaiting(d, signer, chain),
     announce: async (intent, options) => void (await announce(intent, options)),

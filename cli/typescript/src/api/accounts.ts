@@ -166,6 +166,14 @@ export interface Notice {
   atMs: number | undefined;
 }
 
+/** Up to when this device knows the account's statements. A home can hide later ones. */
+export interface Freshness {
+  /** When enough custodians last confirmed them, or 0. If no read has succeeded, the first attempt. */
+  signedMs: number;
+  /** Whether that is over a day ago. Warn the user then: a recovery could be hidden. */
+  isStale: boolean;
+}
+
 /** A statement that a device has signed in a chat. That it took effect is the home's word. */
 export interface DeviceChange {
   device: string;
@@ -369,6 +377,8 @@ export interface Session {
   /** Gets the notices that were not dismissed on this device. */
   notices(): Promise<Notice[]>;
   dismissNotice(id: string): Promise<void>;
+  /** Says whether notices may be missing, also if no home answers. Call it at the start and every hour. */
+  freshness(): Promise<Freshness>;
   /** Lists what a veto can stop. Its notice has the same id. */
   waiting(): Promise<Waiting[]>;
   /**

@@ -115,6 +115,8 @@ const ackShape = s.object({
   custodian: s.name,
   entry: s.count,
   time_ms: s.count,
+  /** When the custodian knew this to be the account's tip. 0 unless its chain was read. */
+  signed_ms: s.count,
   signature: s.hexOf(64),
 });
 export const acksShape = s.list(ackShape, 64);
@@ -132,6 +134,7 @@ export function tipBytes(deployment: string, chain: Chain, ack: Omit<Ack, "signa
     unhex(ack.restrictions),
     integer(ack.entry),
     integer(ack.time_ms),
+    integer(ack.signed_ms),
   );
 }
 
@@ -156,6 +159,17 @@ const opens = (trust: Trust, set: readonly string[]) =>
 /** Whether the other custodians can open no key. */
 export const isBlocking = (trust: Trust, signed: readonly string[]) =>
   !opens(trust, missingFrom(trust, signed));
+
+/** Returns the latest time at which a blocking set has signed `tip` as the newest, or 0. */
+export function signedMsOf(trust: Trust, tip: Tip, verified: readonly Ack[]): number {
+  const ofTip = verified.filter(({ number, hash }) => number === tip.number && hash === tip.hash);
+  const signed: string[] = [];
+  for (const ack of ofTip.sort((a, b) => b.signed_ms - a.signed_ms)) {
+    signed.push(ack.custodian);
+    if (isBlocking(trust, signed)) return ack.signed_ms;
+  }
+  return 0;
+}
 
 /** Judges the signers of a statement. Returns undefined if its outcome is unknown. */
 export function outcomeOf(trust: Trust, signed: string[]): Outcome | undefined {

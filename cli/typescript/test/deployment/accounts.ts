@@ -51,6 +51,8 @@ export function accounts(get: () => { world: World; ana: Device; bo: Device }): 
     assert.deepEqual([await second.me.notices(), await third.me.notices()], [[], []]);
     await first.me.dismissNotice(notice.id);
     assert.deepEqual(await first.me.notices(), []);
+    const { isStale, signedMs } = await first.me.freshness();
+    assert.ok(!isStale && signedMs > Date.now() - 60_000);
 
     const refused = await beginPairing(world, "di");
     await (await first.me.deviceRequests())[0]!.reject();

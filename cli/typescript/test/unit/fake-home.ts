@@ -60,9 +60,15 @@ export const twoHomes = {
 };
 export const trust = readTrust(trustFile);
 
-export function acks(chain: Chain, tip: Tip, names = NAMES, restrictions = "00".repeat(32)) {
+export function acks(
+  chain: Chain,
+  tip: Tip,
+  names = NAMES,
+  restrictions = "00".repeat(32),
+  signed_ms = 0,
+) {
   const sign = async (custodian: string) => {
-    const ack = { custodian, ...tip, restrictions, entry: 7, time_ms: 9 };
+    const ack = { custodian, ...tip, restrictions, entry: 7, time_ms: 9, signed_ms };
     return {
       ...ack,
       signature: hex(await (await logKey(custodian)).sign(tipBytes(DEPLOYMENT, chain, ack))),
@@ -72,12 +78,17 @@ export function acks(chain: Chain, tip: Tip, names = NAMES, restrictions = "00".
 }
 
 /** Returns the signed tips and the views of a reply with an account's chain. `sets` is by custodian. */
-export async function accountViews(account: string, tip: Tip, sets: Record<string, object> = {}) {
+export async function accountViews(
+  account: string,
+  tip: Tip,
+  sets: Record<string, object> = {},
+  signedMs = Date.now(),
+) {
   const [signed, custodians] = [[] as object[], {} as Record<string, any>];
   for (const name of NAMES) {
     const restrictions = { revoked: {}, vetoed: [], ...sets[name] };
     const hash = restrictionsHash(restrictionsShape(restrictions, name));
-    signed.push(...(await acks({ account }, tip, [name], hash)));
+    signed.push(...(await acks({ account }, tip, [name], hash, signedMs)));
     custodians[name] = { restrictions, announced: [] };
   }
   return { acks: signed, custodians };

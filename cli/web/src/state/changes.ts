@@ -1,7 +1,7 @@
 // Follows the account's changes, and passes each to the state that it concerns.
 
 import { batch, computed, signal } from "@preact/signals";
-import type { Change, Notice, Waiting } from "@quorate/sdk";
+import type { Change, Freshness, Notice, Waiting } from "@quorate/sdk";
 import { isKind, sleep } from "../lib/errors.ts";
 import { homes } from "../lib/regions.ts";
 import { loadDrafts, saveDrafts } from "./drafts.ts";
@@ -24,6 +24,10 @@ export const isLoading = computed(() =>
 );
 export const notices = signal<Notice[]>([]);
 export const waiting = signal<Waiting[]>([]);
+export const freshness = signal<Freshness | undefined>(undefined);
+
+/** A home that hides a recovery announces nothing, so the app asks by itself. */
+const FRESHNESS_EVERY_MS = 3_600_000;
 
 const SIGNED_OUT = "This device has expired, or was revoked. Sign in again.";
 
@@ -39,6 +43,12 @@ export async function loadNotices(): Promise<void> {
   [notices.value, waiting.value] = await Promise.all([me().notices(), me().waiting()]);
 }
 
+function loadFreshness(): void {
+  me()
+    .freshness()
+    .then((found) => (freshness.value = found), console.warn);
+}
+
 /** Applies a change. This device's own writes come here at once, and again from the home. */
 export function apply(change: Change): void {
   batch(() => {
@@ -46,6 +56,7 @@ export function apply(change: Change): void {
       case "online":
         outages.value = new Map([...outages.value].filter(([home]) => home !== change.home));
         Promise.all([loadChats(change.home), loadNotices()]).catch(console.warn);
+        if (freshness.value?.isStale) loadFreshness();
         if (change.home === me().home) {
           saveDrafts();
           loadDrafts().then(reloadPeople, console.warn);
@@ -83,6 +94,8 @@ export function apply(change: Change): void {
 
 /** Runs until the device is signed out. */
 export async function followChanges(): Promise<void> {
+  loadFreshness();
+  setInterval(loadFreshness, FRESHNESS_EVERY_MS);
   for (;;) {
     try {
       // Reading a chat lets the home open it, so only the messages of the open chat are read.

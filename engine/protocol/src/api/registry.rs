@@ -82,6 +82,8 @@ pub struct StatementAck {
     pub entry: u64,
     /// Unix milliseconds of that entry.
     pub time_ms: u64,
+    /// In an account's tip, when the custodian knew it to be the newest, in Unix milliseconds. Otherwise 0.
+    pub signed_ms: u64,
     /// Ed25519 by the custodian's log key, hex.
     pub signature: String,
 }
@@ -95,6 +97,7 @@ impl From<&SignedTip> for StatementAck {
             restrictions: hex::encode(tip.restrictions),
             entry: tip.entry,
             time_ms: tip.time_ms,
+            signed_ms: tip.signed_ms,
             signature: hex::encode(&tip.signature),
         }
     }

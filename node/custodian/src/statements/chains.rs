@@ -311,6 +311,9 @@ impl Chains {
         &self,
         r: &ChainRequest,
     ) -> RequestResult<Option<ChainReply>> {
+        // The time comes first, so that the tip has every statement from before it. A clock that is
+        // ahead would make the tip look fresh for too long.
+        let signed_ms = if self.replica.wrong_time()?.is_none() { self.replica.now() } else { 0 };
         self.replica.consensus.read_index().await?;
         let chain = ChainId::Account(r.account);
         let reply = self.replica.view(|kv| {
@@ -318,8 +321,8 @@ impl Chains {
             let Some((history, tip)) = history.zip(quorate_custody::chain_tip(kv, &chain)?) else {
                 return Ok(None);
             };
-            let tip =
-                SignedTip { restrictions: history.restrictions().hash(), ..self.unsigned_tip(tip) };
+            let restrictions = history.restrictions().hash();
+            let tip = SignedTip { restrictions, signed_ms, ..self.unsigned_tip(tip) };
             Ok(Some(ChainReply {
                 tip: tip.signed(&self.replica.place.deployment, &self.signing.keys()?.log),
                 state: Box::new(AccountState::clone(&history)),

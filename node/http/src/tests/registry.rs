@@ -46,6 +46,7 @@ impl RegistryApi for FakeRegistry {
             restrictions: "r".into(),
             entry: 4,
             time_ms: 5,
+            signed_ms: 0,
             signature: "s".into(),
         };
         self.run(what, AccountTip { account, tip })

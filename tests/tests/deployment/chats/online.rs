@@ -245,6 +245,15 @@ fn a_person_signs_up_pairs_a_device_and_recovers_with_the_code() {
     let kept = tablet.with_code(&format!("{recover} --keep-devices"), &code.to_lowercase()).done();
     assert_eq!(watch.next(Some("notice"))["change"], "recover_with_code");
     assert_eq!(phone.start("inbox").next(Some("notice"))["device"], kept["device"]);
+    // To a device that is a day ahead, the home seems to replay a tip, and to set the clock back.
+    if crate::world::libfaketime("a home that replays a tip").is_some() {
+        for (offset, is_stale) in [("+23h", false), ("+25h", true)] {
+            let mut inbox = crate::world::quorate_shifted(offset);
+            inbox.arg("--deployment").arg(world.dir()).arg("--keystore").arg(&phone.1).arg("inbox");
+            let said = String::from_utf8(inbox.output().unwrap().stderr).unwrap();
+            assert_eq!(said.contains("could be hiding a recovery"), is_stale, "{said}");
+        }
+    }
     assert_eq!(new.with_code(recover, code).refusal(), "recovery_code", "it works once");
 
     // Without the code, a device can only announce another, and the present one still works.

@@ -2,7 +2,7 @@ import { shortId, type Notice } from "@quorate/sdk";
 import { isKind } from "../../lib/errors.ts";
 import { dateTime } from "../../lib/format.ts";
 import { regionOf } from "../../lib/regions.ts";
-import { loadNotices, notices, outage, outages, waiting } from "../../state/changes.ts";
+import { freshness, loadNotices, notices, outage, outages, waiting } from "../../state/changes.ts";
 import { me } from "../../state/session.ts";
 import { ActionButton } from "../../ui/forms.tsx";
 import { Icon } from "../../ui/Icon.tsx";
@@ -60,6 +60,22 @@ export function Notices() {
             )}
             <ActionButton action={dismiss}>Dismiss</ActionButton>
           </div>
+        </div>
+      )}
+      {freshness.value?.isStale && (
+        <div class="banner warning" role="alert">
+          <Icon name="warning" />
+          <p class="grow">
+            <b>
+              The custodians have not confirmed your account{" "}
+              {freshness.value.signedMs
+                ? `since ${dateTime(freshness.value.signedMs)}`
+                : "recently"}
+              .
+            </b>{" "}
+            The server could be hiding that somebody is recovering it. Check this device's clock and
+            connection. If both are right, ask your sign-in service whether a recovery has begun.
+          </p>
         </div>
       )}
       <div role="status">
