@@ -2,6 +2,8 @@
 
 #[path = "project/api.rs"]
 mod api;
+#[path = "project/peer.rs"]
+mod peer;
 #[path = "project/settings.rs"]
 mod settings;
 

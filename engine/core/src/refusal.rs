@@ -9,6 +9,48 @@ pub fn require<E>(condition: bool, refusal: E) -> Result<(), E> {
     if condition { Ok(()) } else { Err(refusal) }
 }
 
+/// Encodes a refusal as its code, in a field with `#[serde(with = "by_code")]`.
+///
+/// An unknown code is an error, which an [open enum](crate::numbered) around the field absorbs.
+pub mod by_code {
+    use serde::de::{Error, Visitor};
+    use serde::{Deserializer, Serializer};
+    use std::fmt;
+
+    const CODE_BYTES_MAX: usize = 64;
+
+    /// One of the tables of refusals.
+    pub trait Coded: Copy + 'static {
+        const CODES: &'static [(Self, &'static str)];
+
+        fn to_code(self) -> &'static str;
+    }
+
+    pub fn serialize<T: Coded, S: Serializer>(refusal: &T, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(refusal.to_code())
+    }
+
+    pub fn deserialize<'de, T: Coded, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+        from.deserialize_str(CodeVisitor(T::CODES))
+    }
+
+    struct CodeVisitor<T: 'static>(&'static [(T, &'static str)]);
+
+    impl<T: Coded> Visitor<'_> for CodeVisitor<T> {
+        type Value = T;
+
+        /// `largest_encoding` reads the example and the number from this text.
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(f, "a code such as `{}`, of maximum length {CODE_BYTES_MAX}", self.0[0].1)
+        }
+
+        fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {
+            let found = self.0.iter().find(|(_, code)| *code == text);
+            found.map(|(refusal, _)| *refusal).ok_or_else(|| E::custom("the code is unknown"))
+        }
+    }
+}
+
 macro_rules! refusals {
     ($(#[$about:meta])* $enum:ident: $($name:ident, $code:literal, $text:literal;)+) => {
         $(#[$about])*
@@ -39,6 +81,14 @@ macro_rules! refusals {
         }
 
         impl std::error::Error for $enum {}
+
+        impl by_code::Coded for $enum {
+            const CODES: &'static [(Self, &'static str)] = &[$((Self::$name, $code)),+];
+
+            fn to_code(self) -> &'static str {
+                self.code()
+            }
+        }
     };
 }
 

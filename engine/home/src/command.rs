@@ -502,8 +502,8 @@ impl EpochAck {
         match outcome {
             StoreOutcome::Stored | StoreOutcome::AlreadyStored => self.acked.push(custodian),
             // The share stays in the outbox until the custodian has the chat's newest statements,
-            // or the right time.
-            StoreOutcome::TimerMismatch | StoreOutcome::TermsMismatch => {}
+            // or the right time, or gives an answer that this version knows.
+            refused if !refused.is_final() => {}
             refused => self.lost.push((custodian, refused)),
         }
     }

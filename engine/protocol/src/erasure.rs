@@ -11,6 +11,7 @@ use quorate_authz::deletion::{ERASURE_LIFE_MS, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::refusal::by_code;
 use quorate_core::types::bound::AtMost;
 use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, EpochNo, HomeId, KeyEpoch, KeyId, PolicyId,
@@ -65,47 +66,55 @@ pub struct EraseKey {
     pub successor: Option<KeyId>,
 }
 
-/// A custodian's answer about one key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
-pub enum EraseOutcome {
-    Destroyed(Attestation),
-    Kept(KeptReason),
+quorate_core::numbered! {
+    /// A custodian's answer about one key.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+    pub enum EraseOutcome {
+        Destroyed(Attestation) = 1,
+        Kept(KeptReason) = 2,
+    }
+    unknown => Self::Kept(KeptReason::Unrecognised);
 }
 
-/// Why a custodian still has a share. In the first two cases it destroys it later by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[serde(rename_all = "snake_case")]
-pub enum KeptReason {
-    /// A repeated request ends the delay once the successor's share has arrived.
-    #[error("waits for a share of the new key, at most for a day")]
-    Delayed { until_ms: WallMs },
-    #[error("keeps its share under a legal hold")]
-    Held { until_ms: WallMs },
-    #[error("is frozen by its officers")]
-    Frozen,
-    #[error("refused the deletion statement: {0}")]
-    Statement(MandateRefusal),
-    #[error("sees neither closed accounts nor a passed expiry")]
-    NoCause,
-    #[error("holds the key for another home, chat or epoch")]
-    OtherKey,
-    #[error("refused a new key that expires later than the old one")]
-    SuccessorExpiresLater,
-    #[error("has not approved this home with its present CA")]
-    HomeNotApproved,
-    /// Only a statement that is signed later starts the erasure again.
-    #[error("keeps its share, because its officers cancelled the erasure")]
-    Cancelled,
-    #[error("keeps its share until the budget for erasures has room")]
-    Budget,
-    /// `until_ms` is `None` while the custodian has not stored the statement.
-    #[error("keeps its share for 24 hours after it got the statement")]
-    Pending { until_ms: Option<WallMs> },
-    #[error("refused the deletion statement, because an admin of the chat cancelled it")]
-    CancelledByAdmin,
-    #[error("keeps its share, because it has no ripe announcement of the deletion")]
-    Unannounced,
+quorate_core::numbered! {
+    /// Why a custodian still has a share. In the first two cases it destroys it later by itself.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+    #[serde(rename_all = "snake_case")]
+    pub enum KeptReason {
+        /// A repeated request ends the delay once the successor's share has arrived.
+        #[error("waits for a share of the new key, at most for a day")]
+        Delayed { until_ms: WallMs } = 1,
+        #[error("keeps its share under a legal hold")]
+        Held { until_ms: WallMs } = 2,
+        #[error("is frozen by its officers")]
+        Frozen = 3,
+        #[error("refused the deletion statement: {0}")]
+        Statement(#[serde(with = "by_code")] MandateRefusal) = 4,
+        #[error("sees neither closed accounts nor a passed expiry")]
+        NoCause = 5,
+        #[error("holds the key for another home, chat or epoch")]
+        OtherKey = 6,
+        #[error("refused a new key that expires later than the old one")]
+        SuccessorExpiresLater = 7,
+        #[error("has not approved this home with its present CA")]
+        HomeNotApproved = 8,
+        /// Only a statement that is signed later starts the erasure again.
+        #[error("keeps its share, because its officers cancelled the erasure")]
+        Cancelled = 9,
+        #[error("keeps its share until the budget for erasures has room")]
+        Budget = 10,
+        /// `until_ms` is `None` while the custodian has not stored the statement.
+        #[error("keeps its share for 24 hours after it got the statement")]
+        Pending { until_ms: Option<WallMs> } = 11,
+        #[error("refused the deletion statement, because an admin of the chat cancelled it")]
+        CancelledByAdmin = 12,
+        #[error("keeps its share, because it has no ripe announcement of the deletion")]
+        Unannounced = 13,
+        #[error("keeps its share for a reason that this version does not know")]
+        Unrecognised = 0,
+    }
+    unknown => Self::Unrecognised;
 }
 
 impl KeptReason {
@@ -119,6 +128,7 @@ impl KeptReason {
                 | Self::OtherKey
                 | Self::SuccessorExpiresLater
                 | Self::HomeNotApproved
+                | Self::Unrecognised
         )
     }
 }

@@ -1,8 +1,8 @@
 //! Requests from a home to a custodian on the peer plane, and their replies.
 //!
-//! [`codec`] encodes these types and limits their size. The custodian
-//! validates a request before it proposes anything. The `home` of a request must match the
-//! certificate of the connection.
+//! `docs/peer-protocol.md` specifies them. [`codec`] encodes these types and limits their size.
+//! The custodian validates a request before it proposes anything. The `home` of a request must
+//! match the certificate of the connection.
 
 use crate::PROTOCOL_VERSION;
 use crate::backup::{
@@ -36,6 +36,7 @@ use quorate_core::crypto::labels;
 use quorate_core::crypto::seal::{ENCAPSULATED_LEN, RecipientPublic, SEALED_LEN, StoreBinding};
 use quorate_core::crypto::sign::SIGNATURE_LEN;
 use quorate_core::policy::{POLICY_BYTES_MAX, POLICY_CUSTODIANS_MAX};
+use quorate_core::refusal::by_code;
 use quorate_core::sharing::reshare::Origin;
 use quorate_core::types::bound::{AtMost, Both, ByteString, FreeText};
 use quorate_core::types::codec::{self, CodecError, DECODE_BYTES_MAX};
@@ -63,7 +64,7 @@ crate::requests! {
         token: ClusterToken,
         #[serde(with = "ByteString::<DECODE_BYTES_MAX>")]
         request: Vec<u8>,
-    };
+    } = 1;
     /// A custodian's reply to a home.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum CustodianReply {
@@ -73,76 +74,76 @@ crate::requests! {
             /// The leader's address, for homes whose descriptor does not list that node yet.
             #[serde(with = "AtMost::<ADDRESS_BYTES_MAX>")]
             address: Option<String>,
-        },
+        } = 1,
         /// Nothing was done; asking again later may help.
-        Busy { #[serde(with = "FreeText")] reason: String, retry_ms: u64 },
+        Busy { #[serde(with = "FreeText")] reason: String, retry_ms: u64 } = 2,
         /// The outcome is unknown, for example because leadership was lost after the proposal.
-        Unknown { #[serde(with = "FreeText")] reason: String },
-        /// The request is invalid and will never succeed.
-        Invalid { #[serde(with = "FreeText")] reason: String },
+        Unknown { #[serde(with = "FreeText")] reason: String } = 3,
+        /// Nothing was done, because the request is invalid, or this version does not know it.
+        Invalid { #[serde(with = "FreeText")] reason: String } = 4,
         /// Nothing was done, because the custodian serves another cluster of this home.
-        Replaced(Box<Takeovers>),
+        Replaced(Box<Takeovers>) = 5,
     }
 
-    SealingKey => SealingKey(SealingKeyStatement),
+    SealingKey = 10 => SealingKey(SealingKeyStatement) = 10,
     /// Stores shares. The reply has one outcome per item, in order.
-    Store(request: StoreRequest)
-        => Store(#[serde(with = "AtMost::<SHARES_PER_REQUEST_MAX>")] Vec<StoreOutcome>),
-    Release(request: ReleaseRequest)
-    | OrderRelease(request: OrderReleaseRequest)
-    | MandateRelease(request: MandateReleaseRequest) => Release(ReleaseReply),
+    Store(request: StoreRequest) = 11
+        => Store(#[serde(with = "AtMost::<SHARES_PER_REQUEST_MAX>")] Vec<StoreOutcome>) = 11,
+    Release(request: ReleaseRequest) = 12
+    | OrderRelease(request: OrderReleaseRequest) = 13
+    | MandateRelease(request: MandateReleaseRequest) = 14 => Release(ReleaseReply) = 12,
     /// Tombstones the keys of epochs that never opened. One outcome per key, in order.
-    Abandon(request: AbandonRequest)
-        => Abandon(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] Vec<AbandonOutcome>),
+    Abandon(request: AbandonRequest) = 15
+        => Abandon(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] Vec<AbandonOutcome>) = 15,
     /// Polls for freezes, which end leases, and for changes of accounts and chats.
     Feed {
         /// The feed position that the home knows. Without news, the reply is delayed by up to
         /// [`FEED_HOLD_MS`]. Position 0 is answered at once.
         since: u64,
-    } => Feed(Feed),
-    ChatStatement(request: StatementRequest)
-    | AccountStatement(request: StatementRequest) => Statement(Result<SignedTip, StatementRefused>),
+    } = 16 => Feed(Feed) = 16,
+    ChatStatement(request: StatementRequest) = 17
+    | AccountStatement(request: StatementRequest) = 18 => Statement(Result<SignedTip, StatementRefused>) = 17,
     /// Asks whether a statement follows the tip and would be accepted now. Nothing is written.
     ///
     /// A revocation, a veto or a new genesis gets its consent without a voucher: no later
     /// statement would outdate that voucher.
-    Vouch(request: VouchRequest) => Vouch(Result<Option<Voucher>, StatementRefused>),
-    Lookup(request: LookupRequest) => Lookup(LookupReply),
+    Vouch(request: VouchRequest) = 19 => Vouch(Result<Option<Voucher>, StatementRefused>) = 19,
+    Lookup(request: LookupRequest) = 20 => Lookup(LookupReply) = 20,
     /// Asks for an account's statements. The reply is `None` if the account is unknown.
-    AccountChain(request: ChainRequest) => AccountChain(Option<ChainReply>),
+    AccountChain(request: ChainRequest) = 21 => AccountChain(Option<ChainReply>) = 21,
     /// The reply is `None` if this custodian releases nothing under the order.
-    OrderAccounts(request: OrderAccountsRequest) => OrderAccounts(Option<OrderAccountsReply>),
+    OrderAccounts(request: OrderAccountsRequest) = 22 => OrderAccounts(Option<OrderAccountsReply>) = 22,
     /// Asks which program each node reports to run.
-    Programs => Programs(#[serde(with = "AtMost::<{ 2 * VOTERS_MAX }>")] Vec<(NodeId, StartedRow)>),
+    Programs = 23 => Programs(#[serde(with = "AtMost::<{ 2 * VOTERS_MAX }>")] Vec<(NodeId, StartedRow)>) = 23,
     /// Asks for proof that the entries named in receipts are in the log.
     ///
     /// The reply is `None` if no checkpoint is cosigned yet.
-    Prove(request: ProveRequest) => Proven(Option<LogProof>),
+    Prove(request: ProveRequest) = 24 => Proven(Option<LogProof>) = 24,
     /// Records an entry of the home's register.
     ///
     /// The reply is the newest register entry that this custodian recorded, if any.
-    Register(request: RegisterRequest) => Register(RegisterReply),
+    Register(request: RegisterRequest) = 25 => Register(RegisterReply) = 25,
     /// Destroys shares after a deletion. One outcome per key, in order.
-    Erase(request: EraseRequest)
-        => Erased(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] Vec<EraseOutcome>),
+    Erase(request: EraseRequest) = 26
+        => Erased(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] Vec<EraseOutcome>) = 26,
     /// Asks for the closed accounts in order of closing, without the first `skip`.
-    ClosedAccounts { skip: u64 }
-        => ClosedAccounts(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] Vec<AccountId>),
+    ClosedAccounts { skip: u64 } = 27
+        => ClosedAccounts(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] Vec<AccountId>) = 27,
     /// Asks for an account's releases to this home, from log entry `from` on.
-    KeyReleases { account: AccountId, from: Option<u64> } => KeyReleases(KeyReleases),
-    Reshare(step: Box<ReshareRequest>) => Reshare(Box<ReshareReply>),
-    Inventory(request: InventoryRequest) => Inventory(Inventory),
-    HeldChats { after: Option<ChatId> } => HeldChats(HeldChats),
+    KeyReleases { account: AccountId, from: Option<u64> } = 28 => KeyReleases(KeyReleases) = 28,
+    Reshare(step: Box<ReshareRequest>) = 29 => Reshare(Box<ReshareReply>) = 29,
+    Inventory(request: InventoryRequest) = 30 => Inventory(Inventory) = 30,
+    HeldChats { after: Option<ChatId> } = 31 => HeldChats(HeldChats) = 31,
     /// Hands over deletion statements, so that an audit can follow them and a restore can repeat them.
     ///
     /// The reply says for each whether it is durable. If not, it is invalid or its chains are behind.
-    KeepDeletions(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] statements: Vec<HandedStatement>)
-        => DeletionsKept(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] Vec<bool>),
+    KeepDeletions(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] statements: Vec<HandedStatement>) = 32
+        => DeletionsKept(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] Vec<bool>) = 32,
     /// Asks for the next page of a chat's kept deletion statements. An empty page is the end.
-    KeptDeletions { chat: ChatId, after: DeletionCursor }
-        => KeptDeletions(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] Vec<Envelope>),
+    KeptDeletions { chat: ChatId, after: DeletionCursor } = 33
+        => KeptDeletions(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] Vec<Envelope>) = 33,
     /// Submits a step of a takeover, or only asks. Custodians answer any cluster of the home.
-    Takeover(step: Option<Box<SignedTakeover>>) => Takeovers(Box<Takeovers>),
+    Takeover(step: Option<Box<SignedTakeover>>) = 34 => Takeovers(Box<Takeovers>) = 34,
 }
 
 impl CustodianRequest {
@@ -170,7 +171,7 @@ crate::requests! {
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum ReshareReply {
         /// Nothing was done.
-        Refused(MoveRefusal),
+        Refused(MoveRefusal) = 1,
     }
 
     /// Asks whether the custodian would take part in a move between two canonical policies.
@@ -182,30 +183,30 @@ crate::requests! {
         /// The old custodians that the home would ask to deal.
         #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
         dealers: BTreeSet<CustodianId>,
-    } => Ready(()),
+    } = 10 => Ready(()) = 10,
     /// Asks which generations it holds of up to [`KEYS_PER_REQUEST_MAX`] keys.
-    Holdings(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] keys: Vec<KeyRef>)
-        => Holdings(Holdings),
-    Deal(request: DealRequest) => Dealt(Dealt),
-    Check(delivery: Delivery) => Checked(Signed<Check>),
+    Holdings(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] keys: Vec<KeyRef>) = 11
+        => Holdings(Holdings) = 11,
+    Deal(request: DealRequest) = 12 => Dealt(Dealt) = 12,
+    Check(delivery: Delivery) = 13 => Checked(Signed<Check>) = 13,
     /// Needs the checks of all new custodians.
     Store(
         delivery: Delivery,
         #[serde(with = "AtMost::<POLICY_CUSTODIANS_MAX>")]
         checks: Vec<Signed<crate::reshare::Check>>,
-    ) => Stored(StoredBatch),
-    Retire(request: RetireRequest) => Retired(Signed<Retirement>),
+    ) = 14 => Stored(StoredBatch) = 14,
+    Retire(request: RetireRequest) = 15 => Retired(Signed<Retirement>) = 15,
     /// Asks a dealer for parts of the shares that the owner of this sealing key lacks.
-    RepairParts(delivery: Delivery, absent: SealingKeyStatement) => RepairParts(SealedParts),
+    RepairParts(delivery: Delivery, absent: SealingKeyStatement) = 16 => RepairParts(SealedParts) = 16,
     /// Has each dealer's answer in the place of its parts, and the commitments of each key's shares.
     Repair(
         delivery: Delivery,
         #[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX, AtMost<POLICY_CUSTODIANS_MAX>>")]
         commitments: Vec<Vec<[u8; 32]>>,
-    ) => Repaired(()),
+    ) = 17 => Repaired(()) = 17,
     /// Asks a new custodian to sign again what it has confirmed with a retired key.
-    Reconfirm(batch: Batch, old: Signed<crate::reshare::Confirmation>)
-        => Reconfirmed(Signed<crate::reshare::Confirmation>),
+    Reconfirm(batch: Batch, old: Signed<crate::reshare::Confirmation>) = 18
+        => Reconfirmed(Signed<crate::reshare::Confirmation>) = 18,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -306,28 +307,40 @@ impl SealedItem {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StoreOutcome {
-    /// A majority of the custodian's nodes stored it durably.
-    Stored,
-    /// It was stored earlier with the same commitment.
-    AlreadyStored,
-    /// A different share is stored under this key id. Shares are never overwritten.
-    Conflict,
-    /// The key id is refused for ever: it was destroyed, or is older than an erased key of its epoch.
-    Tombstoned,
-    /// The share cannot be decrypted, or does not match its commitment.
-    BadShare,
-    /// The officers never approved the policy, or the home has moved its keys away from it.
-    PolicyNotApproved,
-    /// The sealing key version is expired or destroyed. The home must split a new key.
-    SealingKeyGone,
-    /// This custodian's officers did not approve the home, or not with this CA.
-    HomeNotApproved,
-    /// The expiry does not fit the chat's timer. Not final: this custodian may lack a statement.
-    TimerMismatch,
-    /// The key is dated over a day ahead. Not final: a clock may be wrong.
-    TermsMismatch,
+quorate_core::numbered! {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum StoreOutcome {
+        /// A majority of the custodian's nodes stored it durably.
+        Stored = 1,
+        /// It was stored earlier with the same commitment.
+        AlreadyStored = 2,
+        /// A different share is stored under this key id. Shares are never overwritten.
+        Conflict = 3,
+        /// The key id is refused for ever: it was destroyed, or is older than an erased key of its epoch.
+        Tombstoned = 4,
+        /// The share cannot be decrypted, or does not match its commitment.
+        BadShare = 5,
+        /// The officers never approved the policy, or the home has moved its keys away from it.
+        PolicyNotApproved = 6,
+        /// The sealing key version is expired or destroyed. The home must split a new key.
+        SealingKeyGone = 7,
+        /// This custodian's officers did not approve the home, or not with this CA.
+        HomeNotApproved = 8,
+        /// The expiry does not fit the chat's timer. Not final: this custodian may lack a statement.
+        TimerMismatch = 9,
+        /// The key is dated over a day ahead. Not final: a clock may be wrong.
+        TermsMismatch = 10,
+        /// An answer that this version does not know. Not final.
+        Unrecognised = 0,
+    }
+    unknown => Self::Unrecognised;
+}
+
+impl StoreOutcome {
+    /// Whether the custodian would give the same answer again, so that the home stops sending.
+    pub fn is_final(self) -> bool {
+        !matches!(self, Self::TimerMismatch | Self::TermsMismatch | Self::Unrecognised)
+    }
 }
 
 /// The purpose of a release, as recorded in the log.
@@ -462,44 +475,49 @@ impl ShareResult {
     }
 }
 
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
-)]
-#[serde(rename_all = "snake_case")]
-pub enum Refusal {
-    #[error("holds no share of this key")]
-    NotHeld,
-    /// Shredded or abandoned, for ever.
-    #[error("the share was destroyed")]
-    Tombstoned,
-    #[error("frozen by its officers")]
-    Frozen,
-    #[error("the key belongs to another chat")]
-    WrongChat,
-    #[error("the request id was used for another request")]
-    RequestMismatch,
-    /// Another home split the key, or the order does not cover it yet.
-    #[error("another home's key, or outside the order")]
-    NotAuthorised,
-    #[error("grant refused: {0}")]
-    Grant(GrantRefusal),
-    #[error("the account's budget is exhausted; retry in {retry_ms} ms")]
-    AccountBudget { retry_ms: u64 },
-    #[error("the home node's budget is exhausted; retry in {retry_ms} ms")]
-    HomeNodeBudget { retry_ms: u64 },
-    #[error("the custodian's budget is exhausted; retry in {retry_ms} ms")]
-    OverallBudget { retry_ms: u64 },
-    /// This node cannot unwrap the share. The custodian must repair it.
-    #[error("the stored share is damaged")]
-    Damaged,
-    /// The order is unknown, unapproved, cooling off, withdrawn, rejected or expired. The
-    /// custodian's log has the exact reason.
-    #[error("the order is not in force there")]
-    Order,
-    #[error("mandate refused: {0}")]
-    Mandate(MandateRefusal),
-    #[error("its officers have not approved this home with its present CA")]
-    HomeNotApproved,
+quorate_core::numbered! {
+    #[derive(
+        Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
+    )]
+    #[serde(rename_all = "snake_case")]
+    pub enum Refusal {
+        #[error("holds no share of this key")]
+        NotHeld = 1,
+        /// Shredded or abandoned, for ever.
+        #[error("the share was destroyed")]
+        Tombstoned = 2,
+        #[error("frozen by its officers")]
+        Frozen = 3,
+        #[error("the key belongs to another chat")]
+        WrongChat = 4,
+        #[error("the request id was used for another request")]
+        RequestMismatch = 5,
+        /// Another home split the key, or the order does not cover it yet.
+        #[error("another home's key, or outside the order")]
+        NotAuthorised = 6,
+        #[error("grant refused: {0}")]
+        Grant(#[serde(with = "by_code")] GrantRefusal) = 7,
+        #[error("the account's budget is exhausted; retry in {retry_ms} ms")]
+        AccountBudget { retry_ms: u64 } = 8,
+        #[error("the home node's budget is exhausted; retry in {retry_ms} ms")]
+        HomeNodeBudget { retry_ms: u64 } = 9,
+        #[error("the custodian's budget is exhausted; retry in {retry_ms} ms")]
+        OverallBudget { retry_ms: u64 } = 10,
+        /// This node cannot unwrap the share. The custodian must repair it.
+        #[error("the stored share is damaged")]
+        Damaged = 11,
+        /// The order is unknown, unapproved, cooling off, withdrawn, rejected or expired. The
+        /// custodian's log has the exact reason.
+        #[error("the order is not in force there")]
+        Order = 12,
+        #[error("mandate refused: {0}")]
+        Mandate(#[serde(with = "by_code")] MandateRefusal) = 13,
+        #[error("its officers have not approved this home with its present CA")]
+        HomeNotApproved = 14,
+        #[error("refuses for a reason that this version does not know")]
+        Unrecognised = 0,
+    }
+    unknown => Self::Unrecognised;
 }
 
 /// A custodian's signed promise that a release is recorded in its log.
@@ -651,12 +669,17 @@ pub struct AbandonRequest {
     pub keys: Vec<KeyRef>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AbandonOutcome {
-    /// Tombstoned now or before.
-    Tombstoned,
-    /// The key was released, or stored over an hour ago. Only a shred can delete it.
-    Refused,
+quorate_core::numbered! {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum AbandonOutcome {
+        /// Tombstoned now or before.
+        Tombstoned = 1,
+        /// The key was released, or stored over an hour ago. Only a shred can delete it.
+        Refused = 2,
+        /// An answer that this version does not know. Not final.
+        Unrecognised = 0,
+    }
+    unknown => Self::Unrecognised;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -61,15 +61,18 @@ impl<W> Replied<W> {
 ///
 /// ```
 /// use quorate_protocol::request::{Replied, Request};
+/// use serde::{Deserialize, Serialize};
 ///
 /// quorate_protocol::requests! {
 ///     /// A request to a counter.
+///     #[derive(Serialize, Deserialize)]
 ///     pub enum CounterRequest, typed in to_counter, handled as CounterCall;
 ///     /// A counter's reply. The variants here are failures, which answer any request.
-///     pub enum CounterReply { Busy }
+///     #[derive(Serialize, Deserialize)]
+///     pub enum CounterReply { Busy = 1 }
 ///
-///     Read | Add(amount: u64) => Value(u64),
-///     Reset { to: u64 } => Done(()),
+///     Read = 10 | Add(amount: u64) = 11 => Value(u64) = 10,
+///     Reset { to: u64 } = 12 => Done(()) = 12,
 /// }
 ///
 /// fn handle(request: CounterRequest) -> Replied<CounterReply> {
@@ -86,21 +89,25 @@ impl<W> Replied<W> {
 /// # }
 /// ```
 ///
-/// - Variants are encoded by position, so add a new line at the end.
+/// - Each variant has a [number](quorate_core::numbered). Never use one again for something else.
 /// - If a field's type has the name of a request, write it with its path.
-/// - `wrapped in Name { fields };` after the first line adds a variant that has no reply of its own.
-/// - A generated test fails if a field lacks a [bound](quorate_core::types::bound). For a
-///   service within one cluster, `unbounded within "a home";` after the first line omits it.
+/// - `wrapped in Name { fields } = number;` after the first line adds a variant that has no reply of its own.
+/// - A generated test fails if a field lacks a [bound](quorate_core::types::bound).
+/// - A service within one cluster has `unbounded within "a home";` after the first line. It has no
+///   such test and no numbers: its variants are encoded by position, so add a line at the end.
 #[macro_export]
 macro_rules! requests {
     (
         $(#[$request_meta:meta])*
         pub enum $family:ident, typed in $module:ident, handled as $call:ident;
         $(unbounded within $cluster:literal;)?
-        $(wrapped in $(#[$wrapper_meta:meta])* $wrapper:ident $wrapper_fields:tt;)?
+        $(wrapped in $(#[$wrapper_meta:meta])* $wrapper:ident $wrapper_fields:tt = $wrapper_no:literal;)?
         $(#[$reply_meta:meta])*
         pub enum $wire_reply:ident {
-            $($(#[$failure_meta:meta])* $failure:ident $(($($a:tt)*))? $({$($b:tt)*})?),* $(,)?
+            $(
+                $(#[$failure_meta:meta])*
+                $failure:ident $(($($a:tt)*))? $({$($b:tt)*})? $(= $failure_no:literal)?
+            ),* $(,)?
         }
         $(
             $(
@@ -108,24 +115,32 @@ macro_rules! requests {
                 $name:ident
                 $(($($(#[$item_meta:meta])* $item:ident: $item_type:ty),+ $(,)?))?
                 $({$($(#[$field_meta:meta])* $field:ident: $field_type:ty),+ $(,)?})?
-            )|+ => $variant:ident($(#[$bound:meta])* $reply:ty),
+                $(= $no:literal)?
+            )|+ => $variant:ident($(#[$bound:meta])* $reply:ty) $(= $reply_no:literal)?,
         )+
     ) => {
-        $(#[$request_meta])*
-        pub enum $family {
-            $($(#[$wrapper_meta])* $wrapper $wrapper_fields,)?
-            $($(
-                $(#[$meta])*
-                $name
-                $(($($(#[$item_meta])* $item_type),+))?
-                $({$($(#[$field_meta])* $field: $field_type),+})?,
-            )+)+
+        $crate::requests! {
+            @enum [$($cluster)?]
+            $(#[$request_meta])*
+            pub enum $family {
+                $($(#[$wrapper_meta])* $wrapper $wrapper_fields = $wrapper_no,)?
+                $($(
+                    $(#[$meta])*
+                    $name
+                    $(($($(#[$item_meta])* $item_type),+))?
+                    $({$($(#[$field_meta])* $field: $field_type),+})?
+                    $(= $no)?,
+                )+)+
+            }
         }
 
-        $(#[$reply_meta])*
-        pub enum $wire_reply {
-            $($(#[$failure_meta])* $failure $(($($a)*))? $({$($b)*})?,)*
-            $($variant($(#[$bound])* $reply),)+
+        $crate::requests! {
+            @enum [$($cluster)?]
+            $(#[$reply_meta])*
+            pub enum $wire_reply {
+                $($(#[$failure_meta])* $failure $(($($a)*))? $({$($b)*})? $(= $failure_no)?,)*
+                $($variant($(#[$bound])* $reply) $(= $reply_no)?,)+
+            }
         }
 
         impl $crate::request::Family for $family {
@@ -186,6 +201,9 @@ macro_rules! requests {
             }
         }
     };
+
+    (@enum [$cluster:literal] $($declaration:tt)+) => { $($declaration)+ };
+    (@enum [] $($declaration:tt)+) => { ::quorate_core::numbered! { $($declaration)+ } };
 
     (@test $family:ident $wire_reply:ident $cluster:literal) => {};
     (@test $family:ident $wire_reply:ident) => {

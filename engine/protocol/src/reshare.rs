@@ -307,47 +307,52 @@ pub struct StoredBatch {
     pub commitments: Vec<[u8; 32]>,
 }
 
-/// Why a custodian refuses a whole batch.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum MoveRefusal {
-    #[error(
-        "its officers have not approved this move; they sign a revision of the charter with this policy (`quorate officer accept`), and its operator runs `quorate setup accept`. An approval ends after 90 days"
-    )]
-    NotApproved,
-    #[error(
-        "it does not trust {0} with the identity key that the policy names; its operator runs `quorate setup status` to see what is missing"
-    )]
-    Untrusted(CustodianId),
-    #[error("the statement or sealing key of {0} is missing, expired or not signed by it")]
-    Unproven(CustodianId),
-    #[error("the parts from {0} do not match its proof; one of the two lies")]
-    BadParts(CustodianId),
-    #[error(transparent)]
-    Lie(#[from] Lie),
-    #[error("the dealers cannot be checked against each other; old shares stay until a first read")]
-    NoRedundancy,
-    #[error("it refuses {} keys of the batch", .0.len())]
-    Keys(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] BTreeMap<KeyId, KeyRefusal>),
-    #[error("invalid batch: {0}")]
-    Invalid(#[serde(with = "FreeText")] String),
-    /// `custodians` are those that did not deal, and those that are declared lost already.
-    #[error(
-        "no spare dealer; if the shares of the other custodians are lost, its officers run `quorate officer propose … declare-lost --policy {policy} {}`",
-        as_arguments(.custodians)
-    )]
-    NotDeclaredLost {
-        policy: PolicyId,
-        #[serde(with = "AtMost::<NAMED_MAX>")]
-        custodians: BTreeSet<CustodianId>,
-    },
-    #[error(
-        "its officers have decided, but the decision waits for cosignatures; missing: {}. {LOST_WITNESS_ADVICE}",
-        as_arguments(.missing)
-    )]
-    Uncosigned {
-        #[serde(with = "AtMost::<NAMED_MAX>")]
-        missing: BTreeSet<CustodianId>,
-    },
+quorate_core::numbered! {
+    /// Why a custodian refuses a whole batch.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+    pub enum MoveRefusal {
+        #[error(
+            "its officers have not approved this move; they sign a revision of the charter with this policy (`quorate officer accept`), and its operator runs `quorate setup accept`. An approval ends after 90 days"
+        )]
+        NotApproved = 1,
+        #[error(
+            "it does not trust {0} with the identity key that the policy names; its operator runs `quorate setup status` to see what is missing"
+        )]
+        Untrusted(CustodianId) = 2,
+        #[error("the statement or sealing key of {0} is missing, expired or not signed by it")]
+        Unproven(CustodianId) = 3,
+        #[error("the parts from {0} do not match its proof; one of the two lies")]
+        BadParts(CustodianId) = 4,
+        #[error(transparent)]
+        Lie(#[from] Lie) = 5,
+        #[error("the dealers cannot be checked against each other; old shares stay until a first read")]
+        NoRedundancy = 6,
+        #[error("it refuses {} keys of the batch", .0.len())]
+        Keys(#[serde(with = "AtMost::<KEYS_PER_REQUEST_MAX>")] BTreeMap<KeyId, KeyRefusal>) = 7,
+        #[error("invalid batch: {0}")]
+        Invalid(#[serde(with = "FreeText")] String) = 8,
+        /// `custodians` are those that did not deal, and those that are declared lost already.
+        #[error(
+            "no spare dealer; if the shares of the other custodians are lost, its officers run `quorate officer propose … declare-lost --policy {policy} {}`",
+            as_arguments(.custodians)
+        )]
+        NotDeclaredLost {
+            policy: PolicyId,
+            #[serde(with = "AtMost::<NAMED_MAX>")]
+            custodians: BTreeSet<CustodianId>,
+        } = 9,
+        #[error(
+            "its officers have decided, but the decision waits for cosignatures; missing: {}. {LOST_WITNESS_ADVICE}",
+            as_arguments(.missing)
+        )]
+        Uncosigned {
+            #[serde(with = "AtMost::<NAMED_MAX>")]
+            missing: BTreeSet<CustodianId>,
+        } = 10,
+        #[error("it refuses for a reason that this version does not know")]
+        Unrecognised = 0,
+    }
+    unknown => Self::Unrecognised;
 }
 
 /// The next step when a decision waits for cosignatures.
@@ -364,27 +369,32 @@ impl MoveRefusal {
     }
 }
 
-/// Why a custodian does not deal, store or retire one key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum KeyRefusal {
-    #[error("holds no share of this generation")]
-    NotHeld,
-    #[error("the share was destroyed, or is about to be")]
-    Destroyed,
-    #[error("frozen, by its operators or by an inherited freeze")]
-    Frozen,
-    #[error("under a legal hold")]
-    Held,
-    #[error("holds a share that does not fit the request")]
-    Conflict,
-    #[error("the stored share is damaged")]
-    Damaged,
-    #[error("the home asked to keep the share")]
-    Kept,
-    #[error("still lacks statements about the chat's members")]
-    Behind,
-    #[error("the repaired share does not match its commitment; one of the dealers lies")]
-    WrongParts,
+quorate_core::numbered! {
+    /// Why a custodian does not deal, store or retire one key.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+    pub enum KeyRefusal {
+        #[error("holds no share of this generation")]
+        NotHeld = 1,
+        #[error("the share was destroyed, or is about to be")]
+        Destroyed = 2,
+        #[error("frozen, by its operators or by an inherited freeze")]
+        Frozen = 3,
+        #[error("under a legal hold")]
+        Held = 4,
+        #[error("holds a share that does not fit the request")]
+        Conflict = 5,
+        #[error("the stored share is damaged")]
+        Damaged = 6,
+        #[error("the home asked to keep the share")]
+        Kept = 7,
+        #[error("still lacks statements about the chat's members")]
+        Behind = 8,
+        #[error("the repaired share does not match its commitment; one of the dealers lies")]
+        WrongParts = 9,
+        #[error("refuses for a reason that this version does not know")]
+        Unrecognised = 0,
+    }
+    unknown => Self::Unrecognised;
 }
 
 /// A failed verification. A set of several means that the liars are among them.

@@ -103,6 +103,7 @@ impl Metrics {
                 StoreOutcome::HomeNotApproved => "home_not_approved",
                 StoreOutcome::TimerMismatch => "timer_mismatch",
                 StoreOutcome::TermsMismatch => "terms_mismatch",
+                StoreOutcome::Unrecognised => "unrecognised",
             };
             of!(counter, self, STORES, "outcome" => text).increment(run.len() as u64);
         }
@@ -140,6 +141,7 @@ pub(crate) fn refusal_label(reason: &Refusal) -> String {
         Refusal::AccountBudget { .. } => "account_budget",
         Refusal::HomeNodeBudget { .. } => "home_node_budget",
         Refusal::OverallBudget { .. } => "overall_budget",
+        Refusal::Unrecognised => "unrecognised",
         Refusal::Damaged => "damaged",
         Refusal::Order => "order_not_in_force",
         Refusal::HomeNotApproved => "home_not_approved",

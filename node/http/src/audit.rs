@@ -223,7 +223,9 @@ async fn add_checkpoint(State(api): Api, body: Body) -> HttpResult<Response> {
             let size = reply(TLOG_SIZE, "no-store", format!("{size}\n"));
             return Ok((StatusCode::CONFLICT, size).into_response());
         }
-        WitnessRefusal::Form(_) | WitnessRefusal::Shrunk { .. } => problem::SUBMISSION_INVALID,
+        WitnessRefusal::Form(_) | WitnessRefusal::Shrunk { .. } | WitnessRefusal::Unrecognised => {
+            problem::SUBMISSION_INVALID
+        }
         WitnessRefusal::UnknownLog => problem::LOG_UNKNOWN,
         WitnessRefusal::Signature => problem::LOG_SIGNATURE,
         WitnessRefusal::Proof(_) => problem::NOT_CONSISTENT,

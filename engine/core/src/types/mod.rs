@@ -9,6 +9,7 @@ pub mod ids;
 pub mod kv;
 pub mod layers;
 pub mod machine;
+pub mod numbered;
 pub mod open_enum;
 pub mod public_key;
 pub mod purpose;

@@ -262,7 +262,9 @@ fn outcome(refusal: Refusal) -> KeyOutcome {
         Refusal::Frozen => KeyOutcome::Frozen,
         Refusal::WrongChat => KeyOutcome::WrongChat,
         Refusal::RequestMismatch => KeyOutcome::RequestMismatch,
-        Refusal::NotAuthorised | Refusal::Order => KeyOutcome::NotAuthorised,
+        Refusal::NotAuthorised | Refusal::Order | Refusal::Unrecognised => {
+            KeyOutcome::NotAuthorised
+        }
         Refusal::HomeNotApproved => KeyOutcome::HomeNotApproved,
         Refusal::AccountBudget { .. } => KeyOutcome::AccountBudget,
         Refusal::HomeNodeBudget { .. } => KeyOutcome::HomeNodeBudget,

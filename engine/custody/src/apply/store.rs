@@ -91,6 +91,7 @@ impl Run<'_> {
                 // Only the first of these can occur here; the others are decided earlier.
                 StoreOutcome::PolicyNotApproved
                 | StoreOutcome::BadShare
+                | StoreOutcome::Unrecognised
                 | StoreOutcome::SealingKeyGone
                 | StoreOutcome::HomeNotApproved => (KeyOutcome::PolicyNotApproved, None),
             };

@@ -435,7 +435,7 @@ impl Opening {
         if leaf.state == LeafState::Acked {
             return;
         }
-        if matches!(outcome, StoreOutcome::TimerMismatch | StoreOutcome::TermsMismatch) {
+        if !outcome.is_final() {
             leaf.dispute = Some(outcome);
             return self.on_failed(now, custodian);
         }

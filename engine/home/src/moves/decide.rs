@@ -69,9 +69,10 @@ pub fn judge_key<'a>(refusals: impl Iterator<Item = (&'a CustodianId, KeyRefusal
     for (custodian, why) in refusals {
         match why {
             KeyRefusal::Destroyed => return KeyVerdict::Shredded(custodian.clone()),
-            KeyRefusal::Frozen | KeyRefusal::Held | KeyRefusal::Behind => {
-                wait = Some(KeyVerdict::Wait(custodian.clone(), why))
-            }
+            KeyRefusal::Frozen
+            | KeyRefusal::Held
+            | KeyRefusal::Behind
+            | KeyRefusal::Unrecognised => wait = Some(KeyVerdict::Wait(custodian.clone(), why)),
             _ => _ = lacking.insert(custodian.clone()),
         }
     }

@@ -34,30 +34,36 @@ pub struct Submission {
     pub note: Note,
 }
 
-/// Why a witness does not cosign, with the HTTP status that the standard assigns.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum WitnessRefusal {
-    /// Status 400.
-    #[error("not a request for a cosignature: {0}")]
-    Form(#[serde(with = "FreeText")] String),
-    /// Status 400.
-    #[error("the old size {old} is above the checkpoint's {size}: a log does not shrink")]
-    Shrunk { old: u64, size: u64 },
-    /// Status 404.
-    #[error("no log of this name is witnessed here")]
-    UnknownLog,
-    /// Status 403.
-    #[error("the log's key did not sign this checkpoint")]
-    Signature,
-    /// Status 409. `seen` is 0 if no checkpoint was recorded.
-    #[error("the newest checkpoint that was recorded here has {seen} entries")]
-    OldSize { seen: u64 },
-    /// Status 409. The log signed both roots, which proves a fork.
-    #[error("another root was recorded here for {size} entries: the log has two histories")]
-    TwoRoots { size: u64 },
-    /// Status 422.
-    #[error("inconsistent with the checkpoint recorded here: {0}")]
-    Proof(#[serde(with = "FreeText")] String),
+quorate_core::numbered! {
+    /// Why a witness does not cosign, with the HTTP status that the standard assigns.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+    pub enum WitnessRefusal {
+        /// Status 400.
+        #[error("not a request for a cosignature: {0}")]
+        Form(#[serde(with = "FreeText")] String) = 1,
+        /// Status 400.
+        #[error("the old size {old} is above the checkpoint's {size}: a log does not shrink")]
+        Shrunk { old: u64, size: u64 } = 2,
+        /// Status 404.
+        #[error("no log of this name is witnessed here")]
+        UnknownLog = 3,
+        /// Status 403.
+        #[error("the log's key did not sign this checkpoint")]
+        Signature = 4,
+        /// Status 409. `seen` is 0 if no checkpoint was recorded.
+        #[error("the newest checkpoint that was recorded here has {seen} entries")]
+        OldSize { seen: u64 } = 5,
+        /// Status 409. The log signed both roots, which proves a fork.
+        #[error("another root was recorded here for {size} entries: the log has two histories")]
+        TwoRoots { size: u64 } = 6,
+        /// Status 422.
+        #[error("inconsistent with the checkpoint recorded here: {0}")]
+        Proof(#[serde(with = "FreeText")] String) = 7,
+        /// Only another custodian can answer this.
+        #[error("the witness refuses for a reason that this version does not know")]
+        Unrecognised = 0,
+    }
+    unknown => Self::Unrecognised;
 }
 
 /// The newest checkpoint of a log that a witness has recorded.

@@ -29,39 +29,39 @@ quorate_protocol::requests! {
     /// A custodian's reply to another.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub enum ExchangeReply {
-        NotLeader { leader: Option<NodeId> },
-        Busy(#[serde(with = "FreeText")] String),
+        NotLeader { leader: Option<NodeId> } = 1,
+        Busy(#[serde(with = "FreeText")] String) = 2,
     }
 
     /// Asks for the tips that changed at or after this entry of the receiver's log.
     ///
     /// Oldest first. The next page starts after the last tip's entry; an empty page is the end.
-    Changed { since: u64 } => Changed(#[serde(with = "AtMost::<TIPS_MAX>")] Vec<ChainTip>),
+    Changed { since: u64 } = 10 => Changed(#[serde(with = "AtMost::<TIPS_MAX>")] Vec<ChainTip>) = 10,
     /// Asks for a chain's statements, in order of arrival, starting at position `from`.
     ///
     /// An empty page is the end.
-    Statements { chain: ChainId, from: u64 }
-        => Statements(#[serde(with = "AtMost::<STATEMENTS_PER_REPLY_MAX>")] Vec<Vouched>),
+    Statements { chain: ChainId, from: u64 } = 11
+        => Statements(#[serde(with = "AtMost::<STATEMENTS_PER_REPLY_MAX>")] Vec<Vouched>) = 11,
     /// Asks for a cosignature. Holds the body of an `add-checkpoint` request.
-    AddCheckpoint(#[serde(with = "AtMost::<SUBMISSION_BYTES_MAX>")] body: String)
-        => Cosigned(#[serde(with = "Both::<AtMost<AUDIT_NOTE_BYTES_MAX>, ()>")] Cosignature),
+    AddCheckpoint(#[serde(with = "AtMost::<SUBMISSION_BYTES_MAX>")] body: String) = 12
+        => Cosigned(#[serde(with = "Both::<AtMost<AUDIT_NOTE_BYTES_MAX>, ()>")] Cosignature) = 12,
     /// Asks for the caller's newest checkpoint that the receiver recorded.
-    Witnessed => Witnessed(#[serde(with = "AtMost::<AUDIT_NOTE_BYTES_MAX>")] Option<String>),
+    Witnessed = 13 => Witnessed(#[serde(with = "AtMost::<AUDIT_NOTE_BYTES_MAX>")] Option<String>) = 13,
     /// Asks for the hash of the caller's appointment that the receiver's officers endorsed.
-    Endorsed => Endorsed(Option<[u8; 32]>),
+    Endorsed = 14 => Endorsed(Option<[u8; 32]>) = 14,
     /// Asks which accounts are due to close, and which chats have ended, by the receiver's log.
-    DueToClose(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] chains: Vec<ChainId>)
-        => DueToClose(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] Vec<ChainId>),
+    DueToClose(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] chains: Vec<ChainId>) = 15
+        => DueToClose(#[serde(with = "AtMost::<ACCOUNTS_PER_PAGE>")] Vec<ChainId>) = 15,
     /// Asks for the receiver's freezes. They count even if it has approved no move.
-    Freezes => Freezes(FreezeReport),
+    Freezes = 16 => Freezes(FreezeReport) = 16,
     /// Tells a new custodian of a move about a new freeze.
-    Froze(report: FreezeReport) => Done(()),
+    Froze(report: FreezeReport) = 17 => Done(()) = 17,
     /// Asks for the newest confirmed takeover of each home.
-    Takeovers => Takeovers(#[serde(with = "AtMost::<APPROVED_MAX>")] Vec<SignedTakeover>),
+    Takeovers = 18 => Takeovers(#[serde(with = "AtMost::<APPROVED_MAX>")] Vec<SignedTakeover>) = 18,
     /// Asks before a repair whether the receiver lacks these shares, and has this sealing key.
-    Lacks(asked: Box<(Batch, SealingKeyStatement)>) => Lacking(Result<(), MoveRefusal>),
+    Lacks(asked: Box<(Batch, SealingKeyStatement)>) = 19 => Lacking(Result<(), MoveRefusal>) = 19,
     /// Asks which custodians the receiver's officers have declared lost.
-    DeclaredLost => DeclaredLost(#[serde(with = "AtMost::<LOST_MAX>")] BTreeSet<CustodianId>),
+    DeclaredLost = 20 => DeclaredLost(#[serde(with = "AtMost::<LOST_MAX>")] BTreeSet<CustodianId>) = 20,
     /// Asks any node for its custodian's own clock, which no other company has corrected.
-    Time => Time(WallMs),
+    Time = 21 => Time(WallMs) = 21,
 }

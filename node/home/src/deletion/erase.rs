@@ -54,6 +54,7 @@ fn progress(outcome: &EraseOutcome) -> Progress {
         EraseOutcome::Kept(KeptReason::CancelledByAdmin | KeptReason::Unannounced) => {
             Progress::Refused
         }
+        EraseOutcome::Kept(KeptReason::Unrecognised) => Progress::Refused,
         EraseOutcome::Kept(KeptReason::Cancelled) => Progress::Cancelled,
         EraseOutcome::Kept(KeptReason::Pending { .. }) => Progress::Pending,
         EraseOutcome::Kept(KeptReason::Budget) => Progress::OverBudget,

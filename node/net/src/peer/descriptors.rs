@@ -64,8 +64,16 @@ fn records_for(trust: &TrustStore, has: &[[u8; 32]]) -> Vec<String> {
     chosen.into_iter().map(Record::to_json).collect()
 }
 
-/// A request or a reply.
-#[derive(Debug, Default, Serialize, Deserialize)]
+quorate_core::numbered! {
+    /// A request or a reply of this service.
+    #[derive(Debug, Serialize, Deserialize)]
+    pub enum DescriptorMessage {
+        News(DescriptorNews) = 10,
+    }
+}
+
+/// What one node has, and what it thinks that the other lacks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct DescriptorNews {
     /// The revision of each descriptor that the sender trusts.
     pub revisions: BTreeMap<String, u64>,
@@ -96,14 +104,16 @@ impl DescriptorNews {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(FORMAT, self)
+        codec::encode(FORMAT, &DescriptorMessage::News(self.clone()))
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(format!("more than {MESSAGE_BYTES_MAX} bytes"));
         }
-        codec::decode("descriptors", FORMAT, bytes).map_err(|e| e.to_string())
+        let DescriptorMessage::News(news) =
+            codec::decode("descriptors", FORMAT, bytes).map_err(|e| e.to_string())?;
+        Ok(news)
     }
 
     /// Stores the valid updates, and returns the answer to this message.

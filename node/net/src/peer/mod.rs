@@ -106,24 +106,26 @@ impl PeerIdentity {
 /// The node to call. The server's certificate must match it exactly.
 pub type PeerTarget = PeerIdentity;
 
-/// An error that a server sends instead of a reply.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum ServiceError {
-    /// Too many requests of this service in flight from this peer; nothing was done.
-    #[error("busy: {0}")]
-    Busy(#[serde(with = "FreeText")] String),
-    /// The peer's role or cluster may not use this service; nothing was done.
-    #[error("forbidden: {0}")]
-    Forbidden(#[serde(with = "FreeText")] String),
-    /// No such service here (another version, or still starting); nothing was done.
-    #[error("no service {0} here")]
-    NoService(ServiceId),
-    /// The request cannot be decoded or breaks a limit; nothing was done.
-    #[error("invalid request: {0}")]
-    Invalid(#[serde(with = "FreeText")] String),
-    /// The service failed, and the outcome is unknown.
-    #[error("failed: {0}")]
-    Failed(#[serde(with = "FreeText")] String),
+quorate_core::numbered! {
+    /// An error that a server sends instead of a reply.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+    pub enum ServiceError {
+        /// Too many requests of this service in flight from this peer; nothing was done.
+        #[error("busy: {0}")]
+        Busy(#[serde(with = "FreeText")] String) = 1,
+        /// The peer's role or cluster may not use this service; nothing was done.
+        #[error("forbidden: {0}")]
+        Forbidden(#[serde(with = "FreeText")] String) = 2,
+        /// No such service here (another version, or still starting); nothing was done.
+        #[error("no service {0} here")]
+        NoService(ServiceId) = 3,
+        /// The request cannot be decoded or breaks a limit; nothing was done.
+        #[error("invalid request: {0}")]
+        Invalid(#[serde(with = "FreeText")] String) = 4,
+        /// The service failed, and the outcome is unknown.
+        #[error("failed: {0}")]
+        Failed(#[serde(with = "FreeText")] String) = 5,
+    }
 }
 
 impl ServiceError {

@@ -105,7 +105,8 @@ async fn send_unknown_requests(home: &Config) -> anyhow::Result<()> {
     let client = PeerClient::new(trust, certs, PeerClientOptions { in_flight_max: 8 });
     let role = quorate_deployment::config::ClusterRole::Custodian;
     let to = PeerIdentity { role, cluster: "sg".into(), node: 1 };
-    let call = |service, variant| client.call(&to, service, vec![PROTOCOL_VERSION, variant], WAIT);
+    let call =
+        |service, variant| client.call(&to, service, vec![PROTOCOL_VERSION, variant, 0], WAIT);
     let reply: CustodianReply =
         codec::decode("reply", PROTOCOL_VERSION, &call(services::CUSTODIAN, 250).await?)?;
     ensure!(matches!(reply, CustodianReply::Invalid { .. }), "{reply:?}");

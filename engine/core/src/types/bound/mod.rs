@@ -15,10 +15,13 @@
 //!
 //! In tests, [`largest_encoding`] finds the fields that lack a bound.
 
+mod layout;
 mod measure;
 #[cfg(test)]
 mod tests;
 
+pub use layout::Layouts;
+pub(crate) use measure::NUMBERED_MARKER;
 pub use measure::{Unbounded, largest_encoding};
 
 use serde::de::{DeserializeOwned, Error, MapAccess, SeqAccess, Visitor};

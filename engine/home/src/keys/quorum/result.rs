@@ -72,6 +72,7 @@ pub(super) fn is_temporary(refusal: Refusal) -> bool {
             | Refusal::AccountBudget { .. }
             | Refusal::HomeNodeBudget { .. }
             | Refusal::OverallBudget { .. }
+            | Refusal::Unrecognised
     )
 }
 

@@ -87,12 +87,22 @@ impl Queue for Abandonments {
         if outcomes.len() != acks.len() {
             return Err(not_done("the reply has the wrong number of outcomes"));
         }
+        let mut answers = Vec::from_iter(acks.into_iter().zip(outcomes));
+        let count = answers.len();
+        answers.retain(|(_, outcome)| *outcome != AbandonOutcome::Unrecognised);
+        let is_answered = answers.len() == count;
         // A permanent refusal also ends delivery: only a deletion or a shred removes that share.
-        let kept = acks.iter().zip(outcomes).filter(|(_, o)| *o == AbandonOutcome::Refused);
+        let kept = answers.iter().filter(|(_, o)| *o == AbandonOutcome::Refused);
         let kept = Vec::from_iter(kept.map(|((_, key_id), _)| *key_id));
         if !kept.is_empty() {
             shard.propose(Command::Deletion(DeletionStep::NotAbandoned(kept))).await?;
         }
-        shard.propose(Command::AbandonAcks(acks)).await.map(|_| Sent::default())
+        let acks = Vec::from_iter(answers.into_iter().map(|(ack, _)| ack));
+        if !acks.is_empty() {
+            shard.propose(Command::AbandonAcks(acks)).await?;
+        }
+        let why =
+            || format!("custodian {custodian} gave an answer that this version does not know");
+        is_answered.then(Sent::default).ok_or_else(|| not_done(why()))
     }
 }
