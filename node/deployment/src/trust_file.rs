@@ -25,7 +25,7 @@ const FORMAT: u32 = 1;
 ///
 /// Never change a released row. A new field needs a new row, with a new format of the charter.
 const ENDORSED_FIELDS: &[(u32, &str, &str)] = &[
-    (1, "", "format deployment charter homes custodians policies authorities"),
+    (1, "", "format deployment charter level homes custodians policies authorities"),
     (1, "/charter", "revision hash ancestors"),
     (1, "/homes", "name entity jurisdiction ca_pem service_name urls"),
     (1, "/custodians", "name entity jurisdiction ca_pem bloc lasting_id identity_key founding_key"),

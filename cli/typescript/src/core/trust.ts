@@ -35,6 +35,8 @@ const trustShape = s.object({
   format: s.count,
   deployment: s.hexOf(16),
   charter: s.object({ revision: s.count, hash: s.id, ancestors: s.list(s.id) }),
+  /** This version signs only statements of level 3, which every deployment has. */
+  level: s.count,
   homes: s.list(
     s.object({ ...company, service_name: s.optional(s.text()), urls, ca_pem: pem }),
     16,
@@ -56,7 +58,7 @@ export function readTrust(given: string | object) {
     return { ...file, json, policy, policies, namedPolicies: file.policies };
   } catch (cause) {
     throw new QuorateError("invalid", "trust", "the trust file is invalid", {
-      nextStep: "pass the content of the file that `quorate trust export` writes",
+      nextStep: "pass the content of the file that `quorate trust export` of 0.2.0 or later writes",
       cause,
     });
   }

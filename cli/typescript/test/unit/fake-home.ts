@@ -46,6 +46,7 @@ export const trustFile = {
   deployment: DEPLOYMENT,
   homes: [{ ...company("ae"), urls: ["https://one.test", "https://two.test"] }],
   charter: { revision: 1, hash: "01".repeat(32), ancestors: [] as string[] },
+  level: 3,
   custodians: await Promise.all([...NAMES, "nz"].map(custodian)),
   policies: [{ canonical: canonical(2, NAMES), text: "any 2 of ch, is, sg" }],
   authorities: [{ ...company("id-ee"), sign_in_urls: ["https://id.test"] }],

@@ -12,7 +12,7 @@ import {
   recoveryKey,
 } from "../../src/core/codes.ts";
 import { readGenesis } from "../../src/chats/genesis.ts";
-import { canonical } from "../../src/core/payload.ts";
+import { canonical, withoutLevel } from "../../src/core/payload.ts";
 import {
   SIGN_IN,
   accountId,
@@ -62,6 +62,12 @@ for (const file of ["statements", "deletions"]) {
     }
   });
 }
+
+test("levels", () => {
+  const { payloads } = load("levels");
+  assert.ok(payloads.length > 0);
+  for (const { name, payload, json } of payloads) assert.equal(withoutLevel(payload), json, name);
+});
 
 test("spelling", () => {
   const vectors = load("spelling");

@@ -3,7 +3,7 @@
 //! The text does not depend on the reader's types, so a later version can add a field to them.
 //! `docs/format.md` has the rules, under "Exact text".
 
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::{DeserializeOwned, Error as _, MapAccess, SeqAccess, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
@@ -76,10 +76,59 @@ impl<T, const BYTES_MAX: usize> std::ops::Deref for Exact<T, BYTES_MAX> {
     }
 }
 
+/// A parsed text. [`Value`] itself parses the string under one special key again, which evades its limit on depth.
+struct Tree(Value);
+
+impl<'de> Deserialize<'de> for Tree {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(TreeVisitor).map(Self)
+    }
+}
+
+struct TreeVisitor;
+
+macro_rules! scalars {
+    ($($visit:ident($kind:ty)),+) => {$(
+        fn $visit<E>(self, value: $kind) -> Result<Value, E> {
+            Ok(value.into())
+        }
+    )+};
+}
+
+impl<'de> Visitor<'de> for TreeVisitor {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("JSON without fractions")
+    }
+
+    scalars!(visit_bool(bool), visit_u64(u64), visit_i64(i64), visit_str(&str));
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Value, A::Error> {
+        let mut items = Vec::new();
+        while let Some(Tree(item)) = from.next_element()? {
+            items.push(item);
+        }
+        Ok(Value::Array(items))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Value, A::Error> {
+        let mut members = serde_json::Map::new();
+        while let Some((key, Tree(value))) = from.next_entry()? {
+            members.insert(key, value);
+        }
+        Ok(Value::Object(members))
+    }
+}
+
 /// Refuses a text in which another parser could see something else than `understood`.
 fn check_spelling(text: &str, understood: &Value) -> Result<(), ExactError> {
     // A tree keeps the order of keys, but only one value for each.
-    let stated: Value = serde_json::from_str(text)?;
+    let Tree(stated) = serde_json::from_str(text)?;
     if serde_json::to_string(&stated)? != text {
         return Err(ExactError::Spelling);
     }
@@ -125,7 +174,7 @@ impl Serialize for ExactText {
             return to.serialize_str(&self.0);
         }
         // A tree can be indented. `check_spelling` has shown that it gives the same text.
-        serde_json::from_str::<Value>(&self.0).map_err(S::Error::custom)?.serialize(to)
+        serde_json::from_str::<Tree>(&self.0).map_err(S::Error::custom)?.0.serialize(to)
     }
 }
 
@@ -178,6 +227,13 @@ mod tests {
         for copy in copies {
             assert_eq!(copy.as_bytes(), text.as_bytes());
         }
+    }
+
+    #[test]
+    fn no_key_makes_a_string_be_parsed_again() {
+        let text = r#"{"map":{"$serde_json::private::RawValue":"[[]]"}}"#;
+        let read = Document::parse(text.into()).unwrap();
+        assert_eq!(serde_json::to_string(&read).unwrap(), text);
     }
 
     #[test]

@@ -41,6 +41,15 @@ const PERIOD_VALUE_MAX: u64 = 1 << 47;
 /// Keeps one company from filling the charter, or the trust bundles of the others.
 const BODY_BYTES_MAX: usize = 16 << 10;
 
+/// Why a descriptor or a charter is refused if it has no `level`.
+pub(super) const WITHOUT_LEVEL: &str = "it is from 0.2.0-rc.1 or earlier, which this version cannot read; follow \"Leave 0.1.0 or 0.2.0-rc.1\" in docs/operations/upgrade.md";
+
+/// The field of a descriptor or a charter that no build before 0.2.0 wrote.
+#[derive(Deserialize)]
+pub(super) struct Leveled {
+    pub(super) level: Option<u32>,
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum DescriptorError {
     #[error(transparent)]
@@ -51,6 +60,8 @@ pub enum DescriptorError {
         "descriptor {path}: format {got}, this build reads {DESCRIPTOR_FORMAT}; use a release that reads it"
     )]
     Format { path: PathBuf, got: u64 },
+    #[error("descriptor {path}: {WITHOUT_LEVEL}")]
+    Preview { path: PathBuf },
     #[error("descriptor of {id}: {what}")]
     Invalid { id: String, what: String },
     #[error("descriptor of {id}: invalid signature; do not use it, ask its owner for a fresh copy")]
@@ -358,10 +369,14 @@ impl Descriptor {
         #[derive(Deserialize)]
         struct Header {
             format: u64,
+            descriptor: Option<Leveled>,
         }
         let header: Header = serde_json::from_slice(text).map_err(parse)?;
         if header.format != u64::from(DESCRIPTOR_FORMAT) {
             return Err(DescriptorError::Format { path: path.to_owned(), got: header.format });
+        }
+        if header.descriptor.is_some_and(|body| body.level.is_none()) {
+            return Err(DescriptorError::Preview { path: path.to_owned() });
         }
         serde_json::from_slice::<FileForm<ExactBody>>(text).map_err(parse)?.try_into()
     }

@@ -333,6 +333,7 @@ fn descriptor(id: &CustodianId, log_key: PublicKey) -> Descriptor {
         role: ClusterRole::Custodian,
         id: name.clone(),
         revision: 1,
+        level: quorate_core::version::NEWEST_LEVEL,
         jurisdiction: name.clone(),
         legal_entity: format!("{name} trust"),
         service_name: None,

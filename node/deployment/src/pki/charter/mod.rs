@@ -10,7 +10,7 @@ mod tests;
 
 pub use acceptance::OfficerSignature;
 
-use super::descriptor::Descriptor;
+use super::descriptor::{Descriptor, Leveled, WITHOUT_LEVEL};
 use super::files::{self, FileError};
 use crate::config::ClusterRole;
 use quorate_authz::officers::{
@@ -391,6 +391,9 @@ impl std::ops::Deref for Charter {
 
 impl Charter {
     pub fn from_json(json: &[u8]) -> Result<Self, CharterError> {
+        if serde_json::from_slice(json).is_ok_and(|Leveled { level }| level.is_none()) {
+            return Err(invalid(WITHOUT_LEVEL));
+        }
         serde_json::from_slice::<ExactTerms>(json).map_err(invalid)?.try_into()
     }
 
