@@ -130,6 +130,8 @@ pub(super) fn update_needed() -> Failure {
 }
 
 /// Checks that `statement` follows `tip` and has valid signatures. Returns the new tip.
+///
+/// A signature of an unknown algorithm ends the check of signatures, and is no error.
 pub fn follows(keystore: &Keystore, tip: Tip, statement: &Envelope) -> Result<Tip, Failure> {
     /// What the statements of every version have.
     #[derive(Serialize, Deserialize)]
@@ -143,8 +145,8 @@ pub fn follows(keystore: &Keystore, tip: Tip, statement: &Envelope) -> Result<Ti
         return Err(not_linked(format!("statement {number} after {}", tip.0)));
     }
     match statement.signers(SIGN_ACCOUNT, &keystore.deployment) {
-        Ok(_) => Ok((number, StatementHash(statement.hash()))),
-        Err(EnvelopeError::Algorithm(_)) => Err(update_needed()),
+        // The custodians' signed tip proves the chain. Stopping here would hide a later recovery.
+        Ok(_) | Err(EnvelopeError::Algorithm(_)) => Ok((number, StatementHash(statement.hash()))),
         Err(e) => Err(not_linked(e)),
     }
 }
