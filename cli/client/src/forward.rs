@@ -57,7 +57,7 @@ pub async fn forward(
     to: ChatId,
     key: &str,
 ) -> Result<Forwarded, Failure> {
-    let (source, target) = (homes.of_chat(from).await?, homes.of_chat(to).await?);
+    let (source, target) = (homes.of_chat(from).await?, homes.for_writing(to).await?);
     let source = source.with_old(&[from], old);
     let message = read(&source, from, id).await?;
     if message.content.keys().all(|key| key.starts_with(content::RESERVED_PREFIX)) {

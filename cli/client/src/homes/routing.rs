@@ -63,6 +63,17 @@ impl Homes {
         }
     }
 
+    /// Like [`Self::of_chat`], but fails unless this device has verified the chat's genesis.
+    ///
+    /// Use it before sending content. Otherwise a home could hide what the genesis requires.
+    pub async fn for_writing(&self, chat: ChatId) -> Result<Client, Failure> {
+        let client = self.of_chat(chat).await?;
+        if self.shared.signer.is_some() && self.recall(chat).is_none() {
+            Box::pin(client.genesis(chat, None)).await?;
+        }
+        Ok(client)
+    }
+
     /// Reads a chat's genesis once. The caller's own request explains any other failure better.
     async fn check_at_only_home(&self, chat: ChatId, home: &HomeId) -> Result<Client, Failure> {
         let client = self.at(home)?;

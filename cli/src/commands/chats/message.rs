@@ -162,7 +162,8 @@ async fn send(
     }
     let key = body.key.unwrap_or_else(idempotency_key);
     let new = NewMessage { idempotency_key: key.clone(), content: message };
-    let written = context.client_of(chat).await?.append(&chat.to_string(), vec![new]).await;
+    let client = context.homes()?.for_writing(chat).await?;
+    let written = client.append(&chat.to_string(), vec![new]).await;
     let written = written.map_err(|e| with_key(e.into(), &key))?;
     let missing = || Failure::bad_answer("the home's reply contains no message id");
     let written = written.messages.first().ok_or_else(missing)?;
@@ -185,7 +186,7 @@ async fn edit(
     dates: DatesArgs,
     context: &Context,
 ) -> CommandResult {
-    let client = dates.client(chat, context).await?;
+    let client = context.homes()?.for_writing(chat).await?.with_old(&[chat], dates.old()?);
     let (mut message, at) = match (&body.content, revision) {
         (Some(given), Some(revision)) => (content(given)?, revision),
         (given, revision) => {

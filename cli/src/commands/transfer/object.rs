@@ -236,7 +236,7 @@ pub(crate) async fn put(
     quiet: bool,
     context: &Context,
 ) -> Result<Object, Failure> {
-    let (client, chat) = (context.client_of(chat).await?, &chat.to_string());
+    let (client, chat) = (context.homes()?.for_writing(chat).await?, &chat.to_string());
     let progress = Progress::of_bytes("upload", context.output, quiet);
     progress.begin(0, std::fs::metadata(&source.path).map_or(0, |m| m.len()));
     let report = |bytes| progress.advance(0, bytes);

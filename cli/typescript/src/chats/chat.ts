@@ -136,7 +136,8 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
       return stored && messageOf(cx, id, stored);
     },
     async send(message, options = {}) {
-      const cx = await focused(options.signal);
+      const cx = await homes.forWriting(id, options.signal);
+      cx.focus.touch(id);
       const sent = await send(cx, id, message, options);
       await homes.noteUsed(cx);
       return sent;
@@ -153,7 +154,7 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
     draft: async () => (await settings.drafts()).get(id) ?? "",
     saveDraft: (text) => settings.saveDraft(id, text),
     async rename(name) {
-      const cx = await home();
+      const cx = await homes.forWriting(id);
       const profile = await readStored(cx, id, 0);
       if (!profile) throw missing();
       await replace(cx, id, profile, await signName(cx, `chat ${id}`, { name }));

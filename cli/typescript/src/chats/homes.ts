@@ -120,6 +120,12 @@ export class Homes {
     return this.#find(chat, signal);
   }
 
+  /** Like `of`, but needs the chat's genesis. Otherwise a home could hide what that requires. */
+  async forWriting(chat: string, signal?: AbortSignal): Promise<Context> {
+    const cx = await this.of(chat, signal);
+    return this.#located.has(chat) ? cx : this.confirm(cx, chat, undefined, signal);
+  }
+
   /** The caller's own request explains any other failure better. */
   async #checkAtOnlyHome(chat: string, signal: AbortSignal | undefined): Promise<Context> {
     const [cx] = this.all;
