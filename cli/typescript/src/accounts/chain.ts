@@ -210,7 +210,7 @@ export class AccountChain {
   }
 
   /** Reads the chain, and says how old the newest tip is that this device has seen. */
-  async freshness(): Promise<Freshness> {
+  async freshness(): Promise<Pick<Freshness, "signedMs" | "isStale">> {
     // A home hides a recovery just as well by refusing to answer.
     await this.refresh().catch(() => undefined);
     const [{ store }, name] = [this.#d, `${this.#signer.account}/signed`];

@@ -25,7 +25,7 @@ import {
 } from "./deployment.ts";
 import { logIn, newRecoveryKey, presentRecoveryKey, withNextCode } from "./login.ts";
 import { Approver } from "./pairing.ts";
-import { readWaiting, signRevocation } from "./restrict.ts";
+import { knownWaiting, readWaiting, signRevocation } from "./restrict.ts";
 import {
   type AccountChange,
   DEVICE_LIFE_MS,
@@ -112,7 +112,10 @@ export function manageAccount(
       await chain.refresh();
       return notices();
     },
-    freshness: () => chain.freshness(),
+    async freshness() {
+      const age = await chain.freshness();
+      return { ...age, notices: await notices(), waiting: knownWaiting(d, signer, chain) };
+    },
     dismissNotice: async (id) => addIds(store, account, "dismissed", [s.givenId(id, "a notice")]),
     waiting: () => readWaiting(d, signer, chain),
     announce: async (intent, options) => void (await announce(intent, options)),

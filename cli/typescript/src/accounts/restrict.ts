@@ -75,6 +75,11 @@ export async function readWaiting(
   chain: AccountChain,
 ): Promise<Waiting[]> {
   await chain.refresh();
+  return knownWaiting(d, signer, chain);
+}
+
+/** Like `readWaiting`, without a request. */
+export function knownWaiting(d: Deployment, signer: Signer, chain: AccountChain): Waiting[] {
   return chain.waits().map((wait) => ({
     ...wait,
     isFor: (intent) =>

@@ -172,6 +172,10 @@ export interface Freshness {
   signedMs: number;
   /** Whether that is over a day ago. Warn the user then: a recovery could be hidden. */
   isStale: boolean;
+  /** Show these. They come from the same read, and a home could refuse another. */
+  notices: Notice[];
+  /** What a veto can stop, also from that read. */
+  waiting: Waiting[];
 }
 
 /** A statement that a device has signed in a chat. That it took effect is the home's word. */

@@ -139,12 +139,14 @@ test("confirmed needs four of five under 3 of 5, and no lost custodian", () => {
   assert.deepEqual(judge({ ...moved, custodians }, [3]), ["confirmed"]);
 });
 
+const NOTHING = { notices: [], waiting: [] };
+
 test("a home that replays an old tip, or stops answering, causes a warning after a day", async (t) => {
   t.mock.timers.enable({ apis: ["Date"], now: Date.now() });
   for (const lie of ["replay", "redate", "mix", "refuse"]) {
     const { me, home, tip, append } = await setUp();
     const signedMs = Date.now();
-    assert.deepEqual(await me.freshness(), { signedMs, isStale: false });
+    assert.deepEqual(await me.freshness(), { signedMs, isStale: false, ...NOTHING });
     const old = { ...tip(), statements: [], ...(await accountViews(me.account, tip())) };
     append({ recover_begin: { public: keyOf(9) } });
     home.edit = (reply) => {
@@ -157,10 +159,10 @@ test("a home that replays an old tip, or stops answering, causes a warning after
     t.mock.timers.tick(DAY_MS);
     assert.equal((await me.freshness()).isStale, false, lie);
     t.mock.timers.tick(1);
-    assert.deepEqual(await me.freshness(), { signedMs, isStale: true }, lie);
+    assert.deepEqual(await me.freshness(), { signedMs, isStale: true, ...NOTHING }, lie);
     home.edit = () => undefined;
-    assert.equal((await me.freshness()).isStale, false, lie);
-    assert.equal((await me.waiting()).length, 1);
+    const { isStale, notices, waiting } = await me.freshness();
+    assert.deepEqual([isStale, notices.length, waiting.length], [false, 1, 1], lie);
   }
 });
 
@@ -168,5 +170,5 @@ test("a tip without a time of signing is never fresh", async () => {
   const { me, home, tip } = await setUp();
   const undated = await accountViews(me.account, tip(), {}, 0);
   home.edit = (reply) => Object.assign(reply, undated);
-  assert.deepEqual(await me.freshness(), { signedMs: 0, isStale: true });
+  assert.deepEqual(await me.freshness(), { signedMs: 0, isStale: true, ...NOTHING });
 });

@@ -46,7 +46,9 @@ export async function loadNotices(): Promise<void> {
 function loadFreshness(): void {
   me()
     .freshness()
-    .then((found) => (freshness.value = found), console.warn);
+    .then((found) => {
+      [freshness.value, notices.value, waiting.value] = [found, found.notices, found.waiting];
+    }, console.warn);
 }
 
 /** Applies a change. This device's own writes come here at once, and again from the home. */

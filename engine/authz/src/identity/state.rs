@@ -191,6 +191,14 @@ impl AccountState {
         self.announced.iter().filter(move |a| now_ms <= a.until_ms)
     }
 
+    /// Whether an open announcement or recovery is in a fork, where devices may not see it.
+    pub fn waits_in_fork(&self, now_ms: WallMs) -> bool {
+        let is_open = |r: &&Recovery| now_ms <= r.ready_ms.saturating_add(super::RECOVERY_OPEN_MS);
+        let recovery = self.recovery.iter().filter(is_open).map(|r| r.statement);
+        let mut open = self.open_announcements(now_ms).map(|a| a.statement).chain(recovery);
+        open.any(|hash| self.fork.iter().any(|forked| forked.hash == hash))
+    }
+
     /// Whether `device` has announced `intent`, and may now act.
     pub fn is_ripe(&self, device: &DeviceId, intent: &Intent, now_ms: WallMs) -> bool {
         self.open_announcements(now_ms)

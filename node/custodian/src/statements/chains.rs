@@ -322,6 +322,8 @@ impl Chains {
                 return Ok(None);
             };
             let restrictions = history.restrictions().hash();
+            // Devices read only the tip's branch, so it must not reassure them.
+            let signed_ms = if history.waits_in_fork(signed_ms) { 0 } else { signed_ms };
             let tip = SignedTip { restrictions, signed_ms, ..self.unsigned_tip(tip) };
             Ok(Some(ChainReply {
                 tip: tip.signed(&self.replica.place.deployment, &self.signing.keys()?.log),

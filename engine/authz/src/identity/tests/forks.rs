@@ -59,6 +59,19 @@ fn revoking_a_new_device_does_not_move_the_tip_to_another_branch() {
 }
 
 #[test]
+fn an_announcement_beside_the_tips_branch_is_noticed_until_its_veto() {
+    let mut w = two_devices(Source::Client);
+    let announcement = w.envelope(super::code::announce(Intent::Close, None), &[100, 1]);
+    let on_the_branch = w.offer(&announcement).unwrap();
+    assert!(!on_the_branch.announced.is_empty() && !on_the_branch.waits_in_fork(w.now));
+    let statement = StatementHash(announcement.hash());
+    w.accept(&[w.adds(2, 3), announcement]);
+    assert!(w.state.tip.hash != statement && w.state.waits_in_fork(w.now));
+    w.accept(&[w.envelope(Restrict::Veto { statement }, &[2])]);
+    assert!(!w.state.waits_in_fork(w.now));
+}
+
+#[test]
 fn a_branch_from_an_old_statement_revives_no_right() {
     for source in [Source::Client, Source::Attested] {
         let mut w = World { source, ..World::with(Some(9)) };
