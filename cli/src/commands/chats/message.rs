@@ -224,9 +224,9 @@ async fn edit(
         return Ok(Exit::Ok);
     }
     if written.repeated {
-        // The home recorded the statement of the first attempt, at the time of the edit.
+        // The home recorded the statement of the first attempt just after it encrypted the edit.
         let mut all = client.deletions(chat).await?.into_iter();
-        let first = all.find(|d| d.recorded_ms == written.at_ms && d.target.messages == [id]);
+        let first = all.find(|d| d.recorded_ms >= written.at_ms && d.target.messages == [id]);
         deletion = first.map_or(deletion, |d| d.id);
     }
     tracker.follow(deletion).await

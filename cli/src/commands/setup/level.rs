@@ -16,7 +16,7 @@ use serde_json::json;
 pub struct SignLevelArgs {
     /// The feature level that `quorate cluster show` prints
     level: u32,
-    /// Do not contact your nodes; run `setup push` later
+    /// Do not contact your nodes; run `setup push` later. Finalize first: a node that learns of this level adopts it at its next start
     #[arg(long)]
     no_push: bool,
 }

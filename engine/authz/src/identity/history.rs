@@ -236,7 +236,9 @@ impl AccountHistory {
     /// Returns a hash of the statements and merged restrictions, by which custodians compare them.
     pub fn digest(&self) -> [u8; 32] {
         let sorted = BTreeSet::from_iter(self.links.iter().map(|link| link.tip.hash));
-        blake3::hash(&codec::encode(1, &(sorted, &self.set))).into()
+        // Custodians of all versions must agree on these bytes (`docs/peer-protocol.md`).
+        let RestrictionSet { keeps, vetoed } = &self.set;
+        blake3::hash(&codec::encode(1, &(sorted, keeps, vetoed))).into()
     }
 
     /// Returns the chain from the genesis to `tip`, without restrictions.

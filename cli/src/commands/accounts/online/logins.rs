@@ -132,12 +132,15 @@ async fn add_authority(mut online: Online<'_>, url: &str, options: &LoginOptions
     if !authorities.iter().map(ToString::to_string).eq(at_custodians) {
         return Err(Failure::bad_answer("the service and the home list different authorities"));
     }
-    authorities.insert(authority.clone());
+    let is_new = authorities.insert(authority.clone());
     online.log_in().await?;
     options.log_in(&mut other, context).await?;
     let change = AccountChange::SetAuthorities { authorities };
     let statement = online.service.sign_next(change, &[]).await?;
-    let statement = other.countersign(&online.service.countersign(&statement).await?).await?;
+    let statement = online.service.countersign(&statement).await?;
+    let with_both = other.countersign(&statement).await?;
+    // An authority that the account has must see the statement, but its signature is not needed.
+    let statement = if is_new { with_both } else { statement };
     let answer = session.submitter()?.submit(&statement, Instant::now()).await?;
     let sent: Sent = session.accept(&statement, &answer)?;
     // The service takes the login only when it sees the statement as the tip.
