@@ -67,7 +67,9 @@ pub fn skeleton(username: &str) -> String {
     let are_marks = |a: &char, b: &char| is_combining_mark(*a) && is_combining_mark(*b);
     chars.chunk_by_mut(are_marks).for_each(|marks| marks.sort_unstable());
     chars.dedup_by(|a, b| a == b && is_combining_mark(*a));
-    chars.into_iter().collect()
+    // The caron of ď, ľ and ť is drawn as an apostrophe. The standard maps each caron to U+0306.
+    let text = String::from_iter(chars);
+    text.replace("d\u{306}", "d'").replace("l\u{306}", "l'").replace("t\u{306}", "t'")
 }
 
 /// Whether a username resembles a built-in reserved name, or one in `more`.
