@@ -64,8 +64,21 @@ pub fn is_target_shown(
     Ok(!is_hidden && header.is_some_and(|header| header.kind == RecordKind::Message))
 }
 
+/// Returns the first of `ids` that has a record, or their end.
+///
+/// Runs outlive their records, so a walk that began before it could pass any number of them.
+fn first_stored(kv: &dyn KvRead, chat: &ChatId, ids: Range<MessageId>) -> KvResult<MessageId> {
+    Ok(read::headers(kv, chat, ids.clone(), 1)?.pop().map_or(ids.end, |(id, _)| id))
+}
+
+/// Whether `id` was given to an annotation, even if that is gone.
+pub(crate) fn was_annotation(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<bool> {
+    Ok(run_before(kv, chat, id.saturating_add(1))?.is_some_and(|run| id <= run.last))
+}
+
 /// Returns the id at which a page of [`records_without`] must end, to limit its work.
 pub fn end_of_runs(kv: &dyn KvRead, chat: &ChatId, from: MessageId) -> KvResult<MessageId> {
+    let from = first_stored(kv, chat, from..MessageId::MAX)?;
     let runs = table::ANNOTATION_RUN.under(chat).from((chat, from)).keys(kv, PAGE_RUNS_MAX)?;
     Ok(runs.get(PAGE_RUNS_MAX - 1).map_or(MessageId::MAX, |(_, first)| *first))
 }
@@ -77,6 +90,7 @@ pub fn records_without(
     mut ids: Range<MessageId>,
     limit: usize,
 ) -> KvResult<Vec<(MessageId, RecordRow)>> {
+    ids.start = first_stored(kv, chat, ids.clone())?;
     if let Some(run) = run_before(kv, chat, ids.start)? {
         ids.start = ids.start.max(run.last + 1);
     }

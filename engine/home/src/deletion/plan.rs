@@ -270,8 +270,12 @@ impl Plan {
     /// Returns whether all named messages and objects exist.
     fn add_named(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<bool> {
         for (id, _) in &s.ranges {
-            let Some(row) = read::header(kv, &s.chat, *id)? else { return Ok(false) };
-            self.add(s, *id, &row);
+            match read::header(kv, &s.chat, *id)? {
+                Some(row) => self.add(s, *id, &row),
+                // It may have gone with its target since the client listed it.
+                None if crate::annotations::was_annotation(kv, &s.chat, *id)? => {}
+                None => return Ok(false),
+            }
         }
         for blob in &s.objects {
             let of = ObjectRef { chat: s.chat, blob: *blob };
@@ -280,7 +284,7 @@ impl Plan {
             self.foreign += usize::from(row.header.account != s.account);
             self.old += usize::from(s.is_old(row.header.at_ms));
         }
-        Ok(true)
+        Ok(s.ranges.is_empty() || !self.epochs.is_empty())
     }
 
     /// Returns whether each range has a message, and the deletion changes anything.

@@ -184,7 +184,14 @@ pub fn last_records(
             Some((id, _)) if found.len() == limit || large.is_some() => *id,
             _ => {
                 ranges += 1;
-                hidden.map_or(floor, |(first, _)| first)
+                let before = hidden.map_or(floor, |(first, _)| first);
+                if run.is_some() && before > floor {
+                    // Runs outlive their records, so the walk goes on at the next stored one.
+                    let stored = table::RECORD.between((chat, floor), (chat, before)).reverse();
+                    stored.keys(kv, 1)?.first().map_or(floor, |(_, id)| id + 1)
+                } else {
+                    before
+                }
             }
         };
     }

@@ -79,6 +79,22 @@ fn pages_events_and_the_inbox_pass_over_annotations() {
 }
 
 #[test]
+fn dropped_annotations_end_no_walk_and_spoil_no_deletion() {
+    let mut s = group();
+    let mut targets = Vec::new();
+    for _ in 0..70 {
+        targets.push(s.write(1, "soon gone"));
+        annotate(&mut s, targets.last().copied(), 1);
+    }
+    s.delete(1, Anyone, &targets);
+    drop_garbage(&mut s);
+    let (newest, _) = last_shown(&s.shard.kv, &s.chat, None, 1..s.row().next, 1).unwrap();
+    assert_eq!(newest.first().map(|(id, _)| *id), Some(3));
+    s.delete(1, Anyone, &[3, targets[0] + 1]);
+    assert!(read::header(&s.shard.kv, &s.chat, 3).unwrap().is_none());
+}
+
+#[test]
 fn only_a_shown_message_can_be_a_target() {
     let mut s = group();
     annotate(&mut s, None, 1);
