@@ -69,9 +69,10 @@ pub(super) fn parse_address(text: &str) -> Option<(String, u16)> {
 
 impl fmt::Display for NodeRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let keys = hex::encode(&self.issuer_key);
+        let keys =
+            hex::encode([&self.log_key.0[..], &self.witness_key.0, &self.issuer_key].concat());
         let sealed = if self.is_sealed { SEALED } else { "" };
-        let text = format!("{}/{sealed}{}{}{keys}", self.address(), self.log_key, self.witness_key);
+        let text = format!("{}/{sealed}{keys}", self.address());
         // The checksum finds mistakes in copying. It does not authenticate.
         let checksum = hex::encode(&blake3::hash(text.as_bytes()).as_bytes()[..CHECKSUM_BYTES]);
         write!(f, "{text}{checksum}")
