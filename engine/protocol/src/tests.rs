@@ -53,11 +53,11 @@ fn each_field_of_a_possession_check_has_a_bound() {
 #[test]
 fn stored_messages_have_these_largest_sizes() {
     let sizes = [
-        (largest_encoding::<Envelope>(), 19_493),
+        (largest_encoding::<Envelope>(), 19_621),
         (largest_encoding::<EraseOutcome>(), 4_788),
         (largest_encoding::<peer::Receipt>(), 166),
         (largest_encoding::<peer::SealSession>(), 1_188),
-        (largest_encoding::<peer::SealedItem>(), 19_743),
+        (largest_encoding::<peer::SealedItem>(), 19_871),
         (largest_encoding::<peer::SealingKeyStatement>(), 1_332),
         (largest_encoding::<peer::LogProof>(), 720_903),
         (largest_encoding::<RetireRequest>(), 173_770),

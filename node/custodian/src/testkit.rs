@@ -163,7 +163,7 @@ pub fn signed_by_quorum(c: &Custodian, act: Action) -> Envelope {
     keyring(c.place().deployment, &c.place().custodian).decide(
         act,
         "agreed",
-        rand::random(),
+        rand::random::<u32>().into(),
         c.replica.now(),
     )
 }

@@ -49,7 +49,12 @@ fn a_statement_needs_its_level_in_the_charter_and_in_the_cluster() {
             }
             let statements = vec![HandedStatement { statement: statement.clone(), keys: vec![] }];
             let keep = Command::KeepDeletions(KeepDeletions { home: home("ae"), statements });
-            assert!(matches!(w.b.effect(keep), Effect::Refused { .. }));
+            let proposal = Proposal::new(w.b.clock, vec![keep], &mut w.b.rng).encode();
+            w.b.index += 1;
+            let at = Position { term: 1, index: w.b.index };
+            let reply = w.b.machine.apply(&mut w.b.kv, at, &proposal).unwrap();
+            let effect = committed(at, &reply).unwrap().remove(0).into_value().effect;
+            assert!(matches!(effect, Effect::Refused { .. }), "{effect:?}");
             step(&mut w.b);
         }
         assert_eq!(w.vouches("ae", ChainId::Chat(chat), &statement), "yes");

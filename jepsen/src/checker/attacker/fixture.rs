@@ -81,7 +81,7 @@ pub(crate) fn deployment(dir: &Directory, stolen: &[&str]) -> Json {
                 &wrapping,
             ),
         };
-        let file = codec::encode(2, &(serde_bytes::ByteBuf::from(table.encode()), vec![entry]));
+        let file = codec::encode(1, &(serde_bytes::ByteBuf::from(table.encode()), vec![entry]));
         dir.write(&format!("{custodian}/keys.vault"), file);
         dir.write(&format!("{custodian}/key"), hex::encode([10 + i; 32]) + "\n");
         let binding = ShareBinding {

@@ -130,7 +130,7 @@ fn peer_custodian(id: CustodianId) -> PeerCustodian {
         nodes: vec![1],
         log: log_vkey(&deployment, &id, keys.log.public()),
         witness: witness_vkey(&deployment, &id, keys.witness.public()),
-        until_ms: u64::MAX,
+        until_ms: 1 << 47,
         id,
     }
 }

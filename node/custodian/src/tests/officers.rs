@@ -167,6 +167,8 @@ async fn a_statement_over_its_limits_is_not_even_proposed() {
     assert_eq!(bench.log_size(), before);
     let unread = Envelope { payload: "{}".into(), signatures: other_officers().signatures };
     let refused = c.submit_officer_statement(operator(), unread).await;
+    assert!(matches!(refused, Err(OperatorProblem::Invalid(_))), "{refused:?}");
+    let refused = c.submit_officer_statement(operator(), other_officers()).await;
     assert!(matches!(refused, Err(OperatorProblem::Refused(_))), "{refused:?}");
     assert_eq!(bench.log_size(), before + 1, "what was refused stands in the log");
 }

@@ -115,7 +115,7 @@ async fn a_signed_attestation_that_is_too_large_is_not_stored() {
     submit(&w, &d, true).await.unwrap();
     until("ch is asked again", WAIT_MS, || w.net.get("ch").faults().attestations > 1).await;
     let shown = wait_for(&w, &d, |shown| shown.keys[0].remaining().len() <= 1).await;
-    assert_eq!(shown.keys[0].shares[&id("ch")], ShareStatus::Pending);
+    assert_eq!(shown.keys[0].shares[&id("ch")], ShareStatus::Refused, "the answer is unreadable");
     w.net.get("ch").faults().pads_attestations -= 1;
     wait_for(&w, &d, |shown| shown.keys[0].remaining().is_empty()).await;
 }

@@ -82,8 +82,8 @@ fn pages_events_and_the_inbox_pass_over_annotations() {
 fn dropped_annotations_end_no_walk_and_spoil_no_deletion() {
     let mut s = group();
     let mut targets = Vec::new();
-    for _ in 0..70 {
-        targets.push(s.write(1, "soon gone"));
+    for n in 0..70 {
+        targets.push(s.write(1, &format!("text {n}")));
         annotate(&mut s, targets.last().copied(), 1);
     }
     s.delete(1, Anyone, &targets);
