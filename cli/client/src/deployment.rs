@@ -332,10 +332,12 @@ impl Deployment {
         // A company's directory has its descriptor beside its CA, and a person's has it in `trust`.
         let own = self.dir.join(&self.operator_file(cluster)?.ca).with_file_name("descriptor.json");
         let trusted = self.trust_dir(None).map(|dir| dir.join(format!("{cluster}.json")));
-        let known =
-            [own].into_iter().chain(trusted).filter_map(|path| Descriptor::load(&path).ok());
-        Revocations::load(known.filter(|d| d.id == cluster), self.state_dir().ok()).ok_or_else(|| {
-            let what = format!("{} has no valid descriptor of {cluster}", self.dir.display());
+        let loaded = [own].into_iter().chain(trusted).map(|path| Descriptor::load(&path));
+        let mut why = String::new();
+        let known = loaded.filter_map(|loaded| loaded.map_err(|e| why = format!(" ({e})")).ok());
+        let known = Vec::from_iter(known.filter(|d| d.id == cluster));
+        Revocations::load(known.into_iter(), self.state_dir().ok()).ok_or_else(|| {
+            let what = format!("{} has no valid descriptor of {cluster}{why}", self.dir.display());
             let next = "copy the company's descriptor.json beside its CA file, or run `quorate person install FILE` again";
             Failure::usage(what, next)
         })

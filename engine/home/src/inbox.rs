@@ -352,7 +352,10 @@ fn span(
     let (found, end) = last_shown(kv, chat, account, first..row.next, 1)?;
     Ok(match found.first() {
         Some(last) => Span::read(kv, row, first, *last)?,
-        None if end > first => Span::between(kv, row, first, end - 1)?,
+        None if end > first => {
+            let run = run_before(kv, chat, end)?.filter(|run| run.last + 1 >= end);
+            Span::between(kv, row, first, run.map_or(end, |run| run.first.max(first + 1)) - 1)?
+        }
         None => none,
     })
 }

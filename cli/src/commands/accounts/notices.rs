@@ -35,7 +35,7 @@ pub(crate) fn warn_if_stale(context: &Context, freshness: Freshness) {
     remark(match context.global.json {
         true => json!({"event": "stale_tip", "signed_ms": freshness.signed_ms}).to_string(),
         false => format!(
-            "Warning: the custodians have not confirmed your account's statements {since}, so your home could be hiding a recovery. Check this device's clock. If it is right, ask your identity authority whether a recovery has begun."
+            "Warning: the custodians have not confirmed your account's statements {since}, so your home could be hiding a recovery or an announcement. Check this device's clock. If it is right, run `quorate device list`, and ask your identity authority what it has signed."
         ),
     });
 }

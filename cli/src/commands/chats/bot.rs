@@ -77,7 +77,7 @@ pub async fn run(command: BotCommand, context: &Context) -> CommandResult {
         BotCommand::Ask { chat, bot, command } => {
             let chat = context.chat(&chat).await?;
             let account = context.account_in(chat, &bot).await?;
-            let client = context.client_of(chat).await?;
+            let client = context.homes()?.for_writing(chat).await?;
             let trusted = context.trusted(Some(&context.deployment()?))?;
             let trusted = trusted.ok_or_else(|| unverified("the timer of a bot's commands"))?;
             let key = command.key.unwrap_or_else(idempotency_key);

@@ -58,7 +58,7 @@ pub async fn run(command: DraftCommand, context: &Context) -> CommandResult {
             match &Vec::from_iter(drafts.cloned())[..] {
                 [] => Err(no_draft(chat)),
                 [draft] => {
-                    let client = context.client_of(chat).await?;
+                    let client = context.homes()?.for_writing(chat).await?;
                     show("Sent", &settings.send_draft(draft, &client).await?, context)
                 }
                 several => {

@@ -131,6 +131,10 @@ pub fn lay_out(topology: &Topology, dir: &Path) -> Result<Layout, LayoutError> {
         entity.accept_charter(&charter, &officers.sign(&charter, &entity.descriptor)?)?;
         entity.enrol_local_nodes()?;
     }
+    // An entity silently skips a node that it does not take for a local one.
+    for node in clusters.iter().flat_map(|cluster| &cluster.nodes) {
+        files::read(&node.config)?;
+    }
     let homes = clusters.iter().filter(|cluster| cluster.role == ClusterRole::Home);
     for node in homes.flat_map(|home| &home.nodes).filter(|_| !options.origins.is_empty()) {
         let web = format!("\n[web]\norigins = {:?}\n", options.origins);

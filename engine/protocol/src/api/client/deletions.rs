@@ -189,7 +189,7 @@ impl Deletion {
         // This follows from the statement alone, so no home can leave it out of a proof.
         let drops_annotations =
             d.what != DeletionScope::Former && !d.what.ends_epochs() && d.ranges().next().is_some();
-        let annotations = "any annotations of the messages, such as reactions; they go too, but no key is replaced for them";
+        let annotations = "annotations, such as reactions, that go or have gone with their message; no key is replaced for them";
         Self {
             id: mandate.id(),
             account: d.account,
