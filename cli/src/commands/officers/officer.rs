@@ -67,7 +67,7 @@ pub enum OfficerCommand {
 pub struct RosterArgs {
     /// The custodian
     custodian: String,
-    /// An officer, as NAME=KEY (the public key that `init-key` showed, hex); repeat for each
+    /// An officer, as NAME=KEY (the public key that `init-key` showed); repeat for each
     #[arg(long = "officer", value_name = "NAME=KEY", required = true, value_parser = officer)]
     officers: Vec<Officer>,
     /// How many must agree

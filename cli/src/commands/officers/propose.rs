@@ -97,7 +97,7 @@ impl WaitsArgs {
 /// An auditor, and until when the custodian lets them read.
 #[derive(Clone, Debug, clap::Args)]
 pub struct AuditorArgs {
-    /// The auditor, as NAME=KEY (the public key that `audit init-key` showed, hex)
+    /// The auditor, as NAME=KEY (the public key that `audit init-key` showed)
     #[arg(value_name = "NAME=KEY", value_parser = named::<PublicKey>)]
     auditor: (String, PublicKey),
     /// Days of access, at most 400
@@ -122,7 +122,7 @@ pub enum ProposalArgs {
     ReplaceKey {
         /// Name or id
         officer: String,
-        /// The new public key, hex
+        /// The new public key, as ed25519:HEX
         #[arg(long, value_name = "KEY")]
         public: OfficerKey,
     },
@@ -348,7 +348,7 @@ pub enum ProposalArgs {
 }
 
 fn named<K: std::str::FromStr>(text: &str) -> Result<(String, K), String> {
-    pair(text, '=', "NAME=KEY, the key in hex")
+    pair(text, '=', "NAME=ed25519:HEX")
 }
 
 pub(crate) fn officer(text: &str) -> Result<Officer, String> {

@@ -13,7 +13,7 @@ const ROSTER_FILE: &str = "roster.json";
 #[derive(Serialize, Deserialize)]
 pub(super) struct KnownRoster {
     quorum: usize,
-    /// The officers' public keys, in hex.
+    /// The officers' public keys, as text.
     keys: Vec<String>,
 }
 

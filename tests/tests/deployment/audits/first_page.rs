@@ -57,7 +57,7 @@ fn two_people_who_are_officers_at_two_custodians_are_found() {
     let of_ch = Officers::new(&world);
     for name in ["anna", "bo"] {
         let key: Value = serde_json::from_slice(&std::fs::read(of_ch.file(name)).unwrap()).unwrap();
-        let named = format!("guest-{name}={}", key["public"].as_str().unwrap());
+        let named = format!("guest-{name}=ed25519:{}", key["public"].as_str().unwrap());
         world.decide("is", &["--also", of_ch.file(name), "add-officer", &named]);
         wait_for_permissions(&world, "is");
     }
