@@ -95,12 +95,17 @@ pub fn send_huge_answers(w: &mut World) {
         signature: quorate_log::HexBytes([0; 64]),
     };
     for policies in [GENERATIONS_MAX, (7 << 20) / 33] {
-        let answers = vec![(id, EraseOutcome::Destroyed(attestation(policies)))];
+        let sent = EraseOutcome::Destroyed(attestation(policies));
+        // One that is too large is read as an unknown refusal, so the home stores none of its bytes.
+        let bytes = quorate_core::types::codec::encode(1, &sent);
+        let read: EraseOutcome = quorate_core::types::codec::decode("outcome", 1, &bytes).unwrap();
+        assert_eq!(matches!(read, EraseOutcome::Destroyed(_)), policies == GENERATIONS_MAX);
+        let answers = vec![(id, sent)];
         let reply = w.try_at_home(Command::Deletion(DeletionStep::Erased {
             custodian: peer.clone(),
             answers,
         }));
-        assert_eq!(reply == Reply::Done, policies == GENERATIONS_MAX, "{reply:?}");
+        assert_eq!(reply, Reply::Done);
     }
 
     // The commands before and after it in the same raft entry must not suffer.
