@@ -73,8 +73,8 @@ export function Notices() {
                 : "recently"}
               .
             </b>{" "}
-            The server could be hiding that somebody is taking it over. Check this device's clock and
-            connection. If both are right, ask your sign-in service what it has signed.
+            The server could be hiding that somebody is taking it over. Check this device's clock
+            and connection. If both are right, ask your sign-in service what it has signed.
           </p>
         </div>
       )}
