@@ -248,6 +248,11 @@ fn nothing_is_written_to_a_chat_of_a_later_version() {
         let (later, stored) = (s.home.copy_room(&chat, from, to), s.home.stored());
         let (code, _, err) = s.run(&["message", "send", &later, "hello"]);
         assert!(code != 0 && err.contains("update this program"), "{err}");
+        // A home must not switch the check off by failing one request.
+        s.home.shared.faults.hide_genesis.store(true, Ordering::SeqCst);
+        let (code, _, err) = s.run(&["message", "send", &later, "hello"]);
+        assert_eq!(code, 5, "{err}");
+        s.home.shared.faults.hide_genesis.store(false, Ordering::SeqCst);
         assert_eq!(s.home.stored(), stored);
     }
 }

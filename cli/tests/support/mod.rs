@@ -54,6 +54,8 @@ pub struct Faults {
     pub expire_every: AtomicU64,
     /// Everything is answered with a missing quorum.
     pub no_quorum: AtomicBool,
+    /// Requests for a chat's genesis fail.
+    pub hide_genesis: AtomicBool,
     /// At most so many messages in a page. 0: as asked.
     pub page_max: AtomicU64,
     /// Pages with this message fail, as if it were damaged. 0: none.
@@ -339,6 +341,11 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
         (&Method::GET, ["chats", chat]) => with_room(shared, chat, |id, room| {
             Ok(json!(chat_of(id, room, query("profile").as_deref() == Some("true"))))
         }),
+        (&Method::GET, ["chats", _, "head"])
+            if shared.faults.hide_genesis.load(Ordering::SeqCst) =>
+        {
+            Err(problem(404, "not_found", "there is no such chat", None))
+        }
         (&Method::GET, ["chats", chat, "head"]) => with_room(shared, chat, |id, room| {
             Ok(json!({"number": 0, "hash": id, "genesis": room.genesis, "acks": []}))
         }),

@@ -43,7 +43,12 @@ export interface ChatParts {
   resolve(who: string): Promise<string>;
 }
 
-async function history(cx: Context, chat: string, options: HistoryOptions): Promise<HistoryPage> {
+async function history(
+  cx: Context,
+  chat: string,
+  options: HistoryOptions,
+  verify: () => Promise<unknown>,
+): Promise<HistoryPage> {
   const { before, after, around } = options;
   const limit = s.givenCount(options.limit ?? 50, "limit", 1, 256);
   const given = [before, after, around].filter((id) => id !== undefined);
@@ -63,7 +68,7 @@ async function history(cx: Context, chat: string, options: HistoryOptions): Prom
   const stored = [...(older?.messages ?? []), ...(newer?.messages ?? [])];
   const closed = [...(older?.closed ?? []), ...(newer?.closed ?? [])];
   return {
-    messages: stored.map((each) => messageOf(cx, chat, each)),
+    messages: stored.map((each) => messageOf(cx, chat, each, verify)),
     older: older ? older.next : split > 1 ? split : undefined,
     newer: newer ? newer.next && newer.next - 1 : before === undefined ? undefined : split - 1,
     olderGap: older?.beyond && { before: older.beyond.id + 1, dateMs: older.beyond.date_ms },
@@ -105,6 +110,7 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
   const missing = () =>
     new QuorateError("not_found", "not_found", "the chat is not in this account's inbox");
   const home = (signal?: AbortSignal) => homes.of(id, signal);
+  const verified = () => homes.forWriting(id);
   /** Also notes that the user reads or writes in the chat. */
   const focused = async (signal?: AbortSignal) => {
     const cx = await home(signal);
@@ -128,12 +134,12 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
       const cx = await home(signal);
       return titles.entry(cx, await rowOf(cx, signal), previews, signal);
     },
-    history: async (options = {}) => history(await focused(options.signal), id, options),
+    history: async (options = {}) => history(await focused(options.signal), id, options, verified),
     async message(number, { old, signal } = {}) {
       s.givenCount(number, "a message's id", 1);
       const cx = await home(signal);
       const stored = await readStored(cx, id, number, { old, signal });
-      return stored && messageOf(cx, id, stored);
+      return stored && messageOf(cx, id, stored, verified);
     },
     async send(message, options = {}) {
       const cx = await homes.forWriting(id, options.signal);
@@ -154,7 +160,7 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
     draft: async () => (await settings.drafts()).get(id) ?? "",
     saveDraft: (text) => settings.saveDraft(id, text),
     async rename(name) {
-      const cx = await homes.forWriting(id);
+      const cx = await verified();
       const profile = await readStored(cx, id, 0);
       if (!profile) throw missing();
       await replace(cx, id, profile, await signName(cx, `chat ${id}`, { name }));

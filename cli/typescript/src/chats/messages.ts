@@ -170,7 +170,13 @@ const NO_ORIGIN = {
 const claimed = (name: unknown) =>
   typeof name === "string" ? clean(name) : name === null ? "" : undefined;
 
-export function messageOf(cx: Context, chat: string, stored: Stored): Message {
+/** `verify` checks the chat's genesis before an edit, unless the caller already has. */
+export function messageOf(
+  cx: Context,
+  chat: string,
+  stored: Stored,
+  verify?: () => Promise<unknown>,
+): Message {
   const { content } = stored;
   const replyTo = content.reply_to_message_id;
   return {
@@ -189,12 +195,11 @@ export function messageOf(cx: Context, chat: string, stored: Stored): Message {
     forwardedFrom: claimed(content.forwarded_from),
     importedFrom: claimed("from" in content ? content.from : content.actor),
     content,
-    edit: async ({ text }, options) =>
-      messageOf(
-        cx,
-        chat,
-        await replace(cx, chat, stored, { ...textFields(text), ...NO_ORIGIN }, options),
-      ),
+    async edit({ text }, options) {
+      await verify?.();
+      const fields = { ...textFields(text), ...NO_ORIGIN };
+      return messageOf(cx, chat, await replace(cx, chat, stored, fields, options));
+    },
     delete: (options = {}) => deleteMessage(cx, chat, stored, options),
   };
 }

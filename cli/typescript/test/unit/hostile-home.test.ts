@@ -165,6 +165,23 @@ test("a chat of a later version is listed, and nothing is signed for it", async 
   me.close();
 });
 
+test("a home that hides a chat's genesis gets no content for it", async () => {
+  const { chat } = chatAt("ae", "group", ACCOUNT, ["sealed"]);
+  const { me, asked } = await sessionAt(({ path }) => {
+    if (path.endsWith("/head")) return problem(404, "not_found");
+    return path.endsWith("/messages") ? { messages: [stored()] } : stored();
+  });
+  const hidden = me.chat(chat);
+  const read = [(await hidden.message(1))!, (await hidden.history()).messages[0]!];
+  const writes = [
+    () => hidden.send({ text: "y" }),
+    () => hidden.rename("y"),
+    ...read.map((message) => () => message.edit({ text: "y" })),
+  ];
+  for (const write of writes) await assert.rejects(write(), { code: "not_found" });
+  assert.ok(asked.every(({ method }) => method === "GET"));
+});
+
 test("a removal counts only with valid signatures of a blocking set", async () => {
   const remove = async (sign: (tip: typeof TIP) => Promise<object[]>) => {
     const { me } = await sessionAt(async ({ body }) =>
