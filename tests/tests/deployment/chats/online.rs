@@ -376,7 +376,10 @@ fn the_code_ends_slow_recoveries_and_drops_an_authority() {
     let [anna, staff, new] = ["anna", "staff", "new"].map(|name| Machine::new(&world, name));
     let login = anna.run("login --trial anna");
     let (account, code) = (text(&login, "account"), text(&login, "recovery_code"));
-    anna.run(&format!("account add-authority {second} --trial anna"));
+    // A repeat has one signature less, because the authority is no longer new.
+    for _ in 0..2 {
+        anna.run(&format!("account add-authority {second} --trial anna"));
+    }
     let begin = format!("recover begin --name anna --account {account}");
     anna.with_code("recover code-only on", code).done();
     assert_eq!(Machine::new(&world, "early").start(&begin).refusal(), "statement_code_only");
