@@ -419,6 +419,17 @@ fn no_chain_gets_stuck_while_companies_upgrade_at_different_times() {
 
 #[test]
 #[ignore = "slow"]
+fn annotations_are_no_messages_and_disturb_nothing() {
+    assert_all_take_effect(
+        "annotate 1, annotate 2, annotate 3, annotate 4, open-inbox 1, search 1, export 1, \
+         back-up 1, annotate 5, restore 1, annotate 6, read 1, audit 1",
+    );
+    let listed = Some(("FAILPOINTS", "home::find_annotations=return"));
+    simulate("--replay steps", &plan(1, "annotate 1"), listed).assert_violates("sync");
+}
+
+#[test]
+#[ignore = "slow"]
 fn only_the_owner_of_a_stolen_phone_clears_a_chat_or_closes_an_account() {
     assert_all_take_effect(&format!(
         "send 1, {}, clear-chat 1, close-account 1",

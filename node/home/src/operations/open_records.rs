@@ -19,7 +19,7 @@ use quorate_home::deletion::read::{
     LastRecords, end_of_hidden, last_records, page_for, record_for, short_page_for,
     small_record_for,
 };
-use quorate_home::rows::{RecordHeader, RecordRow};
+use quorate_home::rows::{ChatRow, RecordHeader, RecordRow};
 use quorate_home::{PAGE_BYTES_MAX, marks, read};
 use quorate_http::home_api::HomeError;
 use quorate_platform::panics;
@@ -344,7 +344,7 @@ pub fn load(
             return Ok(None);
         };
         let mut end = read::page_end(kv, chat, from, limit, bytes_max)?.min(row.next);
-        let skips = !annotations && row.annotations > 0;
+        let skips = !annotations && has_annotations(&row);
         if skips {
             end = end.min(end_of_runs(kv, chat, from)?);
         }
@@ -588,4 +588,9 @@ fn corrupt(chat: &ChatId, id: MessageId, detail: String) -> OperationError {
     tracing::error!(%chat, message = id, "cannot decrypt a record: {detail}");
     metrics::counter!("quorate_home_corrupt_records_total").increment(1);
     OperationError::Home(HomeError::Corrupt { chat: *chat, message: id, detail })
+}
+
+fn has_annotations(row: &ChatRow) -> bool {
+    quorate_net::failpoint!("home::find_annotations", |_| false);
+    row.annotations > 0
 }

@@ -24,7 +24,7 @@ pub use routine::{end_of_life, set_up};
 
 use crate::world::{Interludes, World};
 use hostile::forks;
-use users::{inbox, large_chats, moderation, names, recovery_code, search, settings};
+use users::{annotations, inbox, large_chats, moderation, names, recovery_code, search, settings};
 
 pub const AUTHORITIES: [&str; 2] = ["id-ee", "id-jp"];
 
@@ -164,6 +164,7 @@ pub static FEATURES: &[(&str, &[Action])] = &[
             action("open-inbox", 4, inbox::open_inbox),
             action("search-everywhere", 3, search::search_everywhere),
             action("mark-read", 6, inbox::mark_read),
+            action("annotate", 4, annotations::annotate),
             action("follow-channel", 2, inbox::follow_channel),
             action("save-contact", 3, settings::save_contact),
             action("save-draft", 4, settings::save_draft),

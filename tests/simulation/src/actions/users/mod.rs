@@ -1,5 +1,6 @@
 //! What users do with messages, files, devices and accounts.
 
+pub mod annotations;
 pub mod inbox;
 pub mod large_chats;
 pub mod moderation;
