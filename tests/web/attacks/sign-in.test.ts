@@ -321,10 +321,9 @@ describe("the sign-in service", () => {
       const atFirst = await device.logIn(first, real.name, name);
       const atSecond = await device.logIn(second, provider.name, name);
       async function begin(issuers?: string[]) {
-        const providers = issuers && {
-          [first.authority]: issuers[0],
-          [second.authority]: issuers[1],
-        };
+        const providers = issuers
+          ? { [first.authority]: issuers[0], [second.authority]: issuers[1] }
+          : {};
         const recover_begin = { public: device.public, providers };
         const half = device.sign(await owner.next({ recover_begin }));
         const signed = await countersign(first, device, atFirst.proof, half);
