@@ -6,6 +6,7 @@ use crate::cluster::quorate::retry;
 use crate::cluster::{Cluster, READY_MAX, moves};
 use crate::machine::{say, text};
 use anyhow::{Context, ensure};
+use quorate_deployment::pki::enrolment::FirstStart;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::io::Read;
@@ -46,6 +47,7 @@ fn erase(cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
     nodes.iter().for_each(|at| cluster.kill_node(*at));
     for at in nodes {
         std::fs::remove_dir_all(cluster.nodes[*at].dir().join("data"))?;
+        FirstStart::Restore.save(cluster.nodes[*at].dir())?;
         cluster.nodes[*at].outdated = false;
     }
     cluster.start_ended(nodes)?;

@@ -71,6 +71,8 @@ pub struct ClusterOptions {
     pub node: NodeId,
     /// The initial members and their peer addresses. If empty, the node waits to be added.
     pub nodes: BTreeMap<NodeId, String>,
+    /// Whether the node may bootstrap a group that no peer has. Otherwise an empty node waits.
+    pub may_form: bool,
     /// The peer addresses in the cluster's descriptor.
     pub endpoints: BTreeMap<NodeId, String>,
     pub listen: SocketAddr,
@@ -95,6 +97,7 @@ impl ClusterOptions {
             name: config.cluster.clone(),
             node: config.node,
             nodes: config.node_addresses(),
+            may_form: false,
             endpoints: own.endpoints.clone(),
             listen: config.listen.peer,
             raft: config.raft.clone(),
@@ -339,6 +342,12 @@ impl Cluster {
         self.0.options.node
     }
 
+    /// Whether this founding node has no data, although this is not its first start.
+    pub fn has_lost_data(&self) -> bool {
+        let ClusterOptions { node, nodes, may_form, .. } = &self.0.options;
+        !may_form && nodes.contains_key(node) && self.groups().iter().all(|g| g.voters().is_empty())
+    }
+
     pub fn downgrade(&self) -> WeakCluster {
         WeakCluster(Arc::downgrade(&self.0))
     }
@@ -448,7 +457,7 @@ impl Cluster {
     /// Raft allows all nodes to do this, since they use the same members. A different node goes
     /// first for each group, so that the leaders are balanced from the start.
     fn initialise(&self) {
-        let nodes = self.0.options.nodes.clone();
+        let (nodes, may_form) = (self.0.options.nodes.clone(), self.0.options.may_form);
         if !nodes.contains_key(&self.node()) {
             return; // A joining node never forms a cluster of its own.
         }
@@ -456,7 +465,7 @@ impl Cluster {
         for group in self.groups() {
             let (nodes, router) = (nodes.clone(), self.0.router.clone());
             let first = ids[group.id() as usize % ids.len()] == self.node();
-            self.spawn(async move { form(&group, &nodes, &router, first).await });
+            self.spawn(async move { form(&group, &nodes, &router, first, may_form).await });
         }
     }
 
@@ -590,7 +599,13 @@ pub(super) fn caught_up(s: &GroupStatus, node: NodeId) -> bool {
     matches!(s.lag.get(&node), Some(Some(lag)) if *lag <= CAUGHT_UP_ENTRIES)
 }
 
-async fn form(group: &Group, nodes: &BTreeMap<NodeId, String>, router: &Router, first: bool) {
+async fn form(
+    group: &Group,
+    nodes: &BTreeMap<NodeId, String>,
+    router: &Router,
+    first: bool,
+    may_form: bool,
+) {
     if !first {
         tokio::time::sleep(INITIALISE_WAIT).await;
     }
@@ -618,6 +633,9 @@ async fn form(group: &Group, nodes: &BTreeMap<NodeId, String>, router: &Router, 
             let pause = if first { Duration::from_millis(500) } else { INITIALISE_WAIT };
             tokio::time::sleep(pause).await;
             continue;
+        }
+        if !may_form {
+            return tracing::error!(group = group.id(), "not formed: this node has lost its data");
         }
         let members: BTreeMap<NodeId, BasicNode> =
             nodes.iter().map(|(id, a)| (*id, BasicNode::new(a))).collect();

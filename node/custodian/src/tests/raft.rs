@@ -66,6 +66,7 @@ async fn node(
         name: "ch".into(),
         node: n,
         nodes: all.clone(),
+        may_form: true,
         endpoints: Default::default(),
         listen,
         raft: RaftOptions::default(),

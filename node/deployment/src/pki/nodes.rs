@@ -27,6 +27,8 @@ struct NodeRecord {
     names: Vec<String>,
     key: KeyRecord,
     config: Config,
+    /// Whether the node was ever made to found a home for a restore.
+    is_for_restore: bool,
 }
 
 /// The life of an issuing key. It is never extended, because a thief of the key would gain, too.
@@ -108,11 +110,13 @@ impl Entity {
         node: &NodeSpec,
         config: Config,
         generation: u64,
+        for_restore: bool,
     ) -> Result<u64, EntityError> {
         node.request.require_sealed(config.keys.provider)?;
         let NodeSpec { id, peer, names, request, .. } = node.clone();
         let known = self.stored_record(id)?;
         let old_hash = known.as_ref().map(|known| key_hash(&known.request));
+        let is_for_restore = for_restore || known.as_ref().is_some_and(|k| k.is_for_restore);
         let mut key = known.map(|known| known.key).unwrap_or_default();
         if old_hash != Some(key_hash(&request)) {
             key.replaced.extend(old_hash);
@@ -120,7 +124,7 @@ impl Entity {
         }
         key.until_ms = key.until_ms.min(latest_end_ms());
         files::make_dir(&self.dir.join(RECORDS_DIR))?;
-        let record = NodeRecord { request, peer, names, key, config };
+        let record = NodeRecord { request, peer, names, key, config, is_for_restore };
         files::replace_json(&self.record_path(id), &record)?;
         Ok(record.key.generation)
     }
@@ -141,7 +145,7 @@ impl Entity {
             config.nodes = founders(&spec.nodes);
             (config.store.kind, config.raft) = (spec.store, spec.raft.clone());
             config.home = config.home.map(|default| spec.home.clone().unwrap_or(default));
-            self.save_node_record(node, config, 1)?;
+            self.save_node_record(node, config, 1, false)?;
         }
         Ok(())
     }
@@ -190,7 +194,7 @@ impl Entity {
         {
             return Err(EntityError::NoRequest { role, node, address });
         }
-        let NodeRecord { request, names, key, mut config, .. } = record;
+        let NodeRecord { request, names, key, mut config, is_for_restore, .. } = record;
         let life = (key.generation, key.until_ms);
         config.keys.set_provider(self.descriptor.key_slots.kinds()[0]);
         let path = self.dir.join(FIRST_STATEMENTS_FILE);
@@ -202,6 +206,7 @@ impl Entity {
             bundle: self.accepted()?,
             request,
             config,
+            is_for_restore,
         };
         Ok(body.sign(&self.identity))
     }
@@ -300,7 +305,8 @@ impl Entity {
             return Err(EntityError::OtherAddress { role, node, address });
         }
         self.check_key(&spec)?;
-        let generation = self.save_node_record(&spec, config, self.descriptor.revision + 1)?;
+        let generation =
+            self.save_node_record(&spec, config, self.descriptor.revision + 1, false)?;
         self.publish_node((*self.descriptor).clone(), node, generation)
     }
 
@@ -325,6 +331,7 @@ impl Entity {
         node: &NodeSpec,
         config: Config,
         generation: u64,
+        for_restore: bool,
     ) -> Result<Skipped, EntityError> {
         self.check_key(node)?;
         let others = self.node_ids().into_iter().filter(|id| *id != node.id);
@@ -334,7 +341,7 @@ impl Entity {
                 check_distinct(&other.into_spec(), node)?;
             }
         }
-        let generation = self.save_node_record(node, config, generation)?;
+        let generation = self.save_node_record(node, config, generation, for_restore)?;
         let mut body = (*self.descriptor).clone();
         body.endpoints.insert(node.id, node.peer.clone());
         body.ports.insert(node.id, node.public_ports());
@@ -349,13 +356,13 @@ impl Entity {
         let generation = self.descriptor.revision + 1;
         if let Some(same) = self.node_record(node.id).ok().filter(|r| r.request == node.request) {
             let config = same.config.clone();
-            return self.place_node(&same.into_spec(), config, generation);
+            return self.place_node(&same.into_spec(), config, generation, false);
         }
         let Body { id, endpoints, removed_nodes, .. } = &*self.descriptor;
         if endpoints.contains_key(&node.id) || removed_nodes.contains(&node.id) {
             return Err(EntityError::NodeExists { cluster: id.clone(), node: node.id });
         }
-        self.place_node(node, self.joining_config(node, like), generation)
+        self.place_node(node, self.joining_config(node, like), generation, false)
     }
 
     fn joining_config(&self, node: &NodeSpec, like: &Config) -> Config {
@@ -370,11 +377,11 @@ impl Entity {
 
     /// Gives nodes new addresses. Their other planes keep their ports if the peer plane does.
     ///
-    /// With `as_founders`, they form a new cluster when they start empty.
+    /// With `for_restore`, they form a new cluster when they start empty, and wait for a restore.
     pub fn move_nodes(
         &mut self,
         nodes: &[NodeSpec],
-        as_founders: bool,
+        for_restore: bool,
     ) -> Result<Skipped, EntityError> {
         let mut configs = Vec::new();
         for (i, node) in nodes.iter().enumerate() {
@@ -384,12 +391,12 @@ impl Entity {
         let mut skipped = Vec::new();
         for (node, mut config) in nodes.iter().zip(configs) {
             let mut generation = self.descriptor.revision + 1;
-            if as_founders {
+            if for_restore {
                 config.nodes = founders(nodes);
                 // Only the takeover ends the old cluster, and it can be reversed.
                 generation = self.descriptor.issuer_floor(node.id);
             }
-            skipped.extend(self.move_node(node, config, generation)?);
+            skipped.extend(self.move_node(node, config, generation, for_restore)?);
         }
         Ok(skipped)
     }
@@ -399,9 +406,10 @@ impl Entity {
         node: &NodeSpec,
         config: Config,
         generation: u64,
+        for_restore: bool,
     ) -> Result<Skipped, EntityError> {
         let moved = NodeSpec { listen: config.listen.clone(), ..node.clone() };
-        let mut skipped = self.place_node(&moved, config, generation)?;
+        let mut skipped = self.place_node(&moved, config, generation, for_restore)?;
         skipped.extend(self.update_nodes(|dir| {
             let path = dir.join(CONFIG_FILE);
             let mut config = enrolment::read_settings(&path)?;

@@ -51,6 +51,11 @@ impl Home {
         own.into_iter().chain(custodian_outage(cx).map(|why| (Scope::Service, why))).collect()
     }
 
+    /// Whether this node was enrolled for a restore that has not ended.
+    pub fn awaits_restore(&self) -> bool {
+        self.parts.cx.awaits_restore()
+    }
+
     /// Lists the other problems that this node knows without asking, except those of workers.
     pub fn warnings(&self) -> Vec<String> {
         local_warnings(&self.parts.cx, Audience::Operator)
@@ -69,8 +74,8 @@ pub(super) fn own_problem(cx: &Context) -> Option<(Condition, String)> {
             "this node is a restore drill, and serves no users".into(),
         ));
     }
-    if cx.shards.iter().any(|shard| shard.is_restoring()) {
-        let why = "the home is being restored; if `quorate home restore` has ended, repeat it";
+    if cx.is_restoring() {
+        let why = "the home is being restored; unless `quorate home restore` is running, run it";
         return Some((Condition::Restoring, why.into()));
     }
     if cx.shards.iter().any(|s| s.group.leading().leader.is_none() || s.group.is_cut_off()) {
@@ -201,7 +206,7 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
 }
 
 fn backup_warning(cx: &Context) -> Option<&'static str> {
-    if cx.config.is_drill || cx.shards.iter().any(|shard| shard.is_restoring()) {
+    if cx.config.is_drill || cx.is_restoring() {
         return None;
     }
     if cx.shards.first()?.view(quorate_home::read::meta).ok()?.backup.begun_ms.is_none() {

@@ -3,6 +3,8 @@
 use crate::context::Context;
 use crate::error::{Result, no_quorum, not_done};
 use crate::shard::{Shard, sleep_ms};
+use quorate_home::backup::restore_row;
+use quorate_home::read;
 use std::collections::BTreeSet;
 
 /// How long a new request waits for a node that is cut off to reconnect.
@@ -28,11 +30,31 @@ pub async fn while_connected<T>(shards: &[Shard], work: impl Future<Output = T>)
 }
 
 impl Context {
+    /// Whether this node was enrolled for a restore, and no shard has finished one.
+    ///
+    /// A home that has chats does not wait: its operator may have reversed the takeover.
+    pub fn awaits_restore(&self) -> bool {
+        let is_in_use = |shard: &Shard| {
+            let found = shard.view(|kv| {
+                let meta = read::meta(kv)?;
+                Ok(!meta.backup.restoring && (!meta.is_unused() || restore_row(kv)?.is_some()))
+            });
+            found.unwrap_or(false)
+        };
+        self.config.is_for_restore && !self.shards.iter().any(is_in_use)
+    }
+
+    /// Whether a restore is awaited, or is running in any shard.
+    pub fn is_restoring(&self) -> bool {
+        self.awaits_restore() || self.shards.iter().any(Shard::is_restoring)
+    }
+
     pub fn cut_off_reason(&self) -> String {
         let (node, home) = (self.config.node, &self.config.home);
         if self.shards.iter().all(|shard| shard.group.members().voters.is_empty()) {
             return format!(
-                "node {node} has joined no cluster of home {home}; add it with `quorate cluster add-node`. \
+                "node {node} has joined no cluster of home {home}; if it has run before, mount its data directory. \
+                 Add a new node with `quorate cluster add-node`. \
                  For a restore, enrol all new nodes with the tokens of `quorate home move-node --restore`"
             );
         }

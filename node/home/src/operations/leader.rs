@@ -163,7 +163,7 @@ async fn prepare(parts: &Parts, caller: Caller, kind: OperationKind) -> Result<L
         parts.cx.require_loaded_drill()?;
     } else if !kind.restores {
         parts.cx.require_no_drill()?;
-        if shard.is_restoring() {
+        if shard.is_restoring() || parts.cx.awaits_restore() {
             return Err(not_done("the home is being restored").without_retry());
         }
     }

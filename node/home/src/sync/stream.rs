@@ -184,7 +184,7 @@ impl Stream {
     async fn check(&self) -> Result<()> {
         let Inboxes { cx, access, .. } = &*self.inboxes;
         access::admit(access, &self.caller, GrantAction::Read, None).await?;
-        if cx.restored_ms()? != self.restored_ms || cx.shards.iter().any(|s| s.is_restoring()) {
+        if cx.restored_ms()? != self.restored_ms || cx.is_restoring() {
             return Err(not_done("the home was restored"));
         }
         Ok(())

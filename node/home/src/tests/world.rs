@@ -314,6 +314,7 @@ impl World {
                 node,
                 nodes: vec![1, 2],
                 is_drill: false,
+                is_for_restore: false,
                 charter: Arc::new(FirstCharter),
                 leases: LeaseLimits::default(),
                 margin_wait_ms: 200,

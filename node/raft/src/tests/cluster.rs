@@ -155,6 +155,7 @@ impl World {
             name: "ch".into(),
             node: id,
             nodes,
+            may_form: true,
             endpoints: BTreeMap::new(),
             listen: listener.local_addr().unwrap(),
             raft: self.raft.clone(),

@@ -7,6 +7,7 @@
 
 mod check;
 mod expiry;
+mod first_start;
 mod gate;
 mod health;
 mod membership;
@@ -27,6 +28,8 @@ use quorate_core::types::HomeId;
 use quorate_core::types::machine::Machine;
 use quorate_custodian_node::{Custodian, OpenProblem, PeerGuard};
 use quorate_deployment::config::{ClusterRole, Config};
+use quorate_deployment::pki::enrolment::FirstStart;
+use quorate_deployment::pki::files::FileError;
 use quorate_deployment::pki::rotate::RotateError;
 use quorate_deployment::pki::trust::TrustError;
 use quorate_deployment::pki::{
@@ -103,6 +106,8 @@ pub enum StartError {
     Trust(#[from] TrustError),
     #[error(transparent)]
     Certificate(#[from] RotateError),
+    #[error(transparent)]
+    File(#[from] FileError),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
@@ -197,6 +202,7 @@ impl Node {
         if let Some(who) = renewal::certified_identity(&config) {
             check_certificate(&config, &who)?;
         }
+        let first_start = FirstStart::load(config.node_dir())?;
         let storage = open_storage(&config)?;
         let slots = Slots::open(&config, &trust)?;
         if let Some(passphrase) = passphrase {
@@ -245,7 +251,11 @@ impl Node {
         let guard =
             is_custodian.then(|| PeerGuard::install(&config, &client, &server)).transpose()?;
         let cluster = Cluster::start(
-            ClusterOptions { workers: workers.clone(), ..ClusterOptions::of(&config, trust.own()) },
+            ClusterOptions {
+                workers: workers.clone(),
+                may_form: first_start.is_some(),
+                ..ClusterOptions::of(&config, trust.own())
+            },
             groups,
             client.clone(),
             &server,
@@ -264,7 +274,15 @@ impl Node {
             )?),
             (ClusterRole::Home, None) => {
                 let peers = client.clone();
-                Role::Home(start_home(&config, &trust, &cluster, peers, &server, &workers)?)
+                Role::Home(start_home(
+                    &config,
+                    &trust,
+                    &cluster,
+                    peers,
+                    &server,
+                    &workers,
+                    first_start,
+                )?)
             }
             (_, None) => return Err(no_node(&config.cluster)),
         };
@@ -319,6 +337,9 @@ impl Node {
             workers,
         });
         state.trust_sync.record_charters(state.custodian().cloned(), &state.workers);
+        if first_start.is_some() {
+            first_start::start(&state);
+        }
         let planes = start_planes(&state, &trust, connections).await?;
         let problem_log = state.workers.scope("");
         problem_log::start(&state, &problem_log);
@@ -502,6 +523,7 @@ fn start_home(
     client: PeerClient,
     server: &PeerServer,
     workers: &Workers,
+    first_start: Option<FirstStart>,
 ) -> Result<Arc<Home>, StartError> {
     let charter = Arc::new(policies::AcceptedCharter::load(&config.trust.dir, trust.own())?);
     let options = config.home.clone().unwrap_or_default();
@@ -515,6 +537,7 @@ fn start_home(
                 false => trust.own().endpoints.keys().copied().collect(),
             },
             is_drill: options.drill,
+            is_for_restore: first_start == Some(FirstStart::Restore),
             charter,
             leases: LeaseLimits {
                 max: options.lease_count_max,

@@ -162,6 +162,11 @@ fn raft_outages(node: &NodeState) -> Vec<String> {
                 .push(format!("closed: this node lost what it had acknowledged: {why}; {advice}"));
         }
     }
+    if node.cluster.has_lost_data() {
+        reasons.push(
+            "the data directory is empty, although this node has run before, so it forms no cluster; mount its volume and restart it, or see \"A node starts empty\" in docs/operations/nodes.md".into(),
+        );
+    }
     for g in &status.groups {
         if let Some(why) = &g.stopped {
             reasons.push(format!("group {} stopped: {why}", g.group));

@@ -16,6 +16,7 @@ use crate::world::{SETTLE_MS, World};
 use quorate_client::deployment::ClientFile;
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::charter::CHARTER_FILE;
+use quorate_deployment::pki::enrolment::FirstStart;
 use quorate_deployment::pki::trust::revisions::is_former_file;
 use quorate_home::rows::table;
 use quorate_log::Event;
@@ -140,10 +141,13 @@ pub fn back_up_unmounted(w: &mut World) -> Option<()> {
     Some(())
 }
 
+/// Leaves a node as the token of a restore would on an empty machine.
 fn delete_data(w: &mut World, host: Host) {
     w.deployment.crash(host);
     w.nemesis.rotten.take_if(|(rotten, _)| *rotten == host);
-    empty_dir(&w.deployment.node(host).dir.join("data"));
+    let dir = &w.deployment.node(host).dir;
+    empty_dir(&dir.join("data"));
+    FirstStart::Restore.save(dir).unwrap();
 }
 
 /// Accepts missing shares of the keys that a lost cluster of `home` has split since `from_ms`.

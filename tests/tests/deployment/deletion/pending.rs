@@ -45,7 +45,7 @@ pub(crate) fn lose_and_restore_home(world: &World, backup: &str) {
     sleep(A_WHILE);
     simulated::kill(&node(HOME, 1));
     let config = &world.d.layout.home().nodes[0].config;
-    std::fs::remove_dir_all(config.with_file_name("data")).unwrap();
+    crate::lifecycle::restore::empty_for_restore(config);
     simulated::start_all();
     sleep(A_WHILE);
     let key = world.dir().join(HOME).join("identity.key").display().to_string();

@@ -49,7 +49,7 @@ fn one_of_two_homes_is_drilled_and_restored_and_the_other_is_untouched() {
     ok(w, "anna", "account block bo");
 
     world.d.kill(&us);
-    std::fs::remove_dir_all(world.d.node(&us).config.with_file_name("data")).unwrap();
+    crate::lifecycle::restore::empty_for_restore(&world.d.node(&us).config);
     ok(&world, "anna", &format!("message send {family} while-us-is-lost"));
     console::check_names_other_home(&world, SECOND_HOME);
     world.d.start_node(&us).unwrap();

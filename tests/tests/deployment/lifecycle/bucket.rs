@@ -234,7 +234,7 @@ fn a_home_with_a_bucket_survives_a_crash_an_outage_and_a_restore() {
         Some(1)
     );
     s.world.d.kill(&home);
-    std::fs::remove_dir_all(s.world.dir().join("ae/node-1/data")).unwrap();
+    super::restore::empty_for_restore(&s.world.d.node(&home).config);
     s.world.d.start_all().unwrap();
     s.world.wait_ready();
     let old_files = s.files("");

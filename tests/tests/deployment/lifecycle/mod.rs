@@ -4,6 +4,7 @@ mod audited;
 mod backups;
 mod bucket;
 mod drill;
+mod empty_nodes;
 pub(crate) mod enrolment;
 mod evidence;
 pub mod guide;

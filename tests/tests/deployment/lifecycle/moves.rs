@@ -1,6 +1,7 @@
 //! Moves of shares, with the commands of `docs/operations/replace.md` and `leave.md`.
 
 use super::guide::Shell;
+use super::restore::lose_home;
 use crate::audits::audit::{auditor, value};
 use crate::world::{CUSTODIANS, HOME, World, eventually, node, offline, topology, topology_text};
 use anyhow::{Context, ensure};
@@ -469,8 +470,7 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
 
     // A home that is lost before its move comes back with the old policy.
     let restore = "quorate home restore before --identity-key ae/identity.key --yes";
-    world.d.kill(&node(HOME, 1));
-    sh(&shell, "rm -r ae/node-1/data");
+    lose_home(&mut world);
     restart(&mut world, HOME, &[]);
     until(|| shell.execute(restore).code == Some(0));
     until(|| warns_of_unused_policy(&world));
@@ -497,8 +497,8 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     fetch_profile(&mut world);
     wait_for(&world, |p| p.unproven == 0 && is_finished(p));
 
-    world.d.kill(&node(HOME, 1));
-    sh(&shell, "rm -r ae/node-1/{data,trust}; mv first-trust ae/node-1/trust");
+    lose_home(&mut world);
+    sh(&shell, "rm -r ae/node-1/trust; mv first-trust ae/node-1/trust");
     start(&mut world, &[]);
     let refused = eventually(WAIT, || {
         let ran = shell.execute(restore);

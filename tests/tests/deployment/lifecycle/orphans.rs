@@ -35,9 +35,9 @@ fn repeated_deletions_end_in_a_lost_chat_and_after_the_revocation_of_their_devic
     simulated::sleep(Duration::from_secs(2));
 
     simulated::kill(&node(HOME, 1));
-    let data = world.d.layout.home().nodes[0].config.with_file_name("data");
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::create_dir(&data).unwrap();
+    let config = &world.d.layout.home().nodes[0].config;
+    super::restore::empty_for_restore(config);
+    std::fs::create_dir(config.with_file_name("data")).unwrap();
     simulated::start_all();
     simulated::wait_ready();
     let restored = restore(&world, &target, &[]);

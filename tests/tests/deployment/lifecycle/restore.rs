@@ -6,6 +6,7 @@ use crate::simulated;
 use crate::world::{HOME, Ran, TESTER, World, eventually, message, node, topology};
 use anyhow::Context;
 use quorate_core::types::codec;
+use quorate_deployment::pki::enrolment::FirstStart;
 use quorate_home::rows::table;
 use quorate_protocol::backup::{BACKUP_VERSION, CHATS_PER_PAGE, PartRows, SignedFile};
 use serde_json::{Value, json};
@@ -64,8 +65,14 @@ pub(crate) fn delete_until_backup(world: &World, chat: &str, message: u64) -> St
 pub(super) fn lose_home(world: &mut World) {
     for place in world.d.layout.home().nodes.clone() {
         world.d.kill(&node(HOME, place.id));
-        std::fs::remove_dir_all(place.config.with_file_name("data")).unwrap();
+        empty_for_restore(&place.config);
     }
+}
+
+/// Deletes the data of the node with this configuration, and does what a restore's token would.
+pub(crate) fn empty_for_restore(config: &Path) {
+    std::fs::remove_dir_all(config.with_file_name("data")).unwrap();
+    FirstStart::Restore.save(config.parent().unwrap()).unwrap();
 }
 
 /// Returns the command line that restores the newest backup and takes over.
@@ -347,8 +354,9 @@ fn a_restore_pages_through_many_chats_and_a_home_without_one_cannot_replace_the_
         world.quorate_ok(&["chat", "delete", chat, "--yes", "--wait", "unreadable"]);
     }
 
-    // Users reach the new nodes before anybody has restored them.
+    // Users reach nodes that were enrolled as a new home by mistake.
     lose_home(&mut world);
+    FirstStart::New.save(&world.dir().join("ae/node-1")).unwrap();
     start(&mut world);
     let early = world.chat("too early");
     assert_fails(&world.quorate(&["home", "backup", &target]), "neither wrote");

@@ -42,6 +42,8 @@ impl OtherCluster {
              sed -i '{edits}' $OTHER/layout.toml
              rm -f $OTHER/client.toml"
         )));
+        // Unlike the nodes of a restore, a new home serves users at once.
+        enrolment::FirstStart::New.save(&dir.join("ae/node-1")).unwrap();
         Self(Nodes(Deployment::of(Layout::load(&dir).unwrap())))
     }
 

@@ -6,11 +6,13 @@
 //!
 //! Both messages are public. A token is useless without the key that the request names.
 
+mod first_start;
 mod request;
 #[cfg(test)]
 mod tests;
 mod token;
 
+pub use first_start::FirstStart;
 pub use request::{DEFAULT_PORT, NodeRequest};
 pub(super) use token::TokenBody;
 pub use token::{TOKEN_BYTES_MAX, TOKEN_HOURS, Token};
@@ -283,6 +285,12 @@ pub fn enrol(dir: &Path, token: &Token, now_ms: WallMs) -> Result<bool, EnrolErr
     let changed = edited.map(|edited| edited.to_toml() != config.to_toml());
     if changed != Some(false) {
         write(CONFIG_FILE, &config.to_toml())?;
+    }
+    // A later token must not turn a node that has lost its data into a new cluster.
+    if body.is_for_restore {
+        FirstStart::Restore.save(dir)?;
+    } else if earlier.is_none() && !body.config.nodes.is_empty() {
+        FirstStart::New.save(dir)?;
     }
     let enrolment = Enrolment {
         cluster: own.id.clone(),

@@ -27,6 +27,8 @@ pub(in crate::pki) struct TokenBody {
     pub bundle: Bundle,
     /// The text of `officers.json`, for a custodian's founding nodes.
     pub first_statements: Option<String>,
+    /// Whether the node was made to found a home for a restore.
+    pub is_for_restore: bool,
 }
 
 fn signed_bytes(json: &str) -> Vec<u8> {

@@ -6,7 +6,7 @@ use super::{Entity, EntityError};
 use crate::config::{ClusterNode, Config, HomeOptions, Limits, Listen, Tls, Trust};
 use crate::pki::credentials::Credentials;
 use crate::pki::descriptor::public_key;
-use crate::pki::enrolment::set_first_slot;
+use crate::pki::enrolment::{FirstStart, set_first_slot};
 use crate::pki::files::encrypted::Protection;
 use crate::pki::files::{self, Access};
 use crate::pki::identity::{CertIdentity, CertRole};
@@ -75,6 +75,8 @@ impl Entity {
         files::create(&dir.join("config.toml"), config.to_toml().as_bytes(), Access::Public)?;
         files::create(&dir.join("ca.crt"), self.authority().cert_pem().as_bytes(), Access::Public)?;
         own.save(&dir.join("descriptor.json"))?;
+        // A drill refuses users for ever.
+        FirstStart::New.save(dir)?;
         self.accepted()?.write_to(&dir.join("trust"))?;
         if has_key_file {
             files::ensure_secret32(&dir.join("root.key"))?;

@@ -49,7 +49,7 @@ async fn enter_program(home: Arc<Home>) -> WorkResult {
     let (node, version) = (cx.config.node, quorate_core::version::full_version());
     let event = HomeEvent::Program { node, version, binary: HexBytes(binary) };
     let can_write =
-        shard.group.leading().leader.is_some() && !shard.is_restoring() && cx.replaced().is_none();
+        shard.group.leading().leader.is_some() && !cx.is_restoring() && cx.replaced().is_none();
     if can_write && shard.view(|kv| register::program(kv, node))?.as_ref() != Some(&event) {
         home.run(internal_caller(), EnterEvent(event)).await?;
     }

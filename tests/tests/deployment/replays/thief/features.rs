@@ -99,7 +99,7 @@ pub fn rotate_and_restore(world: &mut World, shell: &Shell) {
     until(shell, "quorate custodian keys rotate ch --reason routine", 0, "is in use");
     let lost = node(SECOND_HOME, 1);
     world.d.kill(&lost);
-    std::fs::remove_dir_all(dir_of(world, &lost).join("data")).unwrap();
+    crate::lifecycle::restore::empty_for_restore(&dir_of(world, &lost).join("config.toml"));
     start(world);
     execute(shell, RESTORE);
 }

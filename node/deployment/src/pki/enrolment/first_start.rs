@@ -1,0 +1,45 @@
+//! The permission to form a cluster, which a founding node has only once.
+//!
+//! ```text
+//!  enrol ──writes──▶ first-start ──the cluster is formed, and any restore has ended──▶ no file
+//! ```
+//!
+//! The file is outside the data directory. So a node whose data is lost, or is not mounted,
+//! knows that it is not new.
+
+use crate::pki::files::{self, Access, FileError};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+
+const FILE: &str = "first-start.json";
+
+/// What a founding node may form if its data directory is empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FirstStart {
+    /// A cluster that has never existed.
+    New,
+    /// A home that serves no user until a restore has ended.
+    Restore,
+}
+
+impl FirstStart {
+    /// Returns `None` if the node in `node_dir` must not form a cluster.
+    pub fn load(node_dir: &Path) -> Result<Option<Self>, FileError> {
+        let path = node_dir.join(FILE);
+        path.exists().then(|| files::read_json(&path)).transpose()
+    }
+
+    pub fn save(self, node_dir: &Path) -> Result<(), FileError> {
+        let json = serde_json::to_vec(&self).expect("a name");
+        files::replace(&node_dir.join(FILE), &json, Access::Public)
+    }
+
+    /// Ends the permission durably. It can be repeated.
+    pub fn end(node_dir: &Path) -> Result<(), FileError> {
+        let path = node_dir.join(FILE);
+        let removed = if path.exists() { std::fs::remove_file(&path) } else { Ok(()) };
+        let synced = removed.and_then(|()| files::sync_parent(&path));
+        synced.map_err(|source| FileError::Io { path, source })
+    }
+}
