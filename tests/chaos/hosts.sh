@@ -12,6 +12,8 @@ if [ $$ -ne 1 ]; then
 fi
 bin=$(realpath "${QUORATE_BIN:?name the directory with the programs}")
 export QUORATE_BIN=$bin
+# The machine's proxy is out of reach in this network.
+export no_proxy='*'
 lab=$(mktemp -d)
 cd "$lab"
 trap '[ $? -eq 0 ] || tail -n 15 ./*.log said >&2; kill -KILL -1 2>/dev/null || true; wait; rm -rf "$lab"' EXIT

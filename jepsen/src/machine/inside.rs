@@ -32,6 +32,8 @@ pub async fn run_inside() -> anyhow::Result<u8> {
         .arg(exe)
         .args(std::env::args_os().skip(1))
         .env(INSIDE, "1")
+        // The machine's proxy is out of reach in the new network.
+        .env("no_proxy", "*")
         .stdin(Stdio::piped())
         .spawn()
         .context("start unshare (util-linux)")?;

@@ -4,6 +4,7 @@
 //! forbids tokio's own functions for that. The simulation replaces clocks, randomness and writes
 //! in the C library, so other code uses them as usual.
 
+mod dial;
 mod join;
 mod low_priority;
 pub mod panics;

@@ -1,5 +1,6 @@
 //! TCP sockets of the operating system, or of a simulation.
 
+use super::dial::{Route, dial};
 use super::simulator;
 use futures::future::BoxFuture;
 use std::io::{self, IoSlice};
@@ -27,12 +28,26 @@ pub enum TcpStream {
 }
 
 impl TcpStream {
-    /// Connects to `address`, which has the form `host:port`.
+    /// Connects to `address`, which has the form `host:port`, for TLS.
+    ///
+    /// Races the host's IPv6 and IPv4 addresses. Uses the proxy in `HTTPS_PROXY`, unless the host
+    /// is this machine or in `NO_PROXY`. The caller limits the time.
     pub async fn connect(address: &str) -> io::Result<Self> {
+        Self::connect_by(address, Route::FromEnvironment).await
+    }
+
+    /// Like [`Self::connect`], but never through a proxy.
+    ///
+    /// Use it within a cluster, and for plain text, which a proxy could read.
+    pub async fn connect_direct(address: &str) -> io::Result<Self> {
+        Self::connect_by(address, Route::Direct).await
+    }
+
+    async fn connect_by(address: &str, route: Route) -> io::Result<Self> {
         if let Some(simulator) = simulator() {
             return simulator.connect(address).await.map(Self::Simulated);
         }
-        Ok(Self::without_delay(tokio::net::TcpStream::connect(address).await?))
+        Ok(Self::without_delay(dial(address, route).await?))
     }
 
     fn without_delay(stream: tokio::net::TcpStream) -> Self {

@@ -16,6 +16,7 @@ const AFTER_HELP: &str = "Exit codes:\n  \
     73  this version is too old or too new for its data or cluster; the message names the right one\n\n\
     SIGTERM and SIGINT stop the node cleanly: it finishes requests and transfers leadership.\n\
     SIGHUP reloads certificates and trusted descriptors, but not the configuration.\n\
+    Proxy for connections that leave the cluster: HTTPS_PROXY, except for hosts in NO_PROXY.\n\
     Log level: QUORATE_LOG (for example info, or quorate_node=debug).";
 
 /// Run a node of a Quorate home or custodian

@@ -225,7 +225,13 @@ async fn connect(
     let address = dialer.address(target).ok_or_else(|| {
         format!("no address is known for node {} of {}", target.node, target.cluster)
     })?;
-    let tcp = TcpStream::connect(&address).await.map_err(|e| format!("{address}: {e}"))?;
+    // A cluster must keep its quorum while a proxy is down.
+    let is_own = target.cluster == dialer.trust.own().id;
+    let tcp = match is_own {
+        true => TcpStream::connect_direct(&address).await,
+        false => TcpStream::connect(&address).await,
+    };
+    let tcp = tcp.map_err(|e| format!("{address}: {e}"))?;
     let config = tls::peer_client(&dialer.trust, &dialer.certs, dialer.cert_identity(target));
     // Not sent (no SNI) and not checked: the identity checked is the SAN URI.
     let name = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
@@ -257,7 +263,7 @@ async fn connect(
             return Err(format!("{address}: refused this node: {e}"));
         }
     }
-    if let Some(guard) = dialer.guard.get().filter(|_| target.cluster == dialer.trust.own().id) {
+    if let Some(guard) = dialer.guard.get().filter(|_| is_own) {
         let check = Check::new(&**guard, target.node, stream.get_ref().1)?;
         check.run_client(&mut stream).await.map_err(|why| format!("{address}: {why}"))?;
     }
