@@ -7,6 +7,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper_util::rt::TokioIo;
 use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
+use quorate_platform::TcpStream;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::ServerName;
 use std::io::{Error, ErrorKind, Result};
@@ -40,8 +41,8 @@ impl Fetcher {
         request.headers_mut().insert(HOST, authority.map_err(Error::other)?);
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("quorate"));
         *request.uri_mut() = url[Position::BeforePath..].parse().map_err(Error::other)?;
+        let stream = TcpStream::connect(&format!("{host}:{port}")).await?;
         let host = host.trim_matches(['[', ']']).to_owned();
-        let stream = tokio::net::TcpStream::connect((host.as_str(), port)).await?;
         if url.scheme() == "http" {
             return exchange(stream, request).await;
         }

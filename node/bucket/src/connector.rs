@@ -1,4 +1,4 @@
-//! The HTTP client below `object_store`. It follows no redirects and uses no proxy.
+//! The HTTP client below `object_store`. It follows no redirects.
 
 use crate::FILE_BYTES_MAX;
 use async_trait::async_trait;
@@ -14,6 +14,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpResponseBody, HttpService,
 };
+use quorate_platform::TcpStream;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -25,7 +26,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
@@ -50,14 +50,15 @@ struct Dialer(Option<TlsConnector>);
 
 impl Dialer {
     async fn dial(self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let host = uri.host().unwrap_or_default();
         let port = uri.port_u16().unwrap_or(if self.0.is_some() { 443 } else { 80 });
-        // RFC 6761 reserves these names for loopback, but not every resolver knows that.
-        let address = if host.ends_with(".localhost") { "localhost" } else { host };
-        let tcp = TcpStream::connect((address, port)).await?;
-        tcp.set_nodelay(true)?;
-        let Some(tls) = self.0 else { return Ok(Box::new(tcp)) };
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let address = format!("{host}:{port}");
+        let Some(tls) = self.0 else {
+            return Ok(Box::new(TcpStream::connect_direct(&address).await?));
+        };
+        let name = host.trim_matches(['[', ']']).to_owned();
+        let name = ServerName::try_from(name).map_err(io::Error::other)?;
+        let tcp = TcpStream::connect(&address).await?;
         Ok(Box::new(tls.connect(name, tcp).await?))
     }
 }

@@ -1,14 +1,17 @@
 //! Delivers events as JSON lines to standard output, a file or syslog.
 
 use quorate_client::exit::{Exit, Failure};
+use quorate_platform::TcpStream;
 use quorate_review::{Event, Severity};
 use serde_json::json;
 use std::io::{self, Write};
-use std::net::{TcpStream, ToSocketAddrs, UdpSocket};
+use std::net::{ToSocketAddrs, UdpSocket};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
 
 const SEND_MAX: Duration = Duration::from_secs(30);
 /// "Log audit" in RFC 5424.
@@ -30,7 +33,7 @@ impl Sinks {
     }
 
     /// Delivers all events. After a failure, some of them may have arrived.
-    pub fn send(&self, events: &[Event]) -> Result<(), Failure> {
+    pub async fn send(&self, events: &[Event]) -> Result<(), Failure> {
         if events.is_empty() {
             return Ok(());
         }
@@ -49,7 +52,10 @@ impl Sinks {
             }
             None => {}
         }
-        self.syslog.iter().try_for_each(|to| to.send(events)).map_err(|e| failed("syslog", e))
+        match &self.syslog {
+            Some(syslog) => syslog.send(events).await.map_err(|e| failed("syslog", e)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -88,26 +94,29 @@ impl Syslog {
         }
     }
 
-    fn send(&self, events: &[Event]) -> io::Result<()> {
+    async fn send(&self, events: &[Event]) -> io::Result<()> {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let mut messages = events.iter().map(|event| message(event, host.trim()));
+        let messages = Vec::from_iter(events.iter().map(|event| message(event, host.trim())));
         match self {
             Self::Tcp(address) => {
-                let mut stream = TcpStream::connect(address.as_str())?;
-                stream.set_write_timeout(Some(SEND_MAX))?;
-                // Octet counting, RFC 6587.
-                messages.try_for_each(|m| stream.write_all(format!("{} {m}", m.len()).as_bytes()))
+                let mut stream = timeout(SEND_MAX, TcpStream::connect_direct(address)).await??;
+                for message in messages {
+                    // Octet counting, RFC 6587.
+                    let frame = format!("{} {message}", message.len());
+                    timeout(SEND_MAX, stream.write_all(frame.as_bytes())).await??;
+                }
+                Ok(())
             }
             Self::Udp(address) => {
                 let to = address.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
                 let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
                 socket.connect(to)?;
-                messages.try_for_each(|m| socket.send(m.as_bytes()).map(drop))
+                messages.iter().try_for_each(|m| socket.send(m.as_bytes()).map(drop))
             }
             Self::Unix(path) => {
                 let socket = UnixDatagram::unbound()?;
                 socket.set_write_timeout(Some(SEND_MAX))?;
-                messages.try_for_each(|m| socket.send_to(m.as_bytes(), path).map(drop))
+                messages.iter().try_for_each(|m| socket.send_to(m.as_bytes(), path).map(drop))
             }
         }
     }
@@ -135,7 +144,8 @@ mod tests {
     fn every_syslog_transport_carries_one_rfc_5424_message_for_an_event() {
         let events =
             [Event::of_watch(EventName::Failure, Severity::Warning, 1_000, "zwölf\n<0>1 forged")];
-        let send = |to: String| Syslog::parse(&to).unwrap().send(&events);
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let send = |to: String| runtime.block_on(Syslog::parse(&to).unwrap().send(&events));
         let check = |message: &[u8]| {
             let fields: Vec<_> = str::from_utf8(message).unwrap().splitn(8, ' ').collect();
             let expected = ["<108>1", "1970-01-01T00:00:01Z", "quorate-audit", "failure", "-"];

@@ -74,7 +74,7 @@ async fn round(args: &Watch, last: &mut Option<Audit>, context: &Context) -> Res
     let audit = last.insert(audit);
     let mut delivered: Delivered = read_json(&dir, DELIVERED).map_err(damaged)?.unwrap_or_default();
     let events = delivered.advance(&case, audit, &read_findings(&dir)?);
-    args.sinks.send(&events)?;
+    args.sinks.send(&events).await?;
     // Saved after the delivery, so that a crash repeats events instead of losing them.
     dir.write_json(DELIVERED, &delivered)?;
     if args.expire {
@@ -84,12 +84,9 @@ async fn round(args: &Watch, last: &mut Option<Audit>, context: &Context) -> Res
         if expired.requests + expired.superseded > 0 {
             let what = expired.to_string();
             remark(&what);
-            args.sinks.send(&[Event::of_watch(
-                EventName::Expired,
-                Severity::Note,
-                audit.about.made_ms,
-                &what,
-            )])?;
+            let made_ms = audit.about.made_ms;
+            let event = Event::of_watch(EventName::Expired, Severity::Note, made_ms, &what);
+            args.sinks.send(&[event]).await?;
         }
     }
     Ok(events.iter().any(Event::is_alert))
@@ -112,7 +109,7 @@ pub(super) async fn watch(args: &Watch, context: &Context) -> CommandResult {
             Err(e) => {
                 let event =
                     Event::of_watch(EventName::Failure, Severity::Warning, now_ms(), &e.what);
-                let sent = args.sinks.send(&[Event { next: Some(e.next.clone()), ..event }]);
+                let sent = args.sinks.send(&[Event { next: Some(e.next.clone()), ..event }]).await;
                 // A first audit fails because of its arguments, and a closed pipe never opens again.
                 if args.once || last.is_none() || (sent.is_err() && args.sinks.is_stdout()) {
                     return Err(e);

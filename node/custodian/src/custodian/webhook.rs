@@ -20,11 +20,11 @@ use quorate_deployment::pki::credentials::Credentials;
 use quorate_deployment::pki::files::{self, FileError};
 use quorate_deployment::pki::tls;
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
+use quorate_platform::TcpStream;
 use rustls_pki_types::ServerName;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// The delay from a new log entry to the next look at the orders.
@@ -58,9 +58,9 @@ struct Note<'a> {
 }
 
 pub struct Webhook {
-    host: String,
+    /// `HOST:PORT`, also if the URL has no port.
+    address: String,
     authority: String,
-    port: u16,
     path: String,
     name: ServerName<'static>,
     tls: TlsConnector,
@@ -79,23 +79,22 @@ impl Webhook {
             return Err(wrong());
         }
         let host = authority.host().trim_matches(['[', ']']).to_owned();
-        let name = ServerName::try_from(host.clone()).map_err(|_| wrong())?;
+        let name = ServerName::try_from(host).map_err(|_| wrong())?;
         let ca = files::read(&configured.ca)?;
         let ca = String::from_utf8(ca).map_err(|_| WebhookProblem::Ca("it is not text".into()))?;
         let tls = tls::client_plane_client(&ca).map_err(|e| WebhookProblem::Ca(e.to_string()))?;
         let path = uri.path_and_query().map_or("/", |p| p.as_str());
         Ok(Self {
-            port: authority.port_u16().unwrap_or(443),
+            address: format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(443)),
             authority: authority.to_string(),
             path: path.to_owned(),
-            host,
             name,
             tls: TlsConnector::from(tls),
         })
     }
 
     async fn post(&self, body: Bytes) -> TaskResult {
-        let tcp = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        let tcp = TcpStream::connect(&self.address).await?;
         let stream = TokioIo::new(self.tls.connect(self.name.clone(), tcp).await?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
         let request = Request::post(&self.path)
@@ -214,9 +213,9 @@ mod tests {
             Webhook::of(&config::Webhook { url_file, ca: ca.clone() }, &credentials)
         };
         let good = of("https://hooks.example:8443/a?b=c").unwrap();
-        assert_eq!((good.port, good.path.as_str()), (8443, "/a?b=c"));
-        assert_eq!(of("https://[::1]").unwrap().host, "::1");
-        assert_eq!(of("https://hooks.example").unwrap().port, 443);
+        assert_eq!((good.address.as_str(), good.path.as_str()), ("hooks.example:8443", "/a?b=c"));
+        assert_eq!(of("https://[::1]").unwrap().address, "[::1]:443");
+        assert_eq!(of("https://hooks.example").unwrap().address, "hooks.example:443");
         for bad in [
             "http://hooks.example/",
             "hooks.example",

@@ -62,7 +62,7 @@ fn lines(text: io::Result<String>) -> Result<Value, String> {
 /// Returns a reply of the health listener, with its status line and headers.
 async fn get(address: SocketAddr, route: &str) -> io::Result<String> {
     let exchange = async {
-        let mut stream = TcpStream::connect(&address.to_string()).await?;
+        let mut stream = TcpStream::connect_direct(&address.to_string()).await?;
         stream.write_all(format!("GET {route} HTTP/1.0\r\n\r\n").as_bytes()).await?;
         let mut reply = String::new();
         stream.take(REPLY_BYTES_MAX).read_to_string(&mut reply).await?;
