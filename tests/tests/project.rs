@@ -245,6 +245,38 @@ fn nodes_draw_keys_from_no_generator_in_their_memory() {
     none(files("node", &["rs"]).into_iter().filter(has_one));
 }
 
+/// Whether code, apart from its tests, can open a TCP connection without `quorate_platform`.
+fn dials_by_itself(source: &str) -> bool {
+    let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let names_stream = |rest: &str| rest.split([';', '(']).next().unwrap().contains("TcpStream");
+    let has_raw_stream = code.split("net::").skip(1).any(names_stream);
+    let dialers = ["TcpSocket", "HttpConnector::new", "build_http", "socket2", "libc::connect"];
+    (has_raw_stream && code.contains("::connect")) || dialers.iter().any(|d| code.contains(d))
+}
+
+/// Another way to dial would ignore the proxy, hang at a silent address, and escape the simulation.
+#[test]
+fn only_the_platform_opens_connections() {
+    for bad in [
+        "tokio::net::TcpStream::connect(a)",
+        "use std::net::{SocketAddr, TcpStream as Tcp}; Tcp::connect_timeout(a, b)",
+        "Client::builder(executor).build_http()",
+    ] {
+        assert!(dials_by_itself(bad), "{bad}");
+    }
+    let all = ["node", "cli"].into_iter().flat_map(|dir| files(dir, &["rs"]));
+    let is_test = |path: &Path| path.iter().any(|part| part == "tests" || part == "tests.rs");
+    let found = Vec::from_iter(all.filter(|path| !is_test(path) && dials_by_itself(&read(path))));
+    let (own, others): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|path| path.starts_with("node/platform"));
+    assert!(own.iter().any(|path| path.ends_with("dial.rs")), "{own:?}");
+    none(others);
+
+    let linked = reached_crates(&["-p", "quorate", "-p", "quorate-node"]);
+    let clients = ["reqwest", "ureq", "curl", "attohttpc", "minreq", "hyper-rustls", "tonic"];
+    none(clients.into_iter().filter(|name| linked.contains(*name)));
+}
+
 /// With `Deref`, a call does not show which part it reaches, and a part reaches all below it.
 #[test]
 fn in_nodes_only_verified_documents_dereference_to_their_contents() {

@@ -5,6 +5,7 @@ pub(crate) mod alerts;
 pub(crate) mod bench;
 pub(crate) mod console;
 pub(crate) mod dev;
+pub(crate) mod dialing;
 pub(crate) mod entities;
 pub(crate) mod limits;
 pub(crate) mod operations;
