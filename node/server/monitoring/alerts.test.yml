@@ -1,15 +1,18 @@
 # Run with `promtool test rules alerts.test.yml`.
 # Each case lists all alerts that fire, and the custodian or witness that each one names.
+# Most cases have no series `up`, so `firing` leaves out the alert about a Prometheus without targets.
 rule_files: [alerts.yml]
 evaluation_interval: 5m
-group_eval_order: [quorate-home, quorate-custodian, quorate-node, quorate-audit]
+group_eval_order: [quorate-home, quorate-custodian, quorate-node, quorate-sign-in, quorate-audit]
 tests:
   - name: QuorateNoKeyCanBeOpened fires
     interval: 5m
     input_series:
       - {series: 'quorate_home_fault_tolerance{company="ae",instance="n1"}', values: -1x6}
     promql_expr_test:
-      - expr: &firing count by (alertname, custodian, witness) (ALERTS{alertstate="firing"})
+      - expr: &firing |
+          count by (alertname, custodian, witness)
+          (ALERTS{alertstate="firing"} unless ALERTS{alertname="QuorateTargetsGone", job=""})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="QuorateNoKeyCanBeOpened"}', value: 1}]
   - name: QuorateNoKeyCanBeOpened is silent if another node opens keys
@@ -467,6 +470,55 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 30m, exp_samples: []}
 
+  - name: QuorateTargetsGone fires once when all nodes vanish
+    interval: 5m
+    input_series:
+      - {series: 'up{company="ae",instance="n1",job="quorate"}', values: 1x2 stale}
+      - {series: 'up{company="ae",instance="n2",job="quorate"}', values: 1x2 stale}
+    promql_expr_test:
+      - expr: &by_job count by (alertname, job, company) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="QuorateTargetsGone",company="ae",job="quorate"}', value: 1}]
+  - name: QuorateTargetsGone fires beside another company's nodes
+    interval: 5m
+    input_series:
+      - {series: 'up{company="ae",instance="n1",job="quorate"}', values: 1x6}
+      - {series: 'up{company="ch",instance="n2",job="quorate"}', values: 1x2 stale}
+    promql_expr_test:
+      - {expr: *by_job, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateTargetsGone",company="ch",job="quorate"}', value: 1}]}
+  - name: QuorateTargetsGone fires for a sign-in service beside nodes
+    interval: 5m
+    input_series:
+      - {series: 'up{company="ae",instance="n1",job="quorate"}', values: 1x6}
+      - {series: 'up{company="ae",instance="s1",job="quorate-sign-in"}', values: 1x2 stale}
+    promql_expr_test:
+      - {expr: *by_job, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateTargetsGone",company="ae",job="quorate-sign-in"}', value: 1}]}
+  - name: QuorateTargetsGone fires if Prometheus has never seen a node
+    interval: 5m
+    input_series:
+      - {series: 'up{company="ae",instance="n1",job="other"}', values: 1x6}
+    promql_expr_test:
+      - {expr: *by_job, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateTargetsGone"}', value: 1}]}
+  - name: QuorateTargetsGone is silent when a node gets a new address
+    interval: 5m
+    input_series:
+      - {series: 'up{company="ae",instance="n1",job="quorate"}', values: 1x2 stale}
+      - {series: 'up{company="ae",instance="n2",job="quorate"}', values: _x3 1x3}
+    promql_expr_test:
+      - {expr: *by_job, eval_time: 30m, exp_samples: []}
+  - name: QuorateTargetsGone is silent at an identity authority
+    interval: 5m
+    input_series:
+      - {series: 'up{company="id",instance="s1",job="quorate-sign-in"}', values: 1x6}
+    promql_expr_test:
+      - {expr: *by_job, eval_time: 30m, exp_samples: []}
+  - name: QuorateTargetsGone is silent with an auditor's file of metrics
+    interval: 5m
+    input_series:
+      - {series: 'quorate_audit_success{instance="a1",job="node"}', values: 1x6}
+    promql_expr_test:
+      - {expr: *by_job, eval_time: 30m, exp_samples: []}
+
   - name: QuorateNoMajority fires
     interval: 5m
     input_series:
@@ -861,3 +913,55 @@ tests:
         exp_samples:
           - {labels: '{alertname="QuorateWorkerFailing"}', value: 1}
           - {labels: '{alertname="QuorateHomeNotApproved",custodian="is"}', value: 1}
+
+  - name: QuorateSignInDown fires
+    interval: 5m
+    input_series:
+      - {series: 'up{company="id",instance="s1",job="quorate-sign-in"}', values: 0x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateSignInDown"}', value: 1}]}
+  - name: QuorateSignInDown is silent after one restart
+    interval: 5m
+    input_series:
+      - {series: 'up{company="id",instance="s1",job="quorate-sign-in"}', values: 1x3 0 1x1}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
+  - name: QuorateSignInNotReady fires
+    interval: 5m
+    input_series:
+      - {series: 'quorate_sign_in_ready{instance="s1"}', values: 0x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateSignInNotReady"}', value: 1}]}
+  - name: QuorateSignInNotReady is silent at the first bad sample
+    interval: 5m
+    input_series:
+      - {series: 'quorate_sign_in_ready{instance="s1"}', values: 1x5 0}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
+  - name: QuorateSignInProviderDown fires
+    interval: 5m
+    input_series:
+      - {series: 'quorate_sign_in_provider_up{instance="s1",provider="p"}', values: 0x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateSignInProviderDown"}', value: 1}]}
+  - name: QuorateSignInProviderDown is silent once the provider has answered
+    interval: 5m
+    input_series:
+      - {series: 'quorate_sign_in_provider_up{instance="s1",provider="p"}', values: 0x4 1x1}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
+  - name: QuorateSignInCredentialExpires fires
+    interval: 5m
+    input_series:
+      - {series: 'quorate_sign_in_expiry_timestamp_seconds{instance="s1",of="statement_key"}', values: 1123200x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="QuorateSignInCredentialExpires"}', value: 1}]}
+  - name: QuorateSignInCredentialExpires is silent 15 days ahead
+    interval: 5m
+    input_series:
+      - {series: 'quorate_sign_in_expiry_timestamp_seconds{instance="s1",of="statement_key"}', values: 1296000x6}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}

@@ -1,5 +1,6 @@
-# Alert rules for a home, a custodian or an auditor. See docs/operations/watch.md.
+# Alert rules for a home, a custodian, a sign-in service or an auditor. See docs/operations/watch.md.
 # Nodes need the labels job="quorate" and company="NAME". No rule uses another company's nodes.
+# A sign-in service needs job="quorate-sign-in".
 groups:
   - name: quorate-home
     rules:
@@ -293,6 +294,19 @@ groups:
           summary: "Node {{ $labels.instance }} of {{ $labels.company }} does not answer Prometheus, or keeps restarting."
           runbook: docs/operations/alerts.md#quoratenodedown
 
+      # Service discovery drops a stopped pod, so its `up` vanishes instead of becoming 0.
+      # The second half needs no history. An auditor's metrics can come from a file, without a job.
+      - alert: QuorateTargetsGone
+        expr: |
+          group by (job, company) (last_over_time(up{job=~"quorate|quorate-sign-in"}[7d]))
+          unless on (job, company) up
+          or on () (absent(up{job=~"quorate|quorate-sign-in|quorate-audit"}) unless on () quorate_audit_success)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus has no target of {{ with $labels.job }}the job {{ . }}{{ else }}Quorate{{ end }}{{ with $labels.company }} at {{ . }}{{ end }}, so it cannot see an outage."
+          runbook: docs/operations/alerts.md#quoratetargetsgone
+
       - alert: QuorateNodeLocked
         expr: quorate_unlocked == 0
         for: 2m
@@ -450,6 +464,40 @@ groups:
         annotations:
           summary: "The status of {{ $labels.company }} has a warning."
           runbook: docs/operations/alerts.md#quorateotherwarning
+
+  - name: quorate-sign-in
+    rules:
+      - alert: QuorateSignInDown
+        expr: up{job="quorate-sign-in"} == 0 or resets(up{job="quorate-sign-in"}[15m]) > 3
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The sign-in service {{ $labels.instance }} does not answer Prometheus, or keeps restarting."
+          runbook: docs/operations/alerts.md#quoratesignindown
+
+      - alert: QuorateSignInNotReady
+        expr: quorate_sign_in_ready == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The sign-in service {{ $labels.instance }} is not ready. Nobody can sign up or renew a device."
+          runbook: docs/operations/alerts.md#quoratesigninnotready
+
+      - alert: QuorateSignInProviderDown
+        expr: quorate_sign_in_provider_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The sign-in service {{ $labels.instance }} could not read the keys of provider {{ $labels.provider }}."
+          runbook: docs/operations/alerts.md#quoratesigninproviderdown
+
+      - alert: QuorateSignInCredentialExpires
+        expr: quorate_sign_in_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.of }} of the sign-in service {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          runbook: docs/operations/alerts.md#quoratesignincredentialexpires
 
   - name: quorate-audit
     rules:

@@ -17,6 +17,12 @@ scrape_configs:
       - targets: ["127.0.0.1:7103"]
         labels: {company: example}
 
+  # For a sign-in service, with the address in its setting `metrics`:
+  # - job_name: quorate-sign-in
+  #   static_configs:
+  #     - targets: ["127.0.0.1:7461"]
+  #       labels: {company: example}
+
   # For `quorate audit watch --metrics-listen 127.0.0.1:9464`:
   # - job_name: quorate-audit
   #   static_configs:

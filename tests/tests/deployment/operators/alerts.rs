@@ -196,12 +196,13 @@ fn expect_cause(world: &World, company: &str, alert: &str, words: &[&str]) {
 /// Lists the metrics in `rules` that Prometheus has not seen, and that no rare event creates.
 fn unknown_metrics<'a>(prometheus: &Prometheus, rules: &'a str) -> Vec<&'a str> {
     let scraped = prometheus.get("label/__name__/values", "").unwrap().to_string();
-    let nodes: String = files("node", &["rs"]).iter().map(|path| read(path)).collect();
+    let sources = [files("node", &["rs"]), files("cli/signin", &["rs"])].concat();
+    let servers: String = sources.iter().map(|path| read(path)).collect();
     let watcher = read(Path::new("cli/src/audit/watch/metrics.rs"));
     let exists = |name: &str| match name.strip_prefix("quorate_audit_") {
         Some(rest) => watcher.contains(&format!("\"{rest}\",")),
         None => {
-            scraped.contains(&format!("\"{name}\"")) || nodes.contains(&format!("!(\"{name}\""))
+            scraped.contains(&format!("\"{name}\"")) || servers.contains(&format!("!(\"{name}\""))
         }
     };
     let words = rules.split(|c: char| !c.is_alphanumeric() && c != '_');
