@@ -12,6 +12,7 @@ mod draft;
 mod homes;
 mod invitation;
 mod level;
+mod production;
 mod push;
 mod roster;
 mod status;
@@ -63,6 +64,9 @@ pub enum SetupCommand {
     /// Finalize the upgrade of your nodes first. No later descriptor of your company can have a lower level.
     SignLevel(level::SignLevelArgs),
     /// Show who waits for whom, and their next command
+    ///
+    /// Once the set-up is complete, this also checks what your company needs for production. The whole checklist is in
+    /// docs/operations/production.md.
     Status(status::SetupStatusArgs),
 }
 

@@ -1,6 +1,7 @@
 //! `setup status`: who waits for whom, and their next command.
 
 use super::company::{Company, PROPOSED_FILE, SetupPlan, directory};
+use super::production::{self, ProductionCheck};
 use super::push::fetch_descriptors;
 use crate::commands::Context;
 use quorate_client::client::{Client, ClientOptions};
@@ -77,8 +78,12 @@ pub(super) async fn run(args: &SetupStatusArgs, context: &Context) -> CommandRes
         if all != shown {
             let charter = company.accepted.charter.as_ref();
             let (revision, hash) = charter.map(|c| (c.revision, c.hash())).unzip();
-            let value = json!({"revision": revision, "hash": hash, "complete": is_complete, "parties": all});
-            context.show(&value, || describe(&all, is_complete))?;
+            let checks = match is_complete {
+                true => production::check(&company, ONE_ATTEMPT).await,
+                false => Vec::new(),
+            };
+            let value = json!({"revision": revision, "hash": hash, "complete": is_complete, "parties": all, "production": checks});
+            context.show(&value, || describe(&all, &checks, is_complete))?;
         }
         if is_complete || !args.wait {
             return Ok(Exit::Ok);
@@ -92,7 +97,7 @@ pub(super) async fn run(args: &SetupStatusArgs, context: &Context) -> CommandRes
     }
 }
 
-fn describe(all: &[Standing], is_complete: bool) -> String {
+fn describe(all: &[Standing], checks: &[ProductionCheck], is_complete: bool) -> String {
     let line = |Standing { name, state, next, contact, .. }: &Standing| match (next, contact) {
         (Some(next), Some(at)) => format!("{name}: {state}\n  next: {next}\n  contact: {at}\n"),
         (Some(next), None) => format!("{name}: {state}\n  next: {next}\n"),
@@ -100,7 +105,7 @@ fn describe(all: &[Standing], is_complete: bool) -> String {
     };
     let summary =
         if is_complete { "The set-up is complete." } else { "The set-up is not complete." };
-    all.iter().map(line).collect::<String>() + summary
+    all.iter().map(line).collect::<String>() + &production::describe(checks) + summary
 }
 
 async fn standings(company: &Company) -> Result<Vec<Standing>, Failure> {

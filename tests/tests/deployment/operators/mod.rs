@@ -10,6 +10,7 @@ pub(crate) mod entities;
 pub(crate) mod limits;
 pub(crate) mod operations;
 pub(crate) mod people;
+pub(crate) mod production;
 pub(crate) mod runbooks;
 pub(crate) mod sign_in;
 pub(crate) mod spreading;
