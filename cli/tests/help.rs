@@ -6,6 +6,7 @@ use clap::CommandFactory;
 use quorate_cli::commands::Cli;
 
 const HEADINGS: [&str; 5] = ["Chatting", "Operating", "Officers", "Auditing", "Trying it out"];
+const GLOBAL: &str = "Global options:";
 
 fn quorate(args: &[&str]) -> String {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -17,7 +18,7 @@ fn quorate(args: &[&str]) -> String {
 /// Returns each command that `help` lists, with the heading above it.
 fn listed(help: &str) -> Vec<(&str, &str)> {
     let (mut heading, mut found) = ("", Vec::new());
-    for line in help.lines().take_while(|line| *line != "Options:") {
+    for line in help.lines().take_while(|line| !["Options:", GLOBAL].contains(line)) {
         match line.strip_prefix("  ").map(|rest| rest.split(' ').next().unwrap()) {
             None => heading = line.trim_end_matches(':'),
             // A description continues on this line.
@@ -26,6 +27,12 @@ fn listed(help: &str) -> Vec<(&str, &str)> {
         }
     }
     found
+}
+
+/// Returns the lines between `heading` and the next heading.
+fn section(help: &str, heading: &str) -> String {
+    let rest = help.lines().skip_while(|line| *line != heading).skip(1);
+    Vec::from_iter(rest.take_while(|line| line.is_empty() || line.starts_with(' '))).join("\n")
 }
 
 fn all_commands() -> Vec<String> {
@@ -37,7 +44,7 @@ fn help_lists_every_command_once_under_the_people_who_use_it() {
     for flag in ["-h", "--help"] {
         let help = quorate(&[flag]);
         assert!(help.starts_with("Cloud chats whose keys"), "{help}");
-        assert!(help.contains("\n\nOptions:\n") && help.contains("--deployment <DIR>"), "{help}");
+        assert!(section(&help, GLOBAL).contains("--deployment <DIR>"), "{help}");
         let found = listed(&help);
         let (mut headings, names): (Vec<_>, Vec<_>) = found.iter().copied().unzip();
         headings.dedup();
@@ -54,6 +61,16 @@ fn the_help_of_a_command_lists_its_own_subcommands() {
     let help = quorate(&["chat", "--help"]);
     assert!(listed(&help).contains(&("Commands", "create")), "{help}");
     assert!(!help.contains("Chatting:"), "{help}");
+}
+
+#[test]
+fn global_options_stand_apart_from_those_of_a_command() {
+    let help = quorate(&["setup", "status", "-h"]);
+    let (own, global) = (section(&help, "Options:"), section(&help, GLOBAL));
+    assert!(own.contains("--wait") && !global.contains("--wait"), "{help}");
+    for option in ["--deployment <DIR>", "--json"] {
+        assert!(global.contains(option) && !own.contains(option), "{help}");
+    }
 }
 
 #[test]

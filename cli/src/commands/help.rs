@@ -2,6 +2,9 @@
 
 use clap::Command;
 
+/// The heading above the options that every command takes.
+pub(super) const GLOBAL_OPTIONS: &str = "Global options";
+
 /// The commands that one kind of person uses.
 pub(super) struct Group {
     pub heading: &'static str,
@@ -17,7 +20,7 @@ pub(super) fn in_groups(root: Command, groups: &[Group]) -> Command {
     let lists = lists.collect::<Vec<_>>().join("\n");
     // The lists stay out of the template, which would take braces in them for its own tags.
     let start = "{about-with-newline}\n{usage-heading} {usage}\n\n{before-help}";
-    let template = [start, &heading("Options"), "\n{options}{after-help}"].concat();
+    let template = [start, &heading(GLOBAL_OPTIONS), "\n{options}{after-help}"].concat();
     root.before_help(lists.trim_end().to_owned()).help_template(template)
 }
 

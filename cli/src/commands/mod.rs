@@ -54,7 +54,7 @@ use transfer::{export, import, object};
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = quorate_protocol::program::VERSION_TEXT, after_help = EXIT_CODES_HELP, propagate_version = true, disable_help_subcommand = true)]
 pub struct Cli {
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = help::GLOBAL_OPTIONS)]
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
