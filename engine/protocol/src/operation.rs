@@ -163,7 +163,7 @@ impl<O: Operation> Parts<O> {
         text.parse().map_err(|e: T::Err| InvalidRequest {
             code: T::INVALID_CODE,
             detail: format!("{name} \"{text:.80}\" in the path: {e}"),
-            next_step: "ids are hex and numbers are decimal; /v1/openapi.json describes each parameter",
+            next_step: "write ids in full and in hex, and numbers in decimal",
         })
     }
 }

@@ -21,8 +21,7 @@ macro_rules! kinds {
     )*};
 }
 
-const CORRECT: &str =
-    "correct the request; see /v1/openapi.json, or docs/operations.md for operators";
+const CORRECT: &str = "correct the value that this error names, and try again";
 const RETRY: &str = "repeat the request with the same idempotency keys, on this or another node";
 const SEND_GRANT: &str = "send `Authorization: Bearer GRANT~SECRET`; see docs/grants.md";
 const NEW_SESSION: &str =
@@ -40,7 +39,7 @@ kinds! {
     REQUEST_ID_INVALID = 400, RequestIdInvalid, "Invalid request id",
         "send 16 random bytes as hex, or omit the header";
     ROUTE_UNKNOWN = 404, RouteUnknown, "No such route",
-        "see /v1/openapi.json; operator and health routes have their own ports";
+        "check the address and the path: each listener has its own port, and an older node may lack this route";
     METHOD_NOT_ALLOWED = 405, MethodNotAllowed, "Method not allowed",
         "use a method from the `allow` header";
     BODY_TIMEOUT = 408, BodyTimeout, "The body did not arrive in time",

@@ -557,6 +557,8 @@ impl Reply {
         assert_eq!(problem.kind, format!("urn:quorate:problem:{code}"));
         assert_eq!(problem.request, self.header("quorate-request"));
         assert!(!problem.title.is_empty() && !problem.next_step.is_empty(), "{problem:?}");
+        // The command line shows this text to people.
+        assert!(!problem.next_step.contains("openapi"), "{problem:?}");
         let retry_after = problem.retry_ms.map(|ms| ms.div_ceil(1000).to_string());
         assert_eq!(self.header("retry-after"), retry_after.unwrap_or_default());
         problem
