@@ -314,7 +314,7 @@ impl Slots {
             KeysStep::Collect(r) => {
                 let held = self.collect(&r)?;
                 share = Some(SecretText(held.to_text().to_string()));
-                format!("the share of {}; verify it once it is stored", held.holder)
+                format!("the unlock share of {}; verify it once it is stored", held.holder)
             }
             KeysStep::Confirm(r) => self.confirm(by, &r, approvals).await?,
             KeysStep::Cancel(r) => self.cancel(by, &r)?,
@@ -335,7 +335,7 @@ impl Slots {
                 self.ceremonies.lock().gathering = None;
                 let message = format!("slot {} was removed: {}", r.name, r.reason);
                 self.queue_event(by, SlotEventKind::Slots, message);
-                format!("slot {} was removed; a new root key is in use", r.name)
+                format!("slot {} was removed; a new storage key is in use", r.name)
             }
         };
         Ok(KeysReply { detail, view: self.view(), share })
@@ -367,7 +367,9 @@ impl Slots {
                 (r.slot.ok_or_else(no_slot)?, Secret::take(&mut raw))
             }
             (None, None) => self.own_key(r.slot).await?,
-            (Some(_), Some(_)) => return Err(refused("give a share or an unlock key, not both")),
+            (Some(_), Some(_)) => {
+                return Err(refused("give an unlock share or an unlock key, not both"));
+            }
         };
         let (name, purpose, own) = (slot.clone(), r.purpose, self.provider.clone());
         let allowed = self.allowed();
@@ -451,9 +453,10 @@ impl Slots {
                 c.gathering = None;
                 Ok(Ok((slot.name.to_string(), key)))
             }
-            Ok(Gathered::Waiting) => {
-                Ok(Err(format!("the share of {holder} is valid; received {have} of {}", g.tree())))
-            }
+            Ok(Gathered::Waiting) => Ok(Err(format!(
+                "the unlock share of {holder} is valid; received {have} of {}",
+                g.tree()
+            ))),
             Err(e) => {
                 // Discard a ceremony that has no valid share.
                 if g.have().is_empty() {
@@ -549,7 +552,9 @@ impl Slots {
         let ceremony = describe(c.rekey.insert(rekey));
         drop(c);
         self.queue_event(by, SlotEventKind::Slots, format!("began {ceremony}: {reason}"));
-        Ok(format!("began {ceremony}; it is complete once every holder has verified a share"))
+        Ok(format!(
+            "began {ceremony}; it is complete once every holder has verified an unlock share"
+        ))
     }
 
     fn collect(&self, r: &CollectRequest) -> Step<HeldShare> {
@@ -573,7 +578,9 @@ impl Slots {
             let all = rekey.confirm(&ceremony, &holder, &proof).map_err(refused)?;
             if !all {
                 let (have, of) = (rekey.confirmed().len(), rekey.tree().holders().len());
-                return Ok(format!("{holder} holds a share; {have} of {of} have confirmed"));
+                return Ok(format!(
+                    "{holder} holds an unlock share; {have} of {of} have confirmed"
+                ));
             }
             rekey.finished().map_err(refused)?
         };
@@ -629,7 +636,7 @@ impl Slots {
         self.with_vault(move |vault| vault.put_slot(slot)).await?;
         self.ceremonies.lock().waiting.retain(|(other, _)| other.name != name);
         self.ceremonies.lock().gathering = None;
-        let message = format!("{message} is in use, under a new root key");
+        let message = format!("{message} is in use, under a new storage key");
         self.queue_event(by, SlotEventKind::Slots, format!("{message}: {reason}"));
         Ok(format!("{message}; its previous secret no longer works"))
     }

@@ -44,7 +44,7 @@ pub enum VaultProblem {
     File(#[from] FileError),
     #[error("{path} is damaged: {reason}")]
     Damaged { path: PathBuf, reason: String },
-    #[error("{path}: {kind} key version {version} does not open under this node's root key")]
+    #[error("{path}: {kind} key version {version} does not open under this node's storage key")]
     WrongRoot { path: PathBuf, kind: &'static str, version: u32 },
     #[error(transparent)]
     Slot(#[from] SlotError),
@@ -58,7 +58,7 @@ pub enum VaultProblem {
     Taken { kind: &'static str, version: u32 },
     #[error("the system's random generator failed: {0}")]
     Random(String),
-    #[error("no memory for the root key: {0}")]
+    #[error("no memory for the storage key: {0}")]
     Memory(std::io::Error),
     #[error(
         "cannot unlock this node with {path}: {cause}; each node has its own key file, so restore the one that belongs to this data directory"

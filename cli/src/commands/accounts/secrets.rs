@@ -101,7 +101,8 @@ pub(crate) fn recovery_code(
 }
 
 pub(crate) fn read_share(path: &Path) -> Result<HeldShare, Failure> {
-    let bytes = private_file::read(path, "read the share file")?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| wrong("the share file is not text"))?;
+    let bytes = private_file::read(path, "read the unlock share file")?;
+    let text =
+        std::str::from_utf8(&bytes).map_err(|_| wrong("the unlock share file is not text"))?;
     HeldShare::parse(text).map_err(|e| wrong(format!("{}: {e}", path.display())))
 }

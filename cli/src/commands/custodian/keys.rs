@@ -38,7 +38,7 @@ const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum SlotsCommand {
-    /// Unlock nodes: with a passphrase, holders' shares, or the nodes' own provider
+    /// Unlock nodes: with a passphrase, unlock shares, or the nodes' own provider
     Unlock {
         #[command(flatten)]
         args: UnlockArgs,
@@ -83,7 +83,7 @@ pub struct UnlockArgs {
     /// Key slot [default: the only one that a passphrase opens]
     #[arg(long, value_name = "NAME")]
     slot: Option<String>,
-    /// A holder's share file; each holder runs the command with their own
+    /// A holder's unlock share file; each holder runs the command with their own
     #[arg(long, value_name = "FILE", group = "source")]
     share: Option<PathBuf>,
     #[command(flatten)]
@@ -119,11 +119,11 @@ pub enum KeysCommand {
     },
     /// Check that a slot would unlock the nodes, without unlocking them
     Check(UnlockArgs),
-    /// Add a key slot or replace it: a passphrase, new shares, or the node's own provider
+    /// Add a key slot or replace it: a passphrase, new unlock shares, or the node's own provider
     ///
     /// Once the custodian holds shares, the slot waits until officers decide `approve-slot` and you run `sync-slot`.
     ReplaceSlot(ReplaceSlot),
-    /// Fetch your share of a ceremony
+    /// Fetch your unlock share of a ceremony
     FetchShare {
         /// The custodian or home
         #[arg(value_name = "NAME")]
@@ -131,16 +131,16 @@ pub enum KeysCommand {
         /// Your name in the ceremony
         #[arg(long, value_name = "NAME")]
         holder: String,
-        /// New file for your share, mode 0600
+        /// New file for your unlock share, mode 0600
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Prove that you have your share; the last holder's proof completes the new slot
+    /// Prove that you have your unlock share; the last holder's proof completes the new slot
     VerifyShare {
         /// The custodian or home
         #[arg(value_name = "NAME")]
         custodian: String,
-        /// Your share file
+        /// Your unlock share file
         #[arg(long, value_name = "FILE")]
         share: PathBuf,
     },
@@ -172,7 +172,7 @@ pub enum KeysCommand {
         #[arg(long, value_parser = ["wrapping", "sealing"])]
         kind: Option<String>,
     },
-    /// Remove a key slot after the officers' `approve-slot-removal`; the other slots get a new root key
+    /// Remove a key slot after the officers' `approve-slot-removal`; the other slots get a new storage key
     Remove(Slot),
 }
 
@@ -431,7 +431,7 @@ fn check_share(view: &KeysView, text: &str) -> Result<String, Failure> {
     let mut gathering = Gathering::begin(&slot, 0, &mut rand::rng()).map_err(wrong)?;
     let (nonce, holder) = (*gathering.nonce(), held.holder.clone());
     gathering.add(&place, &nonce, held, 0).map_err(wrong)?;
-    Ok(format!("the share of {holder} is valid for slot {}; no secret was sent", slot.name))
+    Ok(format!("the unlock share of {holder} is valid for slot {}; no secret was sent", slot.name))
 }
 
 /// Returns the slot of this name, or else the only passphrase slot.
@@ -563,14 +563,14 @@ fn node_text(custodian: &str, v: &KeysView) -> String {
     if let Some(g) = &v.gathering {
         let have = g.have.join(", ");
         out += &format!(
-            "\n  collecting shares for slot {}: received {have} of {} (ceremony {})",
+            "\n  collecting unlock shares for slot {}: received {have} of {} (ceremony {})",
             g.slot, g.holders, g.ceremony
         );
     }
     if let Some(r) = &v.rekey {
         let by = if r.confirmed.is_empty() { "nobody yet".into() } else { r.confirmed.join(", ") };
         out += &format!(
-            "\n  new shares of slot {} for {}: confirmed by {by} (ceremony {})",
+            "\n  new unlock shares of slot {} for {}: confirmed by {by} (ceremony {})",
             r.slot, r.holders, r.ceremony
         );
     }
@@ -615,7 +615,7 @@ async fn replace_slot(args: ReplaceSlot, context: &Context) -> CommandResult {
 fn ceremony_node(nodes: &[Node]) -> Result<(&Node, &RekeyView), Failure> {
     let found = nodes.iter().find_map(|n| Some((n, n.view.rekey.as_ref()?)));
     let next = "begin with `quorate custodian keys replace-slot --holders`";
-    found.ok_or_else(|| Failure::usage("no ceremony with new shares is in progress", next))
+    found.ok_or_else(|| Failure::usage("no ceremony with new unlock shares is in progress", next))
 }
 
 async fn fetch_share(
@@ -643,7 +643,7 @@ async fn fetch_share(
     written.map_err(|e| Failure::file("write", out, &e))?;
     let out = out.display();
     outcome.detail = format!(
-        "wrote the share of {holder} to {out}; verify it with `quorate custodian keys verify-share {custodian} --share {out}`"
+        "wrote the unlock share of {holder} to {out}; verify it with `quorate custodian keys verify-share {custodian} --share {out}`"
     );
     show(&[outcome], context)
 }

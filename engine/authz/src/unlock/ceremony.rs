@@ -23,19 +23,21 @@ pub const REKEY_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 pub enum CeremonyError {
     #[error("another ceremony is under way ({under_way}); see `custodian keys show`")]
     OtherCeremony { under_way: String },
-    #[error("the share of {holder} belongs to another {what}; use the current share file")]
+    #[error(
+        "the unlock share of {holder} belongs to another {what}; use the current unlock share file"
+    )]
     OtherShare { holder: CustodianId, what: &'static str },
-    #[error("{holder} holds no share of this slot; the holders are {known}")]
+    #[error("{holder} holds no unlock share of this slot; the holders are {known}")]
     NoHolder { holder: CustodianId, known: String },
-    #[error("the share of {0} is wrong: it is not the one issued to this holder")]
+    #[error("the unlock share of {0} is wrong: it is not the one issued to this holder")]
     WrongShare(CustodianId),
-    #[error("the share of {0} was handed out already; cancel the ceremony if it got lost")]
+    #[error("the unlock share of {0} was handed out already; cancel the ceremony if it got lost")]
     Collected(CustodianId),
-    #[error("{0} has not fetched a share yet")]
+    #[error("{0} has not fetched an unlock share yet")]
     NotCollected(CustodianId),
     #[error("not confirmed yet by {0}")]
     Unconfirmed(String),
-    #[error("slot {slot} is opened by {provider}, not by shares")]
+    #[error("slot {slot} is opened by {provider}, not by unlock shares")]
     NoShares { slot: CustodianId, provider: &'static str },
     #[error(transparent)]
     Sharing(#[from] SharingError),

@@ -21,7 +21,9 @@ const HEADER: &str = "quorate share 1";
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a share file: {what}; use the file this holder got from `custodian keys fetch-share`")]
+#[error(
+    "not an unlock share file: {what}; use the file this holder got from `custodian keys fetch-share`"
+)]
 pub struct ShareTextError {
     what: String,
 }

@@ -70,7 +70,7 @@ pub struct SealedRoot {
 pub enum KeyslotError {
     #[error(transparent)]
     Seal(#[from] SealError),
-    #[error("the slot does not open: wrong passphrase, shares, key file or token")]
+    #[error("the slot does not open: wrong passphrase, unlock shares, key file or token")]
     DoesNotOpen,
     #[error(
         "Argon2id with {memory_kib} KiB, {passes} passes, {lanes} lanes is out of bounds: {ARGON_MEMORY_KIB_MIN} to {ARGON_MEMORY_KIB_MAX} KiB, {ARGON_PASSES_MIN} to {ARGON_PASSES_MAX} passes, 1 to {ARGON_LANES_MAX} lanes"

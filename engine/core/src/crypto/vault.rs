@@ -12,7 +12,7 @@ pub const LOCKED_LEN: usize = 72;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the stored key does not open under this root key: check that the key file or passphrase belongs to this data directory"
+    "the stored key does not open under this storage key: check that the key file or passphrase belongs to this data directory"
 )]
 pub struct VaultError;
 

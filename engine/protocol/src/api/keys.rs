@@ -32,7 +32,7 @@ pub struct KeysView {
     pub open: bool,
     /// The provider in its configuration.
     pub provider: String,
-    /// Whether the root key is in locked memory that core dumps exclude.
+    /// Whether the storage key is in locked memory that core dumps exclude.
     pub memory_locked: bool,
     pub slots: Vec<SlotView>,
     /// New slots that are not in use, because they need the officers' approval.
@@ -53,7 +53,7 @@ pub struct SlotView {
     pub provider: ProviderName,
     /// For `shares`: which holders are needed.
     pub holders: Option<String>,
-    /// Id of the ceremony that created the shares, hex.
+    /// Id of the ceremony that created the unlock shares, hex.
     pub ceremony: Option<String>,
     /// The slot's public data, hex. It can be copied to the custodian's other nodes.
     pub public: String,
@@ -68,7 +68,7 @@ quorate_core::open_enum! {
     }
 }
 
-/// A ceremony in which holders submit their shares to open a slot.
+/// A ceremony in which holders submit their unlock shares to open a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GatheringView {
     /// A random id, hex, that each holder's request must include.
@@ -77,11 +77,11 @@ pub struct GatheringView {
     pub purpose: Purpose,
     /// Which holders are needed.
     pub holders: String,
-    /// The holders who have submitted their shares.
+    /// The holders who have submitted their unlock shares.
     pub have: Vec<String>,
 }
 
-/// A ceremony that gives new shares to holders.
+/// A ceremony that gives new unlock shares to holders.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RekeyView {
     /// A random id, hex.
@@ -89,7 +89,7 @@ pub struct RekeyView {
     /// The challenge for the holders' proofs of possession, hex.
     pub challenge: String,
     pub slot: String,
-    /// The holders of the new shares.
+    /// The holders of the new unlock shares.
     pub holders: String,
     /// The holders who have proved possession.
     pub confirmed: Vec<String>,
@@ -111,11 +111,11 @@ pub enum Purpose {
 pub struct OpenRequest {
     pub purpose: Purpose,
     pub reason: String,
-    /// Not needed with a share, which names its slot.
+    /// Not needed with an unlock share, which names its slot.
     pub slot: Option<String>,
     /// The key derived from the slot's passphrase, hex.
     pub unlock_key: Option<SecretText>,
-    /// The content of a holder's share file.
+    /// The content of a holder's unlock share file.
     pub share: Option<SecretText>,
     /// The ceremony to join. The first holder omits it to start one.
     pub ceremony: Option<String>,
@@ -138,7 +138,7 @@ pub struct RekeyRequest {
     /// The slot to add or replace. Not needed with `public`.
     pub slot: Option<String>,
     pub reason: String,
-    /// Starts a ceremony that gives shares to these holders.
+    /// Starts a ceremony that gives unlock shares to these holders.
     pub holders: Option<String>,
     /// Installs a slot that was derived from a passphrase or copied from another node.
     pub public: Option<String>,
@@ -147,7 +147,7 @@ pub struct RekeyRequest {
     pub own: bool,
 }
 
-/// The holder whose new share is fetched.
+/// The holder whose new unlock share is fetched.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CollectRequest {

@@ -95,7 +95,7 @@ impl Unlocking {
             notes.push("a key file opens this node's keys: for development only".into());
         }
         if !vault.memory_locked() {
-            out.push("the root key's memory is not locked: raise RLIMIT_MEMLOCK".into());
+            out.push("the storage key's memory is not locked: raise RLIMIT_MEMLOCK".into());
         }
         out
     }

@@ -282,7 +282,7 @@ pub struct Pkcs11 {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keys {
-    /// How the node unlocks its root key.
+    /// How the node unlocks its storage key.
     pub provider: SlotKind,
     /// The secret of the provider `key-file`, mode 0600. No other provider needs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

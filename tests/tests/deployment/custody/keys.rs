@@ -193,7 +193,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
     for holder in ["bo", "cy"] {
         assert_eq!(check(holder).out.matches("is valid for slot main").count(), 3);
         let shown = world.quorate_ok(&["custodian", "keys", "show", "ch"]);
-        assert!(!shown.contains("collecting shares"), "a node got the share: {shown}");
+        assert!(!shown.contains("collecting unlock shares"), "a node got the share: {shown}");
     }
     let own = world.quorate_ok(&["custodian", "keys", "check", "ch", "--own"]);
     assert_eq!(own.matches("slot key-file would open").count(), 3, "{own}");

@@ -115,15 +115,15 @@ fn holders_take_over_a_custodians_keys_as_the_guide_says() {
             shell.set("HOLDER", holder).run(block);
         }
     };
-    shell.run("keys#set-up-shares/1");
-    each(&["anna", "bo", "cy"], "keys#set-up-shares/2");
+    shell.run("keys#set-up-unlock-shares/1");
+    each(&["anna", "bo", "cy"], "keys#set-up-unlock-shares/2");
     shell.set("SLOT", "main").run("keys#approve-a-slot");
-    each(&["anna", "bo"], "keys#set-up-shares/3");
+    each(&["anna", "bo"], "keys#set-up-unlock-shares/3");
     std::fs::write(world.dir().join("safe"), "a long emergency passphrase").unwrap();
-    shell.set("PASSPHRASE_FILE", "safe").run("keys#set-up-shares/4");
+    shell.set("PASSPHRASE_FILE", "safe").run("keys#set-up-unlock-shares/4");
     shell.set("SLOT", "emergency").run("keys#approve-a-slot");
-    shell.run("keys#set-up-shares/5");
-    shell.run("keys#set-up-shares/6");
+    shell.run("keys#set-up-unlock-shares/5");
+    shell.run("keys#set-up-unlock-shares/6");
     shell.set("KIND", "shares").run("keys#choose-the-kinds-of-slot");
     shell.run("join#if-something-goes-wrong");
     shell.run("keys#rotate-keys");

@@ -247,7 +247,7 @@ fn show(
             false => "the deleted content stays unreadable",
         };
         let (status, names) = (tracker.describe(deletion), text::join(returned));
-        format!("{status}\nIf old disks of {names} come back with their root keys, {result}.")
+        format!("{status}\nIf old disks of {names} come back with their storage keys, {result}.")
     })
 }
 

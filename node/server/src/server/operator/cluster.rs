@@ -45,7 +45,7 @@ impl Handle<AddClusterNode> for NodeState {
         {
             let (role, name, own) = (self.config.role, &self.config.cluster, self.config.node);
             done += &format!(
-                " It has the passphrases and shares of node {own} instead of its own; try them with `quorate {role} keys check {name}`."
+                " It has the passphrases and unlock shares of node {own} instead of its own; try them with `quorate {role} keys check {name}`."
             );
         }
         confirm(done)
