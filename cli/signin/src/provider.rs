@@ -2,101 +2,80 @@
 
 use crate::fetch::Fetcher;
 use crate::settings::{ProviderSettings, is_protected};
-use openidconnect::core::*;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use hyper::{Request, StatusCode};
+use openidconnect::core::{CoreJsonWebKey, CoreJwsSigningAlgorithm};
+use openidconnect::http::request::Builder;
 use openidconnect::{
-    AdditionalProviderMetadata, AuthType, AuthorizationCode, ClaimsVerificationError, ClientId,
-    ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, IssuerUrl, LoginHint,
-    Nonce, PkceCodeChallenge, PkceCodeVerifier, ProviderMetadata, RedirectUrl, RequestTokenError,
-    Scope, TokenResponse,
+    AsyncHttpClient, ClientSecret, HttpResponse, JsonWebKey, PkceCodeChallenge, PkceCodeVerifier,
+    RedirectUrl,
 };
 use quorate_client::exit::Failure;
 use quorate_client::now_ms;
 use quorate_deployment::pki::{files, tls};
-use quorate_signin::api::{Login, Suggested};
-use quorate_signin::logins::{FLOW_LIFE_MS, Flow, Identity, unmet_claim};
-use quorate_signin::{login_id, names};
+use quorate_signin::logins::{FLOW_LIFE_MS, Flow, Identity};
+use quorate_signin::openid::{ExpectedClaims, IdToken, ProviderMetadata, parse_keys};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use url::{Url, form_urlencoded};
+
+pub(crate) use quorate_signin::openid::LoginError;
 
 /// A key that the provider has withdrawn is accepted for at most this long.
 const METADATA_LIFE: Duration = Duration::from_secs(600);
 /// A provider that has failed is not asked again for this long.
 const FAILURE_LIFE: Duration = Duration::from_secs(1);
-/// Allowed difference between the clocks of the provider and the service.
-const SKEW_S: i64 = 60;
-const SUBJECT_BYTES: std::ops::RangeInclusive<usize> = 1..=255;
-/// Neither `none` nor HMAC, whose key the service knows, too.
-const ALGORITHMS: [CoreJwsSigningAlgorithm; 9] = [
-    CoreJwsSigningAlgorithm::RsaSsaPkcs1V15Sha256,
-    CoreJwsSigningAlgorithm::RsaSsaPkcs1V15Sha384,
-    CoreJwsSigningAlgorithm::RsaSsaPkcs1V15Sha512,
-    CoreJwsSigningAlgorithm::RsaSsaPssSha256,
-    CoreJwsSigningAlgorithm::RsaSsaPssSha384,
-    CoreJwsSigningAlgorithm::RsaSsaPssSha512,
-    CoreJwsSigningAlgorithm::EcdsaP256Sha256,
-    CoreJwsSigningAlgorithm::EcdsaP384Sha384,
-    CoreJwsSigningAlgorithm::EdDsa,
-];
-
-/// RFC 9207.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct IssuerSupport {
-    #[serde(default)]
-    authorization_response_iss_parameter_supported: bool,
-}
-
-impl AdditionalProviderMetadata for IssuerSupport {}
-
-type Metadata = ProviderMetadata<
-    IssuerSupport,
-    CoreAuthDisplay,
-    CoreClientAuthMethod,
-    CoreClaimName,
-    CoreClaimType,
-    CoreGrantType,
-    CoreJweContentEncryptionAlgorithm,
-    CoreJweKeyManagementAlgorithm,
-    CoreJsonWebKey,
-    CoreResponseMode,
-    CoreResponseType,
-    CoreSubjectIdentifierType,
->;
-
-type Client = CoreClient<
-    EndpointSet,
-    EndpointNotSet,
-    EndpointNotSet,
-    EndpointNotSet,
-    EndpointMaybeSet,
-    EndpointMaybeSet,
->;
+/// How many keys are tried for one token. A token without `kid` can be of any key.
+const KEYS_TRIED_MAX: usize = 16;
 
 pub(crate) struct Discovered {
-    client: Client,
+    authorization_endpoint: Url,
+    token_endpoint: Url,
+    keys: Vec<CoreJsonWebKey>,
+    has_basic: bool,
     sends_issuer: bool,
 }
 
-/// Why a login has ended without a ticket.
-#[derive(Clone, Debug)]
-pub(crate) struct LoginError {
-    /// The `error` of the redirect.
-    pub code: &'static str,
-    /// For the operator. It may quote the provider.
-    pub detail: String,
+impl Discovered {
+    /// Verifies a token's signature. The library refuses a key of another use, type or algorithm.
+    fn verify(&self, token: &IdToken) -> Result<(), LoginError> {
+        let algorithm: CoreJwsSigningAlgorithm =
+            serde_json::from_value(token.algorithm.as_str().into()).map_err(|_| {
+                LoginError::new("token", "`alg` in the ID token's header is unknown")
+            })?;
+        let mut detail =
+            "`kid` in the ID token's header names no usable key in the key set".to_owned();
+        let wanted = token.key_id.as_deref();
+        let keys = self.keys.iter();
+        let keys =
+            keys.filter(|key| wanted.is_none() || wanted == key.key_id().map(|id| id.as_str()));
+        for key in keys.take(KEYS_TRIED_MAX) {
+            match key.verify_signature(&algorithm, token.signed.as_bytes(), &token.signature) {
+                Ok(()) => return Ok(()),
+                Err(error) => detail = format!("the ID token's signature is not valid: {error}"),
+            }
+        }
+        Err(LoginError::new("token", detail))
+    }
 }
 
-impl LoginError {
-    pub fn new(code: &'static str, detail: impl ToString) -> Self {
-        Self { code, detail: detail.to_string() }
-    }
+/// Parses a URL of the discovery document.
+///
+/// Clients open one of them, so it must not be `javascript:` or `file:`.
+fn endpoint(name: &str, text: &str) -> Result<Url, LoginError> {
+    Url::parse(text).ok().filter(is_protected).ok_or_else(|| {
+        let detail = format!("`{name}` in the discovery document is not an https URL");
+        LoginError::new("unavailable", detail)
+    })
+}
 
-    fn of(code: &'static str, error: &dyn std::error::Error) -> Self {
-        let causes = std::iter::successors(Some(error), |error| error.source());
-        Self::new(code, Vec::from_iter(causes.map(ToString::to_string)).join(": "))
-    }
+fn unavailable(error: &dyn std::error::Error) -> LoginError {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    LoginError::new("unavailable", Vec::from_iter(causes.map(ToString::to_string)).join(": "))
 }
 
 type Discovery = Result<Arc<Discovered>, LoginError>;
@@ -104,7 +83,6 @@ type Discovery = Result<Arc<Discovered>, LoginError>;
 pub(crate) struct Provider {
     pub settings: ProviderSettings,
     pub redirect: RedirectUrl,
-    issuer: IssuerUrl,
     secret: Option<ClientSecret>,
     fetcher: Fetcher,
     /// The last result, and when it arrived.
@@ -132,7 +110,6 @@ impl Provider {
         Ok(Self {
             settings: settings.clone(),
             redirect: redirect.map_err(|e| invalid(&e))?,
-            issuer: IssuerUrl::new(settings.issuer.clone()).map_err(|e| invalid(&e))?,
             secret: secret.map(|s| ClientSecret::new(String::from_utf8_lossy(&s).trim().into())),
             fetcher: Fetcher::new(roots),
             discovery: Default::default(),
@@ -155,26 +132,38 @@ impl Provider {
         result
     }
 
-    async fn fetch_metadata(&self) -> Result<Discovered, LoginError> {
-        let metadata = Metadata::discover_async(self.issuer.clone(), &self.fetcher).await;
-        let metadata = metadata.map_err(|e| LoginError::of("unavailable", &e))?;
-        // Clients open this URL, so it must not be `javascript:` or `file:`.
-        if !is_protected(metadata.authorization_endpoint().url()) {
-            return Err(LoginError::new("unavailable", "its authorization endpoint is not https"));
+    async fn send(&self, request: Builder, body: String) -> Result<HttpResponse, LoginError> {
+        let request = request.header(ACCEPT, "application/json").body(body.into_bytes());
+        let request = request.map_err(|e| unavailable(&e))?;
+        self.fetcher.call(request).await.map_err(|e| unavailable(&e))
+    }
+
+    async fn get(&self, url: &Url) -> Result<Vec<u8>, LoginError> {
+        let reply = self.send(Request::get(url.as_str()), String::new()).await?;
+        if reply.status() != StatusCode::OK {
+            let detail = format!("{url} answered with status {}", reply.status().as_u16());
+            return Err(LoginError::new("unavailable", detail));
         }
-        let methods = metadata.token_endpoint_auth_methods_supported();
-        let has_basic =
-            methods.is_none_or(|m| m.contains(&CoreClientAuthMethod::ClientSecretBasic));
-        let auth = match has_basic && !self.settings.client_secret_post {
-            true => AuthType::BasicAuth,
-            false => AuthType::RequestBody,
-        };
-        let sends_issuer =
-            metadata.additional_metadata().authorization_response_iss_parameter_supported;
-        let id = ClientId::new(self.settings.client_id.clone());
-        let client = Client::from_provider_metadata(metadata, id, self.secret.clone());
-        let client = client.set_redirect_uri(self.redirect.clone()).set_auth_type(auth);
-        Ok(Discovered { client, sends_issuer })
+        Ok(reply.into_body())
+    }
+
+    async fn fetch_metadata(&self) -> Result<Discovered, LoginError> {
+        let issuer = self.settings.issuer.as_str();
+        let base = issuer.strip_suffix('/').unwrap_or(issuer);
+        let url = Url::parse(&format!("{base}/.well-known/openid-configuration"));
+        let url = url.map_err(|e| unavailable(&e))?;
+        let metadata = ProviderMetadata::parse(&self.get(&url).await?, issuer)?;
+        let keys = self.get(&endpoint("jwks_uri", &metadata.jwks_uri)?).await?;
+        Ok(Discovered {
+            authorization_endpoint: endpoint(
+                "authorization_endpoint",
+                &metadata.authorization_endpoint,
+            )?,
+            token_endpoint: endpoint("token_endpoint", &metadata.token_endpoint)?,
+            keys: parse_keys(&keys)?,
+            has_basic: metadata.has_basic,
+            sends_issuer: metadata.sends_issuer,
+        })
     }
 
     /// Returns the page at which the person logs in.
@@ -184,22 +173,55 @@ impl Provider {
         [nonce, verifier]: [String; 2],
         hint: Option<String>,
     ) -> Result<String, LoginError> {
-        let discovered = self.discover(None).await?;
+        let mut url = self.discover(None).await?.authorization_endpoint.clone();
         let challenge =
             PkceCodeChallenge::from_code_verifier_sha256(&PkceCodeVerifier::new(verifier));
-        let (state, nonce) = (|| CsrfToken::new(state), || Nonce::new(nonce));
-        let mut request = discovered
-            .client
-            .authorize_url(CoreAuthenticationFlow::AuthorizationCode, state, nonce)
-            .add_scopes(self.settings.scopes.iter().cloned().map(Scope::new))
-            .set_pkce_challenge(challenge)
+        let mut scopes = vec!["openid"];
+        scopes.extend(self.settings.scopes.iter().map(String::as_str));
+        url.query_pairs_mut()
+            .append_pair("response_type", "code")
+            .append_pair("client_id", &self.settings.client_id)
+            .append_pair("redirect_uri", self.redirect.as_str())
+            .append_pair("scope", &scopes.join(" "))
+            .append_pair("state", &state)
+            .append_pair("nonce", &nonce)
+            .append_pair("code_challenge", challenge.as_str())
+            .append_pair("code_challenge_method", "S256")
             // A provider would silently repeat a recent login, so nobody could link a second one.
-            .add_prompt(CoreAuthPrompt::Login)
-            .set_max_age(Duration::from_secs(self.settings.max_age_s));
-        if let Some(hint) = hint {
-            request = request.set_login_hint(LoginHint::new(hint));
+            .append_pair("prompt", "login")
+            .append_pair("max_age", &self.settings.max_age_s.to_string())
+            .extend_pairs(hint.map(|hint| ("login_hint", hint)));
+        Ok(url.into())
+    }
+
+    /// Returns the head and the body of the request for a token (RFC 6749, 2.3.1 and 4.1.3).
+    fn token_request(
+        &self,
+        discovered: &Discovered,
+        code: &str,
+        verifier: &str,
+    ) -> (Builder, String) {
+        let mut request = Request::post(discovered.token_endpoint.as_str())
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let mut form = form_urlencoded::Serializer::new(String::new());
+        form.append_pair("grant_type", "authorization_code")
+            .append_pair("code", code)
+            .append_pair("code_verifier", verifier)
+            .append_pair("redirect_uri", self.redirect.as_str());
+        let id = self.settings.client_id.as_str();
+        match self.secret.as_ref().map(|secret| secret.secret().as_str()) {
+            Some(secret) if discovered.has_basic && !self.settings.client_secret_post => {
+                let pair: [String; 2] = [id, secret]
+                    .map(|text| form_urlencoded::byte_serialize(text.as_bytes()).collect());
+                let credentials = STANDARD.encode(pair.join(":"));
+                request = request.header(AUTHORIZATION, format!("Basic {credentials}"));
+            }
+            secret => {
+                form.append_pair("client_id", id);
+                form.extend_pairs(secret.map(|secret| ("client_secret", secret)));
+            }
         }
-        Ok(request.url().0.into())
+        (request, form.finish())
     }
 
     /// Exchanges an authorization code, and verifies the ID token. `issuer` is the redirect's `iss`.
@@ -210,74 +232,29 @@ impl Provider {
         code: String,
         issuer: Option<&str>,
     ) -> Result<Identity, LoginError> {
-        let (started, mut discovered) = (Instant::now(), self.discover(None).await?);
-        if issuer.map_or(discovered.sends_issuer, |issuer| issuer != self.settings.issuer) {
+        let (started, discovered) = (Instant::now(), self.discover(None).await?);
+        let settings = &self.settings;
+        if issuer.map_or(discovered.sends_issuer, |issuer| issuer != settings.issuer) {
             return Err(LoginError::new("token", "the redirect does not name this issuer"));
         }
-        let request = discovered.client.exchange_code(AuthorizationCode::new(code));
-        let request = request.map_err(|e| LoginError::of("unavailable", &e))?;
-        let request = request.set_pkce_verifier(PkceCodeVerifier::new(verifier));
-        let reply = request.request_async(&self.fetcher).await.map_err(|e| match e {
-            RequestTokenError::Request(_) => LoginError::of("unavailable", &e),
-            // The parser's error may quote a token.
-            RequestTokenError::Parse(..) => LoginError::new("token", "its reply is malformed"),
-            _ => LoginError::of("token", &e),
-        })?;
-        let token =
-            reply.id_token().ok_or_else(|| LoginError::new("token", "it sent no ID token"))?;
-        let verify = |discovered: &Discovered| {
-            let verifier = discovered.client.id_token_verifier().set_allowed_algs(ALGORITHMS);
-            let others = &self.settings.other_audiences;
-            let verifier = verifier.set_other_audience_verifier_fn(|aud| others.contains(aud));
-            token.claims(&verifier, &Nonce::new(nonce.clone())).cloned()
+        let (request, form) = self.token_request(&discovered, &code, &verifier);
+        let reply = self.send(request, form).await?;
+        let token = IdToken::from_reply(reply.status().as_u16(), reply.body())?;
+        if discovered.verify(&token).is_err() {
+            // The provider may have a new key.
+            self.discover(Some(started)).await?.verify(&token)?;
+        }
+        let expected = ExpectedClaims {
+            provider: &settings.name,
+            issuer: &settings.issuer,
+            client_id: &settings.client_id,
+            other_audiences: &settings.other_audiences,
+            nonce: &nonce,
+            started_ms: flow.expires_ms - FLOW_LIFE_MS,
+            max_age_s: settings.max_age_s,
+            require_auth_time: settings.require_auth_time,
+            require: settings.require.as_ref(),
         };
-        let mut claims = verify(&discovered);
-        // The provider may have a new key.
-        if matches!(claims, Err(ClaimsVerificationError::SignatureVerification(_))) {
-            discovered = self.discover(Some(started)).await?;
-            claims = verify(&discovered);
-        }
-        let identity = self.identity(&claims.map_err(|e| LoginError::of("token", &e))?, flow)?;
-        match self.settings.require.as_ref().and_then(|all| unmet_claim(&token.to_string(), all)) {
-            Some(name) => {
-                Err(LoginError::new("not_allowed", format!("{name} has no allowed value")))
-            }
-            None => Ok(identity),
-        }
-    }
-
-    /// Checks the claims that the library leaves to its caller.
-    fn identity(&self, claims: &CoreIdTokenClaims, flow: &Flow) -> Result<Identity, LoginError> {
-        let ProviderSettings { name, issuer, client_id, max_age_s, .. } = &self.settings;
-        let is_shared = claims.audiences().iter().any(|audience| audience.as_str() != client_id);
-        if claims.authorized_party().map_or(is_shared, |party| party.as_str() != client_id) {
-            return Err(LoginError::new("token", "the token's azp does not name this client"));
-        }
-        if !SUBJECT_BYTES.contains(&claims.subject().len()) {
-            return Err(LoginError::new("token", "the subject is empty or too long"));
-        }
-        let earliest_s = ((flow.expires_ms - FLOW_LIFE_MS) / 1000) as i64 - SKEW_S;
-        let latest_s = (now_ms() / 1000) as i64 + SKEW_S;
-        if !(earliest_s..=latest_s).contains(&claims.issue_time().timestamp()) {
-            return Err(LoginError::new("token", "the token was not issued during this login"));
-        }
-        let is_fresh = claims.auth_time().map_or(!self.settings.require_auth_time, |at| {
-            (earliest_s - *max_age_s as i64..=latest_s).contains(&at.timestamp())
-        });
-        if !is_fresh {
-            let detail = match claims.auth_time() {
-                Some(_) => "auth_time is outside max_age_s",
-                None => "the token has no auth_time; see the setting require_auth_time",
-            };
-            return Err(LoginError::new("stale", detail));
-        }
-        let id = login_id(issuer, claims.subject());
-        let login = Login { id, provider: name.clone(), issuer: issuer.clone(), linked_ms: None };
-        let display_name = claims.name().and_then(|name| name.get(None));
-        let suggested = Suggested {
-            username: claims.preferred_username().and_then(|name| names::username(name).ok()),
-            display_name: display_name.and_then(|name| names::display_name(name).ok()),
-        };
-        Ok(Identity { login, suggested })
+        token.identity(&expected, now_ms())
     }
 }

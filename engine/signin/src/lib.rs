@@ -13,6 +13,7 @@ pub mod api;
 pub mod directory;
 pub mod logins;
 pub mod names;
+pub mod openid;
 pub mod pairing;
 pub mod rate;
 mod refusal;

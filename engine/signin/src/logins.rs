@@ -20,7 +20,6 @@ use quorate_core::types::{Nonce, PublicKey, Secret, WallMs, codec};
 use rand_core::CryptoRng;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time to log in at the provider.
@@ -245,25 +244,6 @@ impl LoginDesk {
         let Sealed::Proof(proof) = self.open(proof)? else { return None };
         (proof.device == caller && now_ms < proof.expires_ms).then_some(proof)
     }
-}
-
-/// Returns a required claim of which a verified ID token has no allowed value.
-pub fn unmet_claim<'a>(
-    token: &str,
-    required: &'a BTreeMap<String, Vec<String>>,
-) -> Option<&'a str> {
-    let payload = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
-    let claims: Value = serde_json::from_slice(&payload.unwrap_or_default()).unwrap_or_default();
-    required.iter().find_map(|(name, allowed)| {
-        let claim = &claims[name];
-        let values = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
-        let is_met = values.iter().any(|value| match value {
-            Value::String(text) => allowed.contains(text),
-            Value::Bool(_) | Value::Number(_) => allowed.contains(&value.to_string()),
-            _ => false,
-        });
-        (!is_met).then_some(name.as_str())
-    })
 }
 
 fn invalid_ticket() -> Refusal {

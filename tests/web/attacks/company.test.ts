@@ -1,13 +1,13 @@
 // A company's real sign-in service against outsiders, people who have left, and relayed logins.
 
-import { Deployment, type SignInService, logIn, startService } from "@quorate/harness";
+import { Deployment, type SignInService, eventually, logIn, startService } from "@quorate/harness";
 import assert from "node:assert/strict";
 import { after, before, beforeEach, describe, it } from "node:test";
 import { APP, Device, inAWeekMs } from "./device.ts";
 import { type ScriptedProvider, signToken, startScriptedProvider } from "./scripted-provider.ts";
 
 let deployment: Deployment, service: SignInService, provider: ScriptedProvider;
-let person: { sub: string; groups?: string[] };
+let person: { sub: string; groups?: string[]; exp?: string };
 
 const refused = (attempt: Promise<unknown>, message: string) =>
   assert.rejects(attempt, { message });
@@ -56,6 +56,17 @@ describe("a company's sign-in service", () => {
     const returned = await logIn(await device.start(service, provider.name), "");
     const fields = Object.fromEntries(new URLSearchParams(returned.hash.slice(1)));
     assert.deepEqual(fields, { error: "not_allowed", iss: service.url, device: device.id });
+  });
+
+  it("logs the name of a malformed claim, but not its value or the token", async () => {
+    // A new service logs its first failure; later ones only after some seconds.
+    await serve(1);
+    person.exp = "confidential";
+    await refused(logInOn(new Device(deployment)), "token");
+    await eventually(() =>
+      service.process.output().includes("`exp` in the ID token is not a number"),
+    );
+    assert.doesNotMatch(service.process.output(), /confidential|eyJ/);
   });
 
   it("takes a code from no link, and begins no recovery with one", async () => {

@@ -28,6 +28,10 @@ export interface ScriptedProvider extends Provider {
   key: ReturnType<typeof newRsaKey>;
   /** Makes the next ID token from the claims of a valid one. The subject is `login_hint`. */
   mint: (claims: Claims) => string;
+  /** Its key set. */
+  keys: object[];
+  /** Further fields of its discovery document, and of its token endpoint's replies. */
+  extra: object;
   /** Every code that its token endpoint was sent. */
   codes: string[];
   /** The `client_secret` in the body of the last request for a token. */
@@ -44,6 +48,8 @@ export async function startScriptedProvider(name: string): Promise<ScriptedProvi
     issuer,
     key,
     mint: (claims) => signToken(claims, key.privateKey),
+    keys: [{ ...key.publicKey.export({ format: "jwk" }), kid: "1", use: "sig" }],
+    extra: {},
     codes: [],
     close: () => server.close().closeAllConnections(),
   };
@@ -58,7 +64,7 @@ export async function startScriptedProvider(name: string): Promise<ScriptedProvi
       // A service that believed this list would accept tokens that others can make.
       id_token_signing_alg_values_supported: ["RS256", "HS256", "none"],
     },
-    "/keys": { keys: [{ ...key.publicKey.export({ format: "jwk" }), kid: "1", use: "sig" }] },
+    "/keys": { keys: provider.keys },
   };
   const logins = new Map<string, URLSearchParams>();
   server.on("request", async (request, response) => {
@@ -70,7 +76,9 @@ export async function startScriptedProvider(name: string): Promise<ScriptedProvi
       return response.writeHead(303, { location: `${query.get("redirect_uri")}?${answer}` }).end();
     }
     response.setHeader("content-type", "application/json");
-    if (pathname !== "/token") return response.end(JSON.stringify(documents[pathname] ?? {}));
+    const reply = (fields?: object) =>
+      response.end(JSON.stringify({ ...fields, ...provider.extra }));
+    if (pathname !== "/token") return reply(documents[pathname]);
     const form = new URLSearchParams(await text(request));
     const code = form.get("code")!;
     provider.postedSecret = form.get("client_secret");
@@ -85,7 +93,7 @@ export async function startScriptedProvider(name: string): Promise<ScriptedProvi
       exp: now + 600,
       auth_time: now,
     });
-    return response.end(JSON.stringify({ access_token: "unused", token_type: "Bearer", id_token }));
+    return reply({ access_token: "unused", token_type: "Bearer", id_token });
   });
   return provider;
 }

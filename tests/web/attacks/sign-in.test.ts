@@ -150,8 +150,9 @@ describe("the sign-in service", () => {
   });
 
   it("accepts the tokens of providers that depart from the standard", async (t) => {
-    async function logInWith(service: SignInService, extra: object) {
-      scripted.mint = (claims) => signToken({ ...claims, ...extra }, scripted.key.privateKey);
+    async function logInWith(service: SignInService, extra: object, header: object = {}) {
+      scripted.mint = (claims) =>
+        signToken({ ...claims, ...extra }, scripted.key.privateKey, header);
       const [device, start] = [newKey(), { provider: scripted.name, return_to: APP, hint: "odd" }];
       const { url } = await device.call(service, { start });
       await device.redeem(service, ticketOf(await logIn(url, "")));
@@ -162,6 +163,21 @@ describe("the sign-in service", () => {
     await t.test("a boolean as text, as from Apple and Cognito", () =>
       logInWith(first, { email_verified: "true" }),
     );
+    await t.test("unused claims of any form", () =>
+      logInWith(first, { address: [], amr: "pwd", phone_number: 41, email: ["a", "b"], name: 7 }),
+    );
+    await t.test("a new key among unknown ones, and unused fields of any form", async (t) => {
+      const { publicKey, privateKey } = newRsaKey();
+      const [jwk, old] = [publicKey.export({ format: "jwk" }), scripted.key];
+      scripted.keys.push({ kty: "AKP", kid: "new" }, { ...jwk, kid: "enc", use: "enc" });
+      scripted.keys.push({ ...jwk, kid: "new" });
+      scripted.extra = { expires_in: "3599", token_type: null, userinfo_endpoint: "" };
+      scripted.key = { publicKey, privateKey };
+      t.after(() => Object.assign(scripted, { key: old, extra: {} }));
+      // The service has not seen this key, so it reads the discovery document again.
+      await logInWith(first, {}, { kid: "new" });
+      await refused(logInWith(first, {}, { kid: "enc" }), "token");
+    });
     await t.test("a listed audience, as from Zitadel, and the secret in the body", async () => {
       const shared = { aud: [CLIENT.id, "project"], azp: CLIENT.id };
       await refused(logInWith(first, shared), "token");

@@ -55,6 +55,7 @@ export async function startService(
   const process = new Process(
     [program("quorate"), "--deployment", deployment.dir, ...serve],
     join(deployment.dir, `${authority}.log`),
+    { QUORATE_LOG: globalThis.process.env.QUORATE_LOG ?? "warn" },
   );
   await process.ready(`${url}/v1/service`);
   await deployment.announceSignIn(authority, url);

@@ -1,10 +1,8 @@
 use super::*;
 use crate::api::{Call, Request, Suggested};
 use crate::logins::{
-    FLOW_LIFE_MS, Identity, LoginDesk, PROOF_LIFE_MS, Proof, Recipient, TICKET_LIFE_MS, unmet_claim,
+    FLOW_LIFE_MS, Identity, LoginDesk, PROOF_LIFE_MS, Proof, Recipient, TICKET_LIFE_MS,
 };
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
@@ -131,22 +129,4 @@ fn a_call_holds_for_one_service_deployment_and_time() {
         assert_eq!(code_of(result), Some(SignInCode::Signature));
     }
     assert_ne!(login_id("https://a/", "bc"), login_id("https://a/b", "c"));
-}
-
-#[test]
-fn each_required_claim_needs_one_allowed_value() {
-    let required = json!({"groups": ["staff", "7"], "verified": ["true"]});
-    let required = serde_json::from_value(required).unwrap();
-    for (claims, unmet) in [
-        (json!({"groups": ["guests", "staff"], "verified": true}), None),
-        (json!({"groups": 7, "verified": "true", "unused": {"a": []}}), None),
-        (json!({"groups": "staff", "verified": false}), Some("verified")),
-        (json!({"groups": "staff"}), Some("verified")),
-        (json!({"groups": [], "verified": true}), Some("groups")),
-        (json!({"groups": ["Staff", "ex-staff", ["staff"]], "verified": true}), Some("groups")),
-        (json!([]), Some("groups")),
-    ] {
-        let token = format!("e30.{}.AA", URL_SAFE_NO_PAD.encode(claims.to_string()));
-        assert_eq!(unmet_claim(&token, &required), unmet, "{claims}");
-    }
 }

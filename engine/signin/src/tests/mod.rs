@@ -1,6 +1,7 @@
 //! Tests of the rules, on one account with a live, an expired and a revoked device.
 
 mod logins;
+mod openid;
 mod pairing;
 mod records;
 mod signing;
