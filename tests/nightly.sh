@@ -16,6 +16,7 @@
 #   exhaustive    all schedules of leader crashes, the search for hostile parties, and constant time for 36 secrets
 #   attacks       the long tests of real processes
 #   typescript    all tests of the TypeScript SDK and of the chat app
+#   providers     logins at Debian's LemonLDAP::NG and Glewlwyd, with the packaged programs or those in $QUORATE_BIN
 #   install       the Debian packages under systemd, the container image and the compose file
 #   demo          the demo on 10,000 generated messages, or on the first file in $QUORATE_TEST_EXPORT
 #   openapi       generated clients and the Python example send a message; schemathesis attacks the API
@@ -92,6 +93,13 @@ part_typescript() {
     npm run build
     cargo build --locked --profile nightly -p quorate -p quorate-node
     QUORATE_DEBUG_NODE=$PWD/target/nightly/quorate-node npm test
+}
+part_providers() {
+    [ -n "${QUORATE_BIN:-}" ] || use_package
+    install_tools sqlite3
+    tests/web/providers/unpack.sh
+    npm ci
+    npm run test:providers --workspace tests/web
 }
 part_install() {
     install_packaging_tools
