@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 /// The directory that the unit runs a node from.
 pub const UNIT_DIR: &str = "/var/lib/quorate";
+const DIR_VARIABLE: &str = "QUORATE_NODE_DIR";
 
 const AFTER_HELP: &str = "Exit codes:\n  \
     0   stopped cleanly\n  \
@@ -17,7 +18,8 @@ const AFTER_HELP: &str = "Exit codes:\n  \
     SIGTERM and SIGINT stop the node cleanly: it finishes requests and transfers leadership.\n\
     SIGHUP reloads certificates and trusted descriptors, but not the configuration.\n\
     Proxy for connections that leave the cluster: HTTPS_PROXY, except for hosts in NO_PROXY.\n\
-    Log level: QUORATE_LOG (for example info, or quorate_node=debug).";
+    Log level: QUORATE_LOG (for example info, or quorate_node=debug). Log format: QUORATE_LOG_FORMAT (text or json).\n\
+    QUORATE__SECTION__KEY overrides a setting of the configuration, as in QUORATE__LISTEN__HEALTH=0.0.0.0:7103.";
 
 /// Run a node of a Quorate home or custodian
 #[derive(Debug, Parser)]
@@ -39,6 +41,8 @@ pub enum Command {
     Prepare(Prepare),
     /// Install the certificate and settings from a token, and start the node
     Enrol(Enrol),
+    /// Prepare a new node, wait for its token, enrol once, and run. For containers
+    Run(Run),
     /// Store a credential from standard input under the node's key slots, even while it is locked
     Seal(Seal),
     /// Show the structure of a stopped node's data directory, without any stored values
@@ -81,7 +85,7 @@ pub enum Command {
 #[derive(Debug, clap::Args)]
 pub struct Common {
     /// The node's directory
-    #[arg(long, default_value = UNIT_DIR)]
+    #[arg(long, env = DIR_VARIABLE, default_value = UNIT_DIR)]
     pub dir: PathBuf,
     /// Print the result as JSON
     #[arg(long)]
@@ -107,6 +111,22 @@ pub struct Prepare {
     pub lost_slots: bool,
     #[command(flatten)]
     pub common: Common,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Run {
+    /// Where others reach a new node. It uses PORT (default 7101) and the next four ports
+    #[arg(value_name = "HOST[:PORT]", env = "QUORATE_NODE_ADDRESS")]
+    pub address: String,
+    /// The file in which a new node's token will appear. An enrolled node does not read it
+    #[arg(long, value_name = "FILE", env = "QUORATE_NODE_TOKEN_FILE")]
+    pub token_file: PathBuf,
+    /// Encrypt a new node's keys under the passphrase in this file. Only a node with a key file can do without
+    #[arg(long, value_name = "FILE", env = "QUORATE_NODE_PASSPHRASE_FILE")]
+    pub passphrase_file: Option<PathBuf>,
+    /// The node's directory
+    #[arg(long, env = DIR_VARIABLE, default_value = UNIT_DIR)]
+    pub dir: PathBuf,
 }
 
 #[derive(Debug, clap::Args)]

@@ -1,34 +1,66 @@
 //! The commands that set up a node on its machine.
 
-use crate::arguments::{Common, Enrol, Prepare, Seal, UNIT_DIR};
+use crate::arguments::{Common, Enrol, Prepare, Run, Seal, UNIT_DIR};
 use crate::{Exit, failed, misconfigured};
 use quorate_authz::unlock::{PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase, SlotKind};
-use quorate_deployment::config::Config;
-use quorate_deployment::pki::credentials::{CREDENTIAL_BYTES_MAX, Credentials};
+use quorate_deployment::config::{Config, Variables};
+use quorate_deployment::pki::credentials::{CREDENTIAL_BYTES_MAX, Credentials, ISSUER_KEY};
 use quorate_deployment::pki::enrolment::{self, CONFIG_FILE, EnrolError, TOKEN_BYTES_MAX, Token};
+use quorate_deployment::pki::files;
 use quorate_net::clock::system_clock;
 use serde_json::json;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 use zeroize::Zeroizing;
 
 const UNIT: &str = "quorate-node.service";
 const ROOT: libc::uid_t = 0;
+const TOKEN_POLL: Duration = Duration::from_millis(500);
+
+#[allow(unsafe_code)]
+fn user() -> libc::uid_t {
+    // SAFETY: takes no arguments.
+    unsafe { libc::geteuid() }
+}
+
+/// Reads a configuration, with the settings from this process's variables.
+pub(crate) fn read_config(path: &Path) -> Result<Config, Exit> {
+    Config::load_with(path, &Variables::of_process()).map_err(misconfigured)
+}
+
+/// Like [`read_config`], and makes the node's files private again after a volume was mounted.
+pub(crate) fn open_config(path: &Path) -> Result<Config, Exit> {
+    let config = read_config(path)?;
+    files::revoke_group_access(config.node_dir(), user());
+    files::revoke_group_access(&config.data_dir, user());
+    Ok(config)
+}
 
 impl Common {
     fn print(&self, value: &serde_json::Value, text: String) {
         let _ = writeln!(io::stdout(), "{}", if self.json { value.to_string() } else { text });
     }
 
+    /// Returns the path to use for the directory, whose files are then private.
+    fn enter(&self, return_to_root: bool) -> Result<&Path, Exit> {
+        let dir = self.become_owner(return_to_root)?;
+        // Any other directory was named by mistake, or has no secrets yet.
+        if dir.join(ISSUER_KEY).exists() {
+            files::revoke_group_access(dir, user());
+        }
+        Ok(dir)
+    }
+
     /// Makes root act as the directory's owner, and returns the path to use from then on.
     ///
     /// The node can then read its files, and links that it planted give it no rights.
     #[allow(unsafe_code)]
-    fn enter(&self, return_to_root: bool) -> Result<&Path, Exit> {
-        // SAFETY: takes no arguments.
-        let is_root = unsafe { libc::geteuid() } == ROOT;
+    fn become_owner(&self, return_to_root: bool) -> Result<&Path, Exit> {
+        let is_root = user() == ROOT;
         let Some(owner) = self.dir.metadata().ok().filter(|m| is_root && m.uid() != ROOT) else {
             return Ok(&self.dir);
         };
@@ -81,6 +113,16 @@ fn new_passphrase() -> Result<Passphrase, Exit> {
     if is_typed && prompt("Repeat it: ")? != text {
         return Err(misconfigured("the two passphrases differ; run the command again"));
     }
+    checked_passphrase(text)
+}
+
+fn read_passphrase(path: &Path) -> Result<Passphrase, Exit> {
+    let text = files::read(path).map(Zeroizing::new);
+    let text = text.map_err(|e| misconfigured(format!("a new node needs its passphrase: {e}")))?;
+    checked_passphrase(Zeroizing::new(text.trim_ascii_end().to_vec()))
+}
+
+fn checked_passphrase(text: Zeroizing<Vec<u8>>) -> Result<Passphrase, Exit> {
     if !(PASSPHRASE_BYTES_MIN..=PASSPHRASE_BYTES_MAX).contains(&text.len()) {
         return Err(misconfigured(format!(
             "the passphrase needs {PASSPHRASE_BYTES_MIN} to {PASSPHRASE_BYTES_MAX} bytes; six random words are good"
@@ -90,7 +132,7 @@ fn new_passphrase() -> Result<Passphrase, Exit> {
 }
 
 fn set_slots_aside(dir: &Path, has_passphrase: bool) -> Result<(), Exit> {
-    let config = Config::load(&dir.join(CONFIG_FILE)).map_err(misconfigured)?;
+    let config = open_config(&dir.join(CONFIG_FILE))?;
     if !has_passphrase && config.keys.provider != SlotKind::KeyFile {
         return Err(misconfigured("this node uses no key file; add --passphrase"));
     }
@@ -124,6 +166,13 @@ impl Seal {
     }
 }
 
+fn unprepared(error: EnrolError) -> Exit {
+    match error {
+        EnrolError::Address => misconfigured(error),
+        _ => failed(error),
+    }
+}
+
 impl Prepare {
     pub(crate) fn run(self) -> Result<(), Exit> {
         let passphrase = self.passphrase.then(new_passphrase).transpose()?;
@@ -138,10 +187,7 @@ impl Prepare {
             enrolment::expect_identity(dir, fingerprint).map_err(failed)?;
         }
         let prepare = if self.new_key { enrolment::prepare_new_key } else { enrolment::prepare };
-        let request = prepare(dir, &self.address).map_err(|e| match e {
-            EnrolError::Address => misconfigured(e),
-            _ => failed(e),
-        })?;
+        let request = prepare(dir, &self.address).map_err(unprepared)?;
         self.common.print(&json!({ "request": request }), request.to_string());
         if io::stdout().is_terminal() {
             let next = "Give this public request to your operator, and then run `quorate-node enrol TOKEN`.";
@@ -154,7 +200,8 @@ impl Prepare {
 impl Enrol {
     /// Returns the configuration to serve in the foreground, if any.
     pub(crate) fn run(self) -> Result<Option<PathBuf>, Exit> {
-        let bytes = self.read().map_err(|e| failed(format!("{}: {e}", self.token.display())))?;
+        let bytes = read_token(&self.token);
+        let bytes = bytes.map_err(|e| failed(format!("{}: {e}", self.token.display())))?;
         let token = Token::parse(&bytes).map_err(failed)?;
         let named = &self.common.dir;
         let by_systemd = !self.no_start && has_unit(named);
@@ -164,10 +211,14 @@ impl Enrol {
             )));
         }
         let dir = self.common.enter(by_systemd)?;
-        let changed = enrolment::enrol(dir, &token, system_clock()()).map_err(|e| match e {
-            EnrolError::Unprepared(_) => failed(EnrolError::Unprepared(named.clone())),
-            _ => failed(e),
-        })?;
+        let changed = match enrolment::enrol(dir, &token, system_clock()()) {
+            // An init container repeats this command before each start.
+            Err(EnrolError::Expired(_)) if enrolment::has_taken(dir, &token) => false,
+            Err(EnrolError::Unprepared(_)) => {
+                return Err(failed(EnrolError::Unprepared(named.clone())));
+            }
+            result => result.map_err(failed)?,
+        };
         let config = named.join(CONFIG_FILE);
         let next = if by_systemd {
             start_unit(changed)?;
@@ -186,16 +237,63 @@ impl Enrol {
         );
         Ok((!by_systemd && !self.no_start).then(|| dir.join(CONFIG_FILE)))
     }
+}
 
-    fn read(&self) -> io::Result<Vec<u8>> {
-        let source: Box<dyn Read> = match self.token == Path::new("-") {
-            true => Box::new(io::stdin()),
-            false => Box::new(std::fs::File::open(&self.token)?),
-        };
-        let mut bytes = Vec::new();
-        source.take(TOKEN_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-        Ok(bytes)
+fn read_token(path: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match path == Path::new("-") {
+        true => Box::new(io::stdin()),
+        false => Box::new(std::fs::File::open(path)?),
+    };
+    let mut bytes = Vec::new();
+    source.take(TOKEN_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+impl Run {
+    /// Returns the configuration to serve, or `None` if `stop` came before the token.
+    pub(crate) async fn run(self, stop: &CancellationToken) -> Result<Option<PathBuf>, Exit> {
+        // Entering the directory can change the working directory.
+        let token_file = std::path::absolute(&self.token_file).map_err(misconfigured)?;
+        let new = self.passphrase_file.as_deref().filter(|_| !enrolment::is_enrolled(&self.dir));
+        let passphrase = new.map(read_passphrase).transpose()?;
+        let common = Common { dir: self.dir, json: false };
+        let dir = common.enter(false)?;
+        if enrolment::is_enrolled(dir) {
+            return Ok(Some(dir.join(CONFIG_FILE)));
+        }
+        if let Some(passphrase) = passphrase {
+            enrolment::set_first_slot(dir, &passphrase).map_err(failed)?;
+        }
+        let request = enrolment::prepare(dir, &self.address).map_err(unprepared)?;
+        let file = token_file.display();
+        tracing::warn!(%request, "waiting for a token in {file}; give this public request to your operator");
+        let mut logged = None;
+        // `quorate-node enrol` may also bring the token.
+        while !enrolment::is_enrolled(dir) {
+            let Err(why) = take_token(dir, &token_file) else { break };
+            if let Some(why) = why.as_ref().filter(|_| why != logged) {
+                tracing::error!("cannot enrol with {file}: {why}");
+            }
+            logged = why;
+            if tokio::time::timeout(TOKEN_POLL, stop.cancelled()).await.is_ok() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(dir.join(CONFIG_FILE)))
     }
+}
+
+/// Enrols the node. The error is `None` while there is no file.
+fn take_token(dir: &Path, file: &Path) -> Result<(), Option<String>> {
+    let bytes = read_token(file)
+        .map_err(|e| (e.kind() != io::ErrorKind::NotFound).then(|| e.to_string()))?;
+    let token = Token::parse(&bytes).map_err(|e| Some(e.to_string()))?;
+    enrolment::enrol(dir, &token, system_clock()()).map_err(|e| Some(e.to_string()))?;
+    let (company, node) = (token.company(), token.node());
+    let (cluster, entity, fingerprint) =
+        (&company.id, &company.legal_entity, company.fingerprint());
+    tracing::info!("enrolled node {node} of {cluster} ({entity}, fingerprint {fingerprint})");
+    Ok(())
 }
 
 /// Returns whether systemd runs, and has a unit for the node in `dir`.

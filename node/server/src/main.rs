@@ -18,7 +18,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -35,15 +36,9 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     logging::exit_on_panic();
     quorate_net::failpoints::set_up();
-    let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=warn"));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(|| logging::LogWriter)
-        .with_ansi(false)
-        .finish()
-        .with(log_throttle::LogThrottle::default())
-        .init();
+    if let Err(exit) = start_log() {
+        return exit.report();
+    }
     if !quorate_net::disable_core_dumps() {
         tracing::warn!("cannot disable core files; they may contain messages");
     }
@@ -52,16 +47,41 @@ fn main() -> ExitCode {
         runtime.shutdown_background();
         result
     });
-    let Err(Exit(code, message)) = result else {
+    let Err(exit) = result else {
         logging::flush();
         return ExitCode::SUCCESS;
     };
-    logging::write_and_flush(&format!("quorate-node: {message}"));
-    ExitCode::from(code)
+    exit.report()
+}
+
+fn start_log() -> Result<(), Exit> {
+    let filter = tracing_subscriber::EnvFilter::try_from_env("QUORATE_LOG")
+        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=warn"));
+    let log = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(|| logging::LogWriter)
+        .with_ansi(false);
+    let throttle = log_throttle::LogThrottle::default();
+    match std::env::var("QUORATE_LOG_FORMAT").unwrap_or_default().as_str() {
+        "" | "text" => log.finish().with(throttle).init(),
+        "json" => {
+            logging::use_json();
+            log.json().finish().with(throttle).init();
+        }
+        _ => return Err(misconfigured("QUORATE_LOG_FORMAT is unknown; set it to text or json")),
+    }
+    Ok(())
 }
 
 /// An exit code with its error message.
 struct Exit(u8, String);
+
+impl Exit {
+    fn report(self) -> ExitCode {
+        logging::write_and_flush(&format!("quorate-node: {}", self.1));
+        ExitCode::from(self.0)
+    }
+}
 
 fn failed(error: impl ToString) -> Exit {
     Exit(EXIT_FAILED, error.to_string())
@@ -72,14 +92,19 @@ fn misconfigured(error: impl ToString) -> Exit {
 }
 
 async fn run(cli: Cli) -> Result<(), Exit> {
-    let load = |path: &Path| Config::load(path).map_err(misconfigured);
+    let load = enrol::open_config;
     match (cli.command, cli.config) {
         (Some(Command::Prepare(command)), _) => command.run(),
         (Some(Command::Seal(command)), _) => command.run(),
         (Some(Command::Enrol(command)), _) => match command.run()? {
-            Some(config) => serve(load(&config)?, &config).await,
+            Some(config) => serve(load(&config)?, &config, Shutdown::on_signal()?).await,
             None => Ok(()),
         },
+        (Some(Command::Run(command)), _) => {
+            let shutdown = Shutdown::on_signal()?;
+            let Some(config) = command.run(&shutdown.stop).await? else { return Ok(()) };
+            serve(load(&config)?, &config, shutdown).await
+        }
         (Some(Command::Dump { dir, records, names, json }), _) => {
             let show = dump::DumpOptions { records, names, json };
             match dump::write(&dir, show, &mut std::io::stdout().lock()) {
@@ -96,8 +121,8 @@ async fn run(cli: Cli) -> Result<(), Exit> {
             Some(Command::Salvage { config, i_accept_losing_acknowledged_writes: accepted, json }),
             _,
         ) => salvage::run(&load(&config)?, accepted, json).await,
-        (None, Some(config)) if cli.check => check(&load(&config)?),
-        (None, Some(config)) => serve(load(&config)?, &config).await,
+        (None, Some(config)) if cli.check => check(&enrol::read_config(&config)?),
+        (None, Some(config)) => serve(load(&config)?, &config, Shutdown::on_signal()?).await,
         (None, None) => Err(misconfigured("no configuration; pass --config FILE, or see --help")),
     }
 }
@@ -123,20 +148,38 @@ fn check(config: &Config) -> Result<(), Exit> {
     Ok(())
 }
 
-async fn serve(config: Config, path: &Path) -> Result<(), Exit> {
-    let listen = |kind| signal(kind).map_err(|e| failed(format!("cannot handle signals: {e}")));
-    let (mut term, mut int) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+fn listen(kind: SignalKind) -> Result<Signal, Exit> {
+    signal(kind).map_err(|e| failed(format!("cannot handle signals: {e}")))
+}
+
+/// The request to stop. A container's first process ignores signals until it handles them.
+struct Shutdown {
+    stop: CancellationToken,
+    /// Ends after SIGTERM or SIGINT.
+    signalled: JoinHandle<()>,
+}
+
+impl Shutdown {
+    fn on_signal() -> Result<Self, Exit> {
+        let mut term = listen(SignalKind::terminate())?;
+        let mut int = listen(SignalKind::interrupt())?;
+        let stop = CancellationToken::new();
+        let signalled = tokio::spawn({
+            let stop = stop.clone();
+            async move {
+                tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
+                stop.cancel();
+            }
+        });
+        Ok(Self { stop, signalled })
+    }
+}
+
+async fn serve(config: Config, path: &Path, shutdown: Shutdown) -> Result<(), Exit> {
+    let Shutdown { stop, signalled } = shutdown;
     let mut hangup = listen(SignalKind::hangup())?;
     // With a handler, a write beyond `ulimit -f` fails with an error instead of killing the process.
     let _file_too_large = listen(SignalKind::from_raw(libc::SIGXFSZ))?;
-    let stop = CancellationToken::new();
-    let signalled = tokio::spawn({
-        let stop = stop.clone();
-        async move {
-            tokio::select! { _ = term.recv() => {}, _ = int.recv() => {} }
-            stop.cancel();
-        }
-    });
     let started = Node::start_with(config, Some(stop.clone()), None).await;
     if matches!(started, Err(StartError::Stopped)) {
         exit_without_handlers()

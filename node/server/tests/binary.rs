@@ -44,3 +44,20 @@ fn a_configuration_that_is_missing_or_wrong_is_exit_code_2() {
     assert_eq!(check.status.code(), Some(2));
     assert!(said.contains("node.crt") && !said.contains(path), "{said}");
 }
+
+#[test]
+fn a_new_node_gets_no_plain_keys_if_its_passphrase_is_missing() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate-node"))
+        .args(["run", "node.example", "--dir", "node", "--token-file", "token"])
+        .args(["--passphrase-file", "missing"])
+        .env("QUORATE_LOG_FORMAT", "json")
+        .current_dir(dir.path())
+        .output()
+        .expect("the binary was just built");
+    assert_eq!(output.status.code(), Some(2));
+    assert!(!dir.path().join("node").exists());
+    let line: serde_json::Value = serde_json::from_slice(&output.stderr).expect("a JSON line");
+    let message = line["fields"]["message"].as_str().expect("a message");
+    assert!(message.contains("needs its passphrase"), "{line}");
+}

@@ -4,8 +4,10 @@
 //! start at the file's directory, so that a node's directory can be moved as a whole.
 
 mod check;
+mod variables;
 
 pub use check::{Problem, check_origin};
+pub use variables::Variables;
 
 use crate::pki::credentials::{Credentials, ISSUER_KEY, TRANSFER_FILE};
 use quorate_authz::unlock::SlotKind;
@@ -146,7 +148,7 @@ pub struct Config {
     pub archive: Option<Archive>,
     #[serde(default)]
     pub limits: Limits,
-    /// SHA-256 of the file that all this was read from.
+    /// SHA-256 of the file that all this was read from, followed by any [`Variables`].
     #[serde(skip)]
     pub file_hash: [u8; 32],
     /// Opens the credentials that this file names, once the node is unlocked.
@@ -554,6 +556,11 @@ impl Default for Limits {
 impl Config {
     /// Reads, parses and checks a file; relative paths become absolute.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        Self::load_with(path, &Variables::default())
+    }
+
+    /// Like [`Self::load`], but `variables` override the file.
+    pub fn load_with(path: &Path, variables: &Variables) -> Result<Self, ConfigError> {
         let read = |source| ConfigError::Read { path: path.to_owned(), source };
         let len = std::fs::metadata(path).map_err(read)?.len();
         if len > CONFIG_BYTES_MAX {
@@ -564,7 +571,7 @@ impl Config {
         }
         let text = std::fs::read_to_string(path).map_err(read)?;
         let dir = path.parent().filter(|p| !p.as_os_str().is_empty());
-        Self::parse(&text, path, dir.unwrap_or(Path::new(".")))
+        variables.parse_over(&text, path, dir.unwrap_or(Path::new(".")))
     }
 
     /// Parses and checks `text`; `path` is for messages, `dir` resolves relative paths.

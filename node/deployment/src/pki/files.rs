@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use zeroize::{Zeroize, Zeroizing};
 
@@ -50,6 +50,40 @@ pub enum Access {
 pub fn make_dir(path: &Path) -> Result<(), FileError> {
     fs::create_dir_all(path).map_err(io_at(path))?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(io_at(path))
+}
+
+/// Like [`make_dir`], but also takes the root of a volume that belongs to root and a group.
+pub(super) fn make_node_dir(path: &Path) -> Result<(), FileError> {
+    let made = make_dir(path);
+    let is_denied = matches!(&made, Err(FileError::Io { source, .. })
+        if source.kind() == io::ErrorKind::PermissionDenied);
+    match path.metadata().ok().filter(|dir| is_denied && dir.uid() == 0) {
+        None => made,
+        Some(dir) if dir.mode() & 0o002 == 0 => Ok(()),
+        Some(_) => Err(content(path, "every user may write here; name a new directory below it")),
+    }
+}
+
+/// Takes back what Kubernetes gives to a pod's `fsGroup` at each start: `g+rw` on every file.
+///
+/// It changes `dir` and its entries, if they belong to the user `owner` and their group may write.
+/// It follows no links. A secret that stays readable is refused when it is read.
+pub fn revoke_group_access(dir: &Path, owner: u32) {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut changed = 0_usize;
+    for path in entries.chain([dir.to_owned()]) {
+        let Ok(file) = path.symlink_metadata() else { continue };
+        let mode = file.mode() & 0o777;
+        if file.uid() == owner && !file.is_symlink() && mode & 0o060 == 0o060 {
+            // The group keeps what everybody may do.
+            let mode = (mode & 0o707) | ((mode & 0o007) << 3);
+            let set = fs::set_permissions(&path, fs::Permissions::from_mode(mode));
+            changed += usize::from(set.is_ok());
+        }
+    }
+    if changed > 0 {
+        tracing::info!(dir = %dir.display(), changed, "revoked the group's access to files");
+    }
 }
 
 /// Keeps other commands out of a directory until the result is dropped.
@@ -211,6 +245,29 @@ pub fn read_signing_key(path: &Path) -> Result<SigningKey, FileError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_access_that_a_volume_gave_to_its_group_is_revoked() {
+        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let set = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode));
+        let mode = |path: &Path| path.metadata().unwrap().mode() & 0o777;
+        let cases = [(0o660, 0o600), (0o664, 0o644), (0o640, 0o640), (0o666, 0o666)];
+        let file = |mode: u32| dir.path().join(mode.to_string());
+        for (before, _) in cases {
+            fs::write(file(before), "").unwrap();
+            set(&file(before), before).unwrap();
+        }
+        set(other.path(), 0o660).unwrap();
+        std::os::unix::fs::symlink(other.path(), dir.path().join("link")).unwrap();
+        let owner = dir.path().metadata().unwrap().uid();
+        revoke_group_access(dir.path(), owner + 1);
+        assert_eq!(mode(&file(0o660)), 0o660);
+        revoke_group_access(dir.path(), owner);
+        for (before, after) in cases {
+            assert_eq!(mode(&file(before)), after);
+        }
+        assert_eq!(mode(other.path()), 0o660);
+    }
 
     #[test]
     fn secrets_are_private_never_overwritten_and_never_printed() {

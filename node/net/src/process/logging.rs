@@ -7,6 +7,7 @@ use quorate_platform::panics;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -18,6 +19,20 @@ const QUEUE_BYTES_MAX: usize = 4 << 20;
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 static STDERR: LazyLock<Arc<LogQueue>> = LazyLock::new(|| LogQueue::start(io::stderr()));
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Writes the lines that bypass `tracing_subscriber` in its JSON format, but without a time.
+pub fn use_json() {
+    IS_JSON.store(true, Ordering::Relaxed);
+}
+
+fn error_line(message: &str) -> String {
+    if IS_JSON.load(Ordering::Relaxed) {
+        format!("{}\n", serde_json::json!({ "level": "ERROR", "fields": { "message": message } }))
+    } else {
+        format!("{message}\n")
+    }
+}
 
 /// A writer for `tracing_subscriber`. Each write is one log line.
 pub struct LogWriter;
@@ -40,7 +55,7 @@ pub fn flush() {
 
 /// Writes a message regardless of the log level, then calls [`flush`].
 pub fn write_and_flush(message: &str) {
-    STDERR.push(format!("{message}\n").as_bytes());
+    STDERR.push(error_line(message).as_bytes());
     flush();
 }
 
@@ -51,9 +66,9 @@ pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         let (thread, trace) = (std::thread::current(), Backtrace::capture());
         let name = thread.name().unwrap_or("unnamed");
-        STDERR.push(format!("thread '{name}' {panic}\n").as_bytes());
+        STDERR.push(error_line(&format!("thread '{name}' {panic}")).as_bytes());
         if trace.status() == BacktraceStatus::Captured {
-            STDERR.push(trace.to_string().as_bytes());
+            STDERR.push(error_line(trace.to_string().trim_end()).as_bytes());
         }
         if !panics::is_caught() {
             write_and_flush(
@@ -116,7 +131,8 @@ impl LogQueue {
         let (line, dropped) = (pending.lines.pop_front().unwrap_or_default(), pending.dropped);
         drop(pending);
         let notice = "log lines were dropped because stderr could not be written";
-        if dropped > 0 && writeln!(output, "\n{dropped} {notice}").is_ok() {
+        let notice = || error_line(&format!("{dropped} {notice}"));
+        if dropped > 0 && write!(output, "\n{}", notice()).is_ok() {
             self.pending.lock().dropped -= dropped;
         }
         if output.write_all(&line).is_err() {

@@ -13,6 +13,7 @@ mod install;
 mod join;
 mod key_files;
 mod moves;
+mod orchestrated;
 mod orphans;
 mod recorded;
 pub mod restore;

@@ -142,7 +142,7 @@ fn issuer_public(dir: &Path) -> Result<Vec<u8>, EnrolError> {
 
 /// Gives a directory without keys its first key slot, to which [`prepare`] then seals them.
 pub fn set_first_slot(dir: &Path, passphrase: &Passphrase) -> Result<(), EnrolError> {
-    files::make_dir(dir)?;
+    files::make_node_dir(dir)?;
     let (_lock, path) = (files::lock_dir(dir)?, dir.join(FIRST_SLOT_FILE));
     let has_candidates = SHARED_KEYS.iter().any(|name| candidate(dir, name).exists());
     if has_candidates || dir.join(ISSUER_KEY).exists() || dir.join(PUBLIC_FILE).exists() {
@@ -186,6 +186,19 @@ pub fn prepared(dir: &Path) -> Option<NodeRequest> {
     String::from_utf8(files::read(&dir.join(REQUEST_FILE)).ok()?).ok()?.parse().ok()
 }
 
+/// Returns whether `dir` has taken a token. If that cannot be told, it counts as enrolled.
+pub fn is_enrolled(dir: &Path) -> bool {
+    dir.join(ENROLMENT_FILE).try_exists().unwrap_or(true)
+}
+
+/// Returns whether `token` is the last one that `dir` took.
+pub fn has_taken(dir: &Path, token: &Token) -> bool {
+    files::read_json::<Enrolment>(&dir.join(ENROLMENT_FILE)).is_ok_and(|taken| {
+        (taken.node, taken.issued_ms) == (token.node(), token.body.issued_ms)
+            && taken.fingerprint == token.company().fingerprint()
+    })
+}
+
 /// Creates the keys that `dir` lacks, and returns its request for `HOST[:PORT]`.
 pub fn prepare(dir: &Path, address: &str) -> Result<NodeRequest, EnrolError> {
     write_request(dir, address, false)
@@ -193,7 +206,7 @@ pub fn prepare(dir: &Path, address: &str) -> Result<NodeRequest, EnrolError> {
 
 fn write_request(dir: &Path, address: &str, new_key: bool) -> Result<NodeRequest, EnrolError> {
     let (host, port) = request::parse_address(address).ok_or(EnrolError::Address)?;
-    files::make_dir(dir)?;
+    files::make_node_dir(dir)?;
     let _lock = files::lock_dir(dir)?;
     let (credentials, earlier) = (Credentials::at(dir), prepared(dir));
     let is_replaced =
