@@ -17,7 +17,7 @@
 #   attacks       the long tests of real processes
 #   typescript    all tests of the TypeScript SDK and of the chat app
 #   providers     logins at Debian's LemonLDAP::NG and Glewlwyd, with the packaged programs or those in $QUORATE_BIN
-#   install       the Debian packages under systemd, the container image and the compose file
+#   install       the Debian packages under systemd, the container image, the compose file, and the Helm chart on Kubernetes
 #   demo          the demo on 10,000 generated messages, or on the first file in $QUORATE_TEST_EXPORT
 #   openapi       generated clients and the Python example send a message; schemathesis attacks the API
 #   fuzz          every fuzz target, with a new seed
@@ -104,6 +104,9 @@ part_providers() {
 part_install() {
     install_packaging_tools
     [ -x /opt/docker-compose/bin/docker-compose ] || micromamba create -q -y -p /opt/docker-compose -c conda-forge docker-compose
+    install_tools containerd containernetworking-plugins dnsmasq-base busybox-static
+    [ -x /opt/kubernetes/bin/kubelet ] ||
+        micromamba create -q -y -p /opt/kubernetes -c conda-forge kubernetes-{server,node,client}=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16
     cargo build --locked --profile nightly -p quorate --example manuals
     run_tests deployment -- --ignored --test-threads 1 lifecycle::install
 }

@@ -1,4 +1,4 @@
-//! The packages, the container image and the compose file, as `docs/operations` describes them.
+//! The packages, the image, the compose file and the chart, as `docs/operations` describes them.
 
 use super::guide::{Shell, script};
 use crate::audits::audit::auditor;
@@ -7,6 +7,7 @@ use quorate_tests::deployment::{READY_WAIT, binary, http_get};
 use quorate_tests::shared::skip;
 use quorate_tests::source::root;
 use std::path::Path;
+use std::process::Command;
 
 /// A shell with the functions of `install.sh`. Dropping it removes its containers.
 struct Machine(Shell);
@@ -213,4 +214,33 @@ fn the_compose_file_runs_a_deployment_with_prometheus() {
 
     sh.run("trial#remove-it");
     assert_eq!(machine.ok("podman ps --all --quiet; podman volume ls --quiet"), "");
+}
+
+#[test]
+#[ignore = "nightly: starts a Kubernetes cluster"]
+fn the_helm_chart_runs_on_kubernetes() {
+    let dir = tempfile::tempdir().unwrap();
+    let requirement = "test $EUID = 0; type -P podman containerd dnsmasq busybox
+        test -x /opt/kubernetes/bin/kubelet -a -x /opt/vault/bin/vault";
+    let Some(_machine) = Machine::new(dir.path(), requirement) else { return };
+    let scripts = root().canonicalize().unwrap().join("tests/kubernetes");
+    let mut test = Command::new(scripts.join("cluster.sh"));
+    test.arg(scripts.join("chart.sh")).arg(binary("quorate-node").unwrap().parent().unwrap());
+    let path = std::env::var("PATH").unwrap();
+    test.env("PATH", format!("/opt/kubernetes/bin:/opt/vault/bin:{path}"));
+    for (name, block) in [
+        ("IMAGE", "kubernetes#build-the-image"),
+        ("VAULT", "kubernetes#set-up-vault"),
+        ("PASSPHRASE", "kubernetes#install-the-chart/1"),
+        ("INSTALL", "kubernetes#install-the-chart/2"),
+        ("REQUEST", "kubernetes#install-the-chart/3"),
+        ("TOKEN", "kubernetes#enrol-the-nodes/1"),
+        ("UNLOCK", "kubernetes#enrol-the-nodes/2"),
+        ("FORGET", "kubernetes#enrol-the-nodes/3"),
+        ("EMPTY_VOLUME", "kubernetes#a-volume-is-lost/1"),
+        ("NEW_NODE", "kubernetes#a-volume-is-lost/2"),
+    ] {
+        test.env(format!("PAGE_{name}"), script(block));
+    }
+    assert!(test.status().unwrap().success());
 }
