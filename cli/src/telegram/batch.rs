@@ -3,7 +3,8 @@
 use quorate_protocol::api::MESSAGES_PER_CALL_MAX;
 use std::fmt::Write;
 
-const BATCH_BYTES_MAX: usize = 2 << 20;
+/// The largest body that nginx accepts by default. The largest record fits, too.
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 pub struct Batch {

@@ -15,8 +15,8 @@ pub const SERVICE_PATH: &str = "/v1/service";
 pub const CALLS_PATH: &str = "/v1/calls";
 /// Most accounts in one [`Call::Names`].
 pub const NAMES_MAX: usize = 100;
-/// Longest wait of [`Call::Pairings`].
-pub const WAIT_MS_MAX: u64 = 25_000;
+/// Longest wait of [`Call::Pairings`]. Some proxies end a request after 15 seconds.
+pub const WAIT_MS_MAX: u64 = 10_000;
 
 /// A hash or nonce, written as 64 hex characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -552,6 +552,10 @@ fn success(path: &str, reply: Reply) -> Result<Bytes, ClientError> {
         Err(_) if status.is_server_error() => {
             ClientError::Unknown { detail: format!("status {status} without a reason") }
         }
+        Err(_) if status.as_u16() == 413 => ClientError::malformed(
+            path,
+            "a proxy refused the request as too large; its operator must allow bodies of 4 MiB",
+        ),
         Err(e) => ClientError::malformed(path, format!("status {status}, no problem+json: {e}")),
     })
 }
