@@ -2,10 +2,11 @@
 
 use quorate_client::exit::Failure;
 use quorate_core::types::AuthorityId;
+use quorate_deployment::config::ProxyRange;
 use quorate_deployment::layout::Layout;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use url::{Host, Url};
 
@@ -27,9 +28,9 @@ pub struct Settings {
     /// The exact URLs that a login may return to. Their origins may call the service.
     #[serde(default)]
     pub apps: Vec<String>,
-    /// Proxies that end TLS and name the caller in `X-Forwarded-For`.
+    /// Addresses or ranges of reverse proxies and load balancers, which may name their callers.
     #[serde(default)]
-    pub proxies: Vec<IpAddr>,
+    pub proxies: Vec<ProxyRange>,
     /// Whether a device without a browser can log in with a code. Default: `true`.
     #[serde(default = "yes")]
     pub code_login: bool,

@@ -3,11 +3,14 @@
 //! Only requests and replies count as progress, so HTTP/2 pings keep nothing open. Each reply has
 //! its own clock, so a client cannot cover a stalled reply with other requests.
 
+use crate::proxies::origin_of;
 use axum::body::{Body, HttpBody};
+use axum::http::HeaderMap;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
-use quorate_net::limits::{Activity, Admission, Place};
+use quorate_deployment::config::ProxyRange;
+use quorate_net::limits::{Activity, Admission, Origin, Place};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -55,23 +58,42 @@ pub(crate) enum Expiry {
 /// One connection. Requests carry it as an extension.
 pub(crate) struct Connection {
     pub(crate) admission: Admission,
+    proxies: Vec<ProxyRange>,
     clock: Mutex<Clock>,
 }
 
 impl Connection {
-    pub(crate) fn new(admission: Admission) -> Arc<Self> {
+    pub(crate) fn new(admission: Admission, proxies: Vec<ProxyRange>) -> Arc<Self> {
         let clock = Clock { last_id: 0, exchanges: BTreeMap::new(), idle_since: Instant::now() };
-        Arc::new(Self { admission, clock: Mutex::new(clock) })
+        Arc::new(Self { admission, proxies, clock: Mutex::new(clock) })
     }
 
-    /// Returns when the connection has had no request, or a reply has not moved, for `limit`.
-    pub(crate) async fn expired(&self, limit: Duration) -> Expiry {
+    /// Whether the other end is a listed proxy, which sends the requests of many callers.
+    pub(crate) fn is_proxied(&self) -> bool {
+        matches!(self.admission.origin, Origin::Proxied(_))
+    }
+
+    /// Returns the origin of a request, and counts a proxy's connection for it.
+    ///
+    /// Otherwise one caller could occupy all connections of a listener through the proxy.
+    pub(crate) fn attribute(&self, headers: &HeaderMap) -> Origin {
+        let origin = origin_of(self.admission.origin, headers, &self.proxies);
+        if self.is_proxied() {
+            self.admission.place.set_origin(origin);
+        }
+        origin
+    }
+
+    /// Returns when the connection has had no request, or a reply has not moved, for too long.
+    pub(crate) async fn expired(&self, idle_max: Duration, stalled_max: Duration) -> Expiry {
         loop {
             let (since, expiry) = self.longest_wait();
+            let limit = if expiry == Expiry::Idle { idle_max } else { stalled_max };
             if since.elapsed() >= limit {
                 return expiry;
             }
-            tokio::time::sleep_until(since + limit).await;
+            // A reply can begin and stall during this sleep.
+            tokio::time::sleep_until((since + limit).min(Instant::now() + stalled_max)).await;
         }
     }
 

@@ -3,7 +3,7 @@
 //! Each plane has its own listener and router, so a caller of one plane cannot reach another.
 //!
 //! ```text
-//!  socket ─▶ serve (connection limit, deadlines, progress clock, TLS 1.3)
+//!  socket ─▶ serve (connection limit, deadlines, progress clock, proxies, TLS)
 //!              ─▶ middleware (request id, places in pools, deadline, problem documents)
 //!                   ─▶ client   ─▶ Perform, HomeApi       needs a grant
 //!                   ─▶ operator ─▶ Handle in node/server  needs an operator's certificate
@@ -26,6 +26,7 @@ mod openapi;
 pub mod operator;
 mod places;
 pub mod problem;
+mod proxies;
 pub mod registry;
 mod roles;
 pub mod routes;

@@ -64,7 +64,9 @@ pub fn wrap(name: &'static str, limits: Limits, router: Router) -> Router {
     add_layer(name, limits, false, router)
 }
 
-/// Like [`wrap`], but keeps replies out of browsers' caches, where content would outlive its deletion.
+/// Like [`wrap`], but keeps replies out of browsers' caches and proxies' buffers.
+///
+/// Content would outlive its deletion there, and a buffer holds the events of a stream back.
 pub(crate) fn wrap_uncached(name: &'static str, limits: Limits, router: Router) -> Router {
     add_layer(name, limits, true, router)
 }
@@ -163,6 +165,8 @@ impl Service<Request> for Middleware {
             if plane.forbids_caching {
                 let no_store = const { HeaderValue::from_static("no-store") };
                 reply.headers_mut().insert(header::CACHE_CONTROL, no_store);
+                let buffering = const { HeaderName::from_static("x-accel-buffering") };
+                reply.headers_mut().insert(buffering, const { HeaderValue::from_static("no") });
             }
             let route = route.as_ref().map_or("unmatched", MatchedPath::as_str);
             plane.count(route, method, reply.status().as_u16(), started.elapsed());

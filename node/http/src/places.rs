@@ -12,7 +12,7 @@ use quorate_deployment::config::CONNECTIONS_MAX;
 use quorate_net::limits::{
     Activity, ExtraPlace, FairPool, Origin, Owner, PoolLimits, Principal, SYNC_STREAMS_MAX,
 };
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -132,8 +132,8 @@ impl Places {
         connection: Option<Arc<Connection>>,
         headers: &HeaderMap,
     ) -> Arc<Self> {
-        let (origin, principal) = match connection.as_ref().map(|c| &c.admission) {
-            Some(from) => (origin_of(from.origin, headers), Principal::Connection(from.address)),
+        let (origin, principal) = match &connection {
+            Some(from) => (from.attribute(headers), Principal::Connection(from.admission.address)),
             None => (Origin::Network(Ipv4Addr::LOCALHOST.into()), Principal::Unknown),
         };
         let (owner, revoked) = (Mutex::new(Owner { origin, principal }), CancellationToken::new());
@@ -202,20 +202,6 @@ impl Places {
     }
 }
 
-/// Returns the origin of a request. Only a configured proxy may name another one.
-fn origin_of(connection: Origin, headers: &HeaderMap) -> Origin {
-    // The proxy appends the last address. Earlier ones come from the caller.
-    let forwarded = || {
-        let list = headers.get_all("x-forwarded-for").iter().next_back()?.as_bytes();
-        let last = list.rsplit(|byte| *byte == b',').next()?;
-        str::from_utf8(last).ok()?.trim().parse::<IpAddr>().ok()
-    };
-    match connection {
-        Origin::Proxied(_) => forwarded().map_or(connection, Origin::from),
-        Origin::Network(_) => connection,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -253,17 +239,5 @@ mod tests {
         };
         assert_eq!([streams(None, 1_024), streams(None, 256)], [512, 128]);
         assert_eq!([streams(Some(768), 1_024), streams(Some(768), 256)], [768, 192]);
-    }
-
-    #[test]
-    fn only_the_last_address_from_a_proxy_is_believed() {
-        let network = |last| Origin::from(IpAddr::from([10, 0, 0, last]));
-        let proxy = Origin::Proxied(([10, 0, 0, 1], 4_000).into());
-        let mut headers = HeaderMap::new();
-        assert_eq!(origin_of(proxy, &headers), proxy);
-        headers.append("x-forwarded-for", "10.0.0.2".parse().unwrap());
-        headers.append("x-forwarded-for", "ü, 10.0.0.3, 10.0.0.4".parse().unwrap());
-        assert_eq!(origin_of(proxy, &headers), network(4));
-        assert_eq!(origin_of(network(1), &headers), network(1));
     }
 }

@@ -5,6 +5,7 @@
 //! for a client that sends nothing.
 
 use crate::connection::{Connection, Expiry, PIECE_BYTES};
+use crate::proxies;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::Extensions;
@@ -12,17 +13,17 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_core::types::DeploymentId;
-use quorate_deployment::config::CONNECTIONS_MAX;
-use quorate_deployment::pki::{CertIdentity, CertRole};
+use quorate_deployment::config::{CONNECTIONS_MAX, ProxyRange};
+use quorate_deployment::pki::{CertIdentity, CertRole, tls::public_server_for_proxy};
 use quorate_net::limits::{self, Acceptor, count_dropped};
 use quorate_platform::panics;
 use quorate_platform::{TcpListener, TcpStream};
 use rustls_pki_types::CertificateDer;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::Service;
@@ -32,6 +33,9 @@ const HANDSHAKE_MS_MAX: u64 = 5_000;
 const HEAD_MS_MAX: u64 = 30_000;
 /// Longest time without a request, or with a reply that does not move.
 const IDLE_MS_MAX: u64 = 30_000;
+/// Longest time without a request from a proxy. Proxies keep idle connections for up to ten
+/// minutes, and answer 502 if the server closes one while they send a request.
+const PROXY_IDLE_MS_MAX: u64 = 620_000;
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 64;
 /// Most concurrent requests on one HTTP/2 connection.
@@ -55,8 +59,8 @@ pub struct ServeLimits {
     pub streams_max: usize,
     pub drain_ms_max: u64,
     pub idle_ms_max: u64,
-    /// Addresses whose connections belong to many callers.
-    pub proxies: Vec<IpAddr>,
+    /// Addresses that may name their callers. They are never asked for a client certificate.
+    pub proxies: Vec<ProxyRange>,
 }
 
 impl Default for ServeLimits {
@@ -127,11 +131,22 @@ async fn serve(listener: TcpListener, server: Arc<Server>) {
 /// Serves a connection until it ends, makes no progress, or loses its place.
 async fn supervise(incoming: limits::Incoming, server: Arc<Server>) {
     let Server { plane, limits, stop, .. } = &*server;
-    let admitted = incoming.admit(Duration::from_millis(limits.handshake_ms_max));
-    let Some(Some((mut stream, admission))) = stop.run_until_cancelled(admitted).await else {
+    let handshake_max = Duration::from_millis(limits.handshake_ms_max);
+    let admitted = incoming.admit(handshake_max);
+    let Some(Some((stream, mut admission))) = stop.run_until_cancelled(admitted).await else {
         return;
     };
-    let connection = Connection::new(admission);
+    // Larger reads bypass this buffer.
+    let mut stream = BufReader::with_capacity(proxies::SIGNATURE_BYTES, stream);
+    let revoked = admission.revoked.clone();
+    let header = proxies::read_header(&mut stream, &mut admission, &limits.proxies);
+    let header = revoked.run_until_cancelled(tokio::time::timeout(handshake_max, header));
+    let Some(header) = stop.run_until_cancelled(header).await else { return };
+    if !matches!(header, Some(Ok(Ok(())))) {
+        return count_dropped(plane, if header.is_none() { "revoked" } else { "proxy_header" });
+    }
+    let connection = Connection::new(admission, limits.proxies.clone());
+    let idle_max = wait_for_request(&connection, limits.idle_ms_max);
     let serving = async {
         if let Err(error) = serve_connection(&mut stream, &connection, &server).await {
             let address = connection.admission.address;
@@ -147,17 +162,24 @@ async fn supervise(incoming: limits::Incoming, server: Arc<Server>) {
         let discard = tokio::time::timeout(LINGER_MAX, tokio::io::copy(&mut stream, &mut sink));
         stop.run_until_cancelled(discard).await;
     };
+    let stalled_max = Duration::from_millis(limits.idle_ms_max);
     let reason = tokio::select! {
         () = serving => return,
         () = connection.admission.revoked.cancelled() => "revoked",
-        expiry = connection.expired(Duration::from_millis(limits.idle_ms_max)) => match expiry {
+        expiry = connection.expired(idle_max, stalled_max) => match expiry {
             Expiry::Idle => return count_dropped(plane, "idle"),
             Expiry::Stalled => "stalled",
         },
     };
     count_dropped(plane, reason);
     // Otherwise the kernel keeps the unsent part of a reply.
-    let _ = stream.set_zero_linger();
+    let _ = stream.get_ref().set_zero_linger();
+}
+
+/// Extends a deadline for the next request if a proxy sends it.
+fn wait_for_request(connection: &Connection, ms_max: u64) -> Duration {
+    let of_proxy = if connection.is_proxied() { PROXY_IDLE_MS_MAX } else { 0 };
+    Duration::from_millis(ms_max.max(of_proxy))
 }
 
 fn is_refused_certificate(error: &axum::BoxError) -> bool {
@@ -167,7 +189,7 @@ fn is_refused_certificate(error: &axum::BoxError) -> bool {
 }
 
 async fn serve_connection(
-    stream: &mut TcpStream,
+    stream: &mut BufReader<TcpStream>,
     connection: &Arc<Connection>,
     server: &Server,
 ) -> Result<(), axum::BoxError> {
@@ -175,6 +197,7 @@ async fn serve_connection(
         return Ok(serve_http(stream, false, None, connection.clone(), server).await?);
     };
     let config = tls.borrow().clone();
+    let config = if connection.is_proxied() { public_server_for_proxy(&config) } else { config };
     // Without the boxes, the task of each connection would have room for several TLS sessions.
     let handshake = Box::pin(tokio_rustls::TlsAcceptor::from(config).accept(stream));
     let deadline = Duration::from_millis(server.limits.handshake_ms_max);
@@ -206,6 +229,8 @@ async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send>(
     server: &Server,
 ) -> hyper::Result<()> {
     let router = server.router.clone();
+    // With HTTP/1, hyper counts the time between requests as part of the next head.
+    let next_head = wait_for_request(&connection, server.limits.head_ms_max);
     let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(leaf) = &leaf {
             request.extensions_mut().insert(leaf.clone());
@@ -235,7 +260,7 @@ async fn serve_http<S: AsyncRead + AsyncWrite + Unpin + Send>(
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder
             .timer(TokioTimer::new())
-            .header_read_timeout(head)
+            .header_read_timeout(next_head)
             .max_headers(HEADERS_MAX)
             .max_buf_size(HEAD_BYTES_MAX);
         let mut connection = pin!(builder.serve_connection(io, service));

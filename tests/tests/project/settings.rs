@@ -57,7 +57,9 @@ fn describe_type(rust_type: &str) -> &'static str {
         "SlotKind" => "a [kind of slot](keys.md#choose-the-kinds-of-slot)",
         "PathBuf" => "path",
         "SocketAddr" => "`IP:PORT`",
-        "Vec<String>" | "Vec<IpAddr>" | "Vec<quorate_core::types::AccountId>" => "list of texts",
+        "Vec<String>" | "Vec<ProxyRange>" | "Vec<quorate_core::types::AccountId>" => {
+            "list of texts"
+        }
         "toml::Table" | "BTreeMap<String, Vec<String>>" => "table",
         other => panic!("describe the type {other} here"),
     }

@@ -4,9 +4,11 @@
 //! start at the file's directory, so that a node's directory can be moved as a whole.
 
 mod check;
+mod proxies;
 mod variables;
 
 pub use check::{Problem, check_origin};
+pub use proxies::ProxyRange;
 pub use variables::Variables;
 
 use crate::pki::credentials::{Credentials, ISSUER_KEY, TRANSFER_FILE};
@@ -15,7 +17,7 @@ use quorate_core::types::{DeploymentId, NodeId};
 use quorate_protocol::program::FileHash;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use strum::{Display, EnumString, IntoStaticStr};
@@ -519,8 +521,8 @@ pub struct Limits {
     pub cert_warn_days: u64,
     /// An HTTP connection is closed after this long without a request, or with an unread reply.
     pub idle_s_max: u64,
-    /// Reverse proxies whose `X-Forwarded-For` names the caller's address.
-    pub proxies: Vec<IpAddr>,
+    /// Addresses or ranges of reverse proxies and load balancers, which may name their callers.
+    pub proxies: Vec<ProxyRange>,
 }
 
 impl Default for Limits {

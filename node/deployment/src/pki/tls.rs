@@ -181,6 +181,21 @@ pub fn client_plane_server_with(own: &Arc<CertSource>, web: &Arc<CertSource>) ->
     server(public_provider(), Arc::new(NoClientAuth), &choice, HTTP_ALPN)
 }
 
+/// Returns a client or audit plane's configuration that also accepts TLS 1.2.
+///
+/// Many proxies use no later version towards a server by default, such as nginx before 1.23.4.
+pub fn public_server_for_proxy(public: &ServerConfig) -> Arc<ServerConfig> {
+    let mut config = ServerConfig::builder_with_provider(public.crypto_provider().clone())
+        .with_protocol_versions(rustls::ALL_VERSIONS)
+        .expect(SUPPORTED)
+        .with_no_client_auth()
+        .with_cert_resolver(public.cert_resolver.clone());
+    config.session_storage = public.session_storage.clone();
+    config.send_tls13_tickets = public.send_tls13_tickets;
+    config.alpn_protocols.clone_from(&public.alpn_protocols);
+    Arc::new(config)
+}
+
 #[derive(Debug)]
 struct CertChoice {
     own: Arc<CertSource>,

@@ -7,6 +7,7 @@ mod limits;
 mod objects;
 mod openapi;
 mod operator_health;
+mod proxies;
 mod registry;
 mod session;
 mod tls;

@@ -5,8 +5,9 @@
 
 use super::owner::{Origin, Owner, Principal};
 use super::pool::{Activity, FairPool, Place, PoolLimits};
+use quorate_deployment::config::ProxyRange;
 use quorate_platform::{TcpListener, TcpStream};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -31,7 +32,7 @@ pub struct Acceptor {
     pool: Arc<FairPool>,
     /// Limits open files, because a connection closes a moment after it has lost its place.
     sockets: Arc<Semaphore>,
-    proxies: Vec<IpAddr>,
+    proxies: Vec<ProxyRange>,
 }
 
 impl Acceptor {
@@ -40,14 +41,13 @@ impl Acceptor {
         plane: &'static str,
         listener: TcpListener,
         places: usize,
-        proxies: &[IpAddr],
+        proxies: &[ProxyRange],
     ) -> Self {
         let limits = PoolLimits::without_queue(places);
         let limits = PoolLimits { waiters_max: limits.share(), wait_max: WAIT_MAX, ..limits };
         let sockets = Arc::new(Semaphore::new(places + limits.waiters_max + SPARE_SOCKETS));
         let pool = FairPool::new(plane, "connections", limits);
-        let proxies = proxies.iter().map(IpAddr::to_canonical).collect();
-        Self { plane, listener, pool, sockets, proxies }
+        Self { plane, listener, pool, sockets, proxies: proxies.to_vec() }
     }
 
     /// Lets [`Place::enlarge_pool`] make room for up to this many more connections.
@@ -74,10 +74,7 @@ impl Acceptor {
                 }
             }
         };
-        let origin = match self.proxies.contains(&address.ip().to_canonical()) {
-            true => Origin::Proxied(address),
-            false => address.ip().into(),
-        };
+        let origin = Origin::of(address, &self.proxies);
         Incoming { plane: self.plane, stream, address, origin, pool: self.pool.clone(), socket }
     }
 }

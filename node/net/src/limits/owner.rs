@@ -1,5 +1,6 @@
 //! The address and the account that a place in a pool is counted for.
 
+use quorate_deployment::config::ProxyRange;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 /// Where a caller connects from.
@@ -9,6 +10,16 @@ pub enum Origin {
     Network(IpAddr),
     /// One connection of a configured proxy, whose address many callers share.
     Proxied(SocketAddr),
+}
+
+impl Origin {
+    /// Returns the origin of a connection from `address`.
+    pub fn of(address: SocketAddr, proxies: &[ProxyRange]) -> Self {
+        match ProxyRange::any_contains(proxies, address.ip()) {
+            true => Self::Proxied(address),
+            false => address.ip().into(),
+        }
+    }
 }
 
 impl From<IpAddr> for Origin {

@@ -292,6 +292,10 @@ impl Place {
         self.update(|holder| holder.activity = activity);
     }
 
+    pub fn set_origin(&self, origin: Origin) {
+        self.update(|holder| holder.owner.origin = origin);
+    }
+
     pub fn set_principal(&self, principal: Principal) {
         self.update(|holder| holder.owner.principal = principal);
     }

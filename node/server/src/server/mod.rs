@@ -648,7 +648,7 @@ async fn start_planes(
             setting: public.then_some("limits.connections_max"),
             streams_max: if matches!(plane, Plane::Client) { connections.streams } else { 0 },
             idle_ms_max: config.limits.idle_s_max * 1_000,
-            proxies: config.limits.proxies.clone(),
+            proxies: if public { config.limits.proxies.clone() } else { Vec::new() },
             ..ServeLimits::default()
         };
         let started = serve::spawn(plane.name(), address, tls, router, limits).await;
