@@ -20,6 +20,7 @@
 #   install       the Debian packages under systemd, the container image, the compose file, and the Helm chart on Kubernetes
 #   demo          the demo on 10,000 generated messages, or on the first file in $QUORATE_TEST_EXPORT
 #   openapi       generated clients and the Python example send a message; schemathesis attacks the API
+#   proxies       a home and a sign-in service behind nginx and HAProxy, with the configurations of the guide
 #   fuzz          every fuzz target, with a new seed
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
@@ -121,6 +122,10 @@ part_demo() {
 part_openapi() {
     cargo build --locked -p quorate
     tests/api/openapi.sh target/debug/quorate target/openapi
+}
+part_proxies() {
+    cargo build --locked --profile nightly -p quorate -p quorate-node
+    tests/proxies.sh target/nightly target/proxies
 }
 part_fuzz() { QUORATE_FUZZ_SEED=$SRANDOM run_tests fuzz; }
 part_power-cuts() {

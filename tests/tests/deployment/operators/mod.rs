@@ -11,6 +11,7 @@ pub(crate) mod limits;
 pub(crate) mod operations;
 pub(crate) mod people;
 pub(crate) mod production;
+pub(crate) mod proxies;
 pub(crate) mod runbooks;
 pub(crate) mod sign_in;
 pub(crate) mod spreading;

@@ -263,7 +263,7 @@ fn the_sign_in_service_reloads_its_certificate_and_limits_each_address() {
     let port = world.d.layout.sign_in.as_ref().unwrap().rsplit(':').next().unwrap();
     let url = format!("https://localhost:{port}");
     let settings = format!(
-        "url = {url:?}\nlisten = '127.0.0.1:{port}'\ntrial = true\nproxies = ['127.0.0.1']\n\
+        "url = {url:?}\nlisten = '127.0.0.1:{port}'\ntrial = true\nproxies = ['127.0.0.0/24']\n\
          apps = ['https://app.example/']\n[tls]\ncert = 'web.crt'\nkey = 'web.key'\n\
          [limits]\naddress_per_minute = 1"
     );
@@ -279,8 +279,9 @@ fn the_sign_in_service_reloads_its_certificate_and_limits_each_address() {
         let connection = ClientConnection::new(trust.clone(), "localhost".try_into()?)?;
         let mut stream =
             StreamOwned::new(connection, TcpStream::connect(format!("127.0.0.1:{port}"))?);
-        let head =
-            format!("origin: https://app.example\r\nx-forwarded-for: 10.0.0.1, 192.0.2.{caller}");
+        let head = format!(
+            "origin: https://app.example\r\nx-forwarded-for: 10.0.0.1, 192.0.2.{caller}, 127.0.0.9"
+        );
         write!(stream, "GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{head}\r\n\r\n")?;
         let mut reply = String::new();
         stream.read_to_string(&mut reply)?;
