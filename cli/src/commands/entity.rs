@@ -11,7 +11,7 @@ use quorate_core::types::NodeId;
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
 use quorate_deployment::pki::descriptor::{Body, parse_contact};
-use quorate_deployment::pki::enrolment::{NodeRequest, TOKEN_HOURS};
+use quorate_deployment::pki::enrolment::{FirstStart, NodeRequest, TOKEN_HOURS};
 use quorate_deployment::pki::entity::{Entity, EntityError, NEXT_IDENTITY_KEY, NodeSpec};
 use quorate_deployment::pki::files::{self, Access};
 use quorate_deployment::pki::trust::bundle::Bundle;
@@ -99,6 +99,9 @@ pub struct MoveArgs {
     /// Make exactly these nodes a new, empty cluster for `quorate home restore`; implies --no-push
     #[arg(long)]
     restore: bool,
+    /// Make exactly these nodes a new, empty cluster, if you replace machines before any node has run; implies --no-push
+    #[arg(long, conflicts_with = "restore")]
+    new_cluster: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -302,7 +305,9 @@ time(end_ms), token.display()
 }
 
 async fn move_nodes(role: ClusterRole, args: MoveArgs, context: &Context) -> CommandResult {
-    let MoveArgs { dir, mut nodes, no_push, restore } = args;
+    let MoveArgs { dir, mut nodes, no_push, restore, new_cluster } = args;
+    let first_start =
+        restore.then_some(FirstStart::Restore).or(new_cluster.then_some(FirstStart::New));
     if restore && role != ClusterRole::Home {
         let next = "replace a lost custodian as docs/operations/replace.md says";
         return Err(Failure::usage("only a home can be restored", next));
@@ -313,8 +318,8 @@ async fn move_nodes(role: ClusterRole, args: MoveArgs, context: &Context) -> Com
     }
     let nodes = Vec::from_iter(nodes.into_iter().map(|(id, r)| NodeSpec::of_request(role, id, r)));
     let mut entity = open(role, &dir)?;
-    let skipped = entity.move_nodes(&nodes, restore).map_err(|e| node_failure(&entity, e))?;
-    announce(&entity, &skipped, no_push || restore, context).await?;
+    let skipped = entity.move_nodes(&nodes, first_start).map_err(|e| node_failure(&entity, e))?;
+    announce(&entity, &skipped, no_push || first_start.is_some(), context).await?;
     let mut closing = outdated_copies(&entity)?;
     if restore {
         let ids = Vec::from_iter(nodes.iter().map(|node| node.id.to_string())).join(", ");

@@ -342,10 +342,9 @@ impl Cluster {
         self.0.options.node
     }
 
-    /// Whether this founding node has no data, although this is not its first start.
-    pub fn has_lost_data(&self) -> bool {
-        let ClusterOptions { node, nodes, may_form, .. } = &self.0.options;
-        !may_form && nodes.contains_key(node) && self.groups().iter().all(|g| g.voters().is_empty())
+    /// Whether this node knows no group, and may form none. It is new, or has lost its data.
+    pub fn is_empty_and_waiting(&self) -> bool {
+        !self.0.options.may_form && self.groups().iter().all(|group| group.voters().is_empty())
     }
 
     pub fn downgrade(&self) -> WeakCluster {
@@ -635,7 +634,7 @@ async fn form(
             continue;
         }
         if !may_form {
-            return tracing::error!(group = group.id(), "not formed: this node has lost its data");
+            return tracing::error!(group = group.id(), "not formed: this is not a first start");
         }
         let members: BTreeMap<NodeId, BasicNode> =
             nodes.iter().map(|(id, a)| (*id, BasicNode::new(a))).collect();

@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_secs(2);
 /// Each node is asked once: `--wait` repeats the whole round.
 pub(super) const ONE_ATTEMPT: ClientOptions =
     ClientOptions { attempt_ms_max: 5_000, connect_ms_max: 3_000, attempts_max: 1 };
-const ENROL: &str = "`quorate setup accept CHARTER` if that is not done, then `quorate-node enrol TOKEN` on each node. Unlock nodes that are locked. For a custodian that is gone for good, the home runs `quorate setup revise --lost NAME`";
+const ENROL: &str = "if its nodes have run before, see `quorate status`. Otherwise `quorate setup accept CHARTER` if that is not done, then `quorate-node enrol TOKEN` on each node. Unlock nodes that are locked. For a custodian that is gone for good, the home runs `quorate setup revise --lost NAME`";
 const NEW_CA: &str = "if it has a new CA, it enrols all its nodes again, the home runs `quorate setup revise` with its descriptor.json, and everybody accepts that. Otherwise find out who answers at this address";
 const BEHIND: &str = "you are behind: get that revision, and accept it. In a person's directory, install a new file from `quorate person renew NAME`";
 const MERGE: &str = "there are two charters with one number: call all companies. Then a home runs `quorate setup revise --merge CHARTER` with the one that it has not accepted, and everybody accepts the result";
@@ -219,7 +219,7 @@ fn nodes_to_add(own: &Descriptor, status: &OperatorStatus) -> Vec<Standing> {
     let name = &own.id;
     let task = |(id, address)| {
         let next = format!(
-            "once it is enrolled, `quorate cluster add-node {name} --node {id} --address {address}`. If it is gone for good, revoke it"
+            "if it has run before, check its volume. Otherwise, once it is enrolled, `quorate cluster add-node {name} --node {id} --address {address}`. If it is gone for good, revoke it"
         );
         Standing::waits(name, format!("node {id} is not a voter of the cluster"), next)
     };

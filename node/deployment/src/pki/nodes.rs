@@ -3,7 +3,9 @@
 use super::approvals::FIRST_STATEMENTS_FILE;
 use super::credentials::Credentials;
 use super::descriptor::Body;
-use super::enrolment::{self, CONFIG_FILE, NodeRequest, SHARED_KEYS, Token, TokenBody};
+use super::enrolment::{
+    self, CONFIG_FILE, FirstStart, Founding, NodeRequest, SHARED_KEYS, Token, TokenBody,
+};
 use super::entity::{Entity, EntityError, EntitySpec, NodeSpec, Skipped, check_distinct};
 use super::expiry::DAY_MS;
 use super::files::{self, Access};
@@ -27,8 +29,8 @@ struct NodeRecord {
     names: Vec<String>,
     key: KeyRecord,
     config: Config,
-    /// Whether the node was ever made to found a home for a restore.
-    is_for_restore: bool,
+    /// It ends with the key, so a machine that replaces a lost founder forms no empty cluster.
+    founding: Option<Founding>,
 }
 
 /// The life of an issuing key. It is never extended, because a thief of the key would gain, too.
@@ -110,13 +112,14 @@ impl Entity {
         node: &NodeSpec,
         config: Config,
         generation: u64,
-        for_restore: bool,
+        first_start: Option<FirstStart>,
     ) -> Result<u64, EntityError> {
         node.request.require_sealed(config.keys.provider)?;
         let NodeSpec { id, peer, names, request, .. } = node.clone();
         let known = self.stored_record(id)?;
         let old_hash = known.as_ref().map(|known| key_hash(&known.request));
-        let is_for_restore = for_restore || known.as_ref().is_some_and(|k| k.is_for_restore);
+        let same_key = known.as_ref().filter(|_| old_hash == Some(key_hash(&request)));
+        let founding = first_start.map(Founding::now).or(same_key.and_then(|k| k.founding));
         let mut key = known.map(|known| known.key).unwrap_or_default();
         if old_hash != Some(key_hash(&request)) {
             key.replaced.extend(old_hash);
@@ -124,7 +127,7 @@ impl Entity {
         }
         key.until_ms = key.until_ms.min(latest_end_ms());
         files::make_dir(&self.dir.join(RECORDS_DIR))?;
-        let record = NodeRecord { request, peer, names, key, config, is_for_restore };
+        let record = NodeRecord { request, peer, names, key, config, founding };
         files::replace_json(&self.record_path(id), &record)?;
         Ok(record.key.generation)
     }
@@ -145,7 +148,7 @@ impl Entity {
             config.nodes = founders(&spec.nodes);
             (config.store.kind, config.raft) = (spec.store, spec.raft.clone());
             config.home = config.home.map(|default| spec.home.clone().unwrap_or(default));
-            self.save_node_record(node, config, 1, false)?;
+            self.save_node_record(node, config, 1, Some(FirstStart::New))?;
         }
         Ok(())
     }
@@ -194,7 +197,7 @@ impl Entity {
         {
             return Err(EntityError::NoRequest { role, node, address });
         }
-        let NodeRecord { request, names, key, mut config, is_for_restore, .. } = record;
+        let NodeRecord { request, names, key, mut config, founding, .. } = record;
         let life = (key.generation, key.until_ms);
         config.keys.set_provider(self.descriptor.key_slots.kinds()[0]);
         let path = self.dir.join(FIRST_STATEMENTS_FILE);
@@ -206,7 +209,7 @@ impl Entity {
             bundle: self.accepted()?,
             request,
             config,
-            is_for_restore,
+            founding,
         };
         Ok(body.sign(&self.identity))
     }
@@ -306,7 +309,7 @@ impl Entity {
         }
         self.check_key(&spec)?;
         let generation =
-            self.save_node_record(&spec, config, self.descriptor.revision + 1, false)?;
+            self.save_node_record(&spec, config, self.descriptor.revision + 1, None)?;
         self.publish_node((*self.descriptor).clone(), node, generation)
     }
 
@@ -331,7 +334,7 @@ impl Entity {
         node: &NodeSpec,
         config: Config,
         generation: u64,
-        for_restore: bool,
+        first_start: Option<FirstStart>,
     ) -> Result<Skipped, EntityError> {
         self.check_key(node)?;
         let others = self.node_ids().into_iter().filter(|id| *id != node.id);
@@ -341,7 +344,7 @@ impl Entity {
                 check_distinct(&other.into_spec(), node)?;
             }
         }
-        let generation = self.save_node_record(node, config, generation, for_restore)?;
+        let generation = self.save_node_record(node, config, generation, first_start)?;
         let mut body = (*self.descriptor).clone();
         body.endpoints.insert(node.id, node.peer.clone());
         body.ports.insert(node.id, node.public_ports());
@@ -356,13 +359,13 @@ impl Entity {
         let generation = self.descriptor.revision + 1;
         if let Some(same) = self.node_record(node.id).ok().filter(|r| r.request == node.request) {
             let config = same.config.clone();
-            return self.place_node(&same.into_spec(), config, generation, false);
+            return self.place_node(&same.into_spec(), config, generation, None);
         }
         let Body { id, endpoints, removed_nodes, .. } = &*self.descriptor;
         if endpoints.contains_key(&node.id) || removed_nodes.contains(&node.id) {
             return Err(EntityError::NodeExists { cluster: id.clone(), node: node.id });
         }
-        self.place_node(node, self.joining_config(node, like), generation, false)
+        self.place_node(node, self.joining_config(node, like), generation, None)
     }
 
     fn joining_config(&self, node: &NodeSpec, like: &Config) -> Config {
@@ -377,11 +380,11 @@ impl Entity {
 
     /// Gives nodes new addresses. Their other planes keep their ports if the peer plane does.
     ///
-    /// With `for_restore`, they form a new cluster when they start empty, and wait for a restore.
+    /// With `first_start`, exactly these nodes form a new cluster when they start empty.
     pub fn move_nodes(
         &mut self,
         nodes: &[NodeSpec],
-        for_restore: bool,
+        first_start: Option<FirstStart>,
     ) -> Result<Skipped, EntityError> {
         let mut configs = Vec::new();
         for (i, node) in nodes.iter().enumerate() {
@@ -391,12 +394,14 @@ impl Entity {
         let mut skipped = Vec::new();
         for (node, mut config) in nodes.iter().zip(configs) {
             let mut generation = self.descriptor.revision + 1;
-            if for_restore {
+            if first_start.is_some() {
                 config.nodes = founders(nodes);
+            }
+            if first_start == Some(FirstStart::Restore) {
                 // Only the takeover ends the old cluster, and it can be reversed.
                 generation = self.descriptor.issuer_floor(node.id);
             }
-            skipped.extend(self.move_node(node, config, generation, for_restore)?);
+            skipped.extend(self.move_node(node, config, generation, first_start)?);
         }
         Ok(skipped)
     }
@@ -406,10 +411,10 @@ impl Entity {
         node: &NodeSpec,
         config: Config,
         generation: u64,
-        for_restore: bool,
+        first_start: Option<FirstStart>,
     ) -> Result<Skipped, EntityError> {
         let moved = NodeSpec { listen: config.listen.clone(), ..node.clone() };
-        let mut skipped = self.place_node(&moved, config, generation, for_restore)?;
+        let mut skipped = self.place_node(&moved, config, generation, first_start)?;
         skipped.extend(self.update_nodes(|dir| {
             let path = dir.join(CONFIG_FILE);
             let mut config = enrolment::read_settings(&path)?;

@@ -74,12 +74,16 @@ pub(super) fn own_problem(cx: &Context) -> Option<(Condition, String)> {
             "this node is a restore drill, and serves no users".into(),
         ));
     }
-    if cx.is_restoring() {
-        let why = "the home is being restored; unless `quorate home restore` is running, run it";
+    if cx.shards.iter().any(|shard| shard.is_restoring()) {
+        let why = "the home is being restored; if `quorate home restore` has ended, repeat it";
         return Some((Condition::Restoring, why.into()));
     }
     if cx.shards.iter().any(|s| s.group.leading().leader.is_none() || s.group.is_cut_off()) {
         return Some((Condition::NoMajority, NO_LEADER.into()));
+    }
+    if cx.awaits_restore() {
+        let why = "the home waits for its restore; run `quorate home restore`";
+        return Some((Condition::Restoring, why.into()));
     }
     match cx.shards.first()?.group.check_space() {
         Err(OperationError::Home(why)) => Some((Condition::DiskFull, why.to_string())),
@@ -206,7 +210,9 @@ pub async fn status(home: &Home, audience: Audience) -> Status {
 }
 
 fn backup_warning(cx: &Context) -> Option<&'static str> {
-    if cx.config.is_drill || cx.is_restoring() {
+    // A node without data cannot know.
+    let is_empty = cx.shards.first()?.group.members().voters.is_empty();
+    if cx.config.is_drill || cx.is_restoring() || is_empty {
         return None;
     }
     if cx.shards.first()?.view(quorate_home::read::meta).ok()?.backup.begun_ms.is_none() {

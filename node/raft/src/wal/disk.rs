@@ -2,9 +2,9 @@
 //!
 //! They are traits so that tests can record calls, drop unsynced writes and fail an fsync.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -88,6 +88,8 @@ pub fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
 }
 
 /// Creates `dir` and its missing parents so that they survive a power cut.
+///
+/// Only the owner may enter them, because the root of a volume may be open to everybody.
 pub fn create_dir_durably(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
@@ -96,7 +98,7 @@ pub fn create_dir_durably(dir: &Path) -> io::Result<()> {
     if let Some(p) = parent {
         create_dir_durably(p)?;
     }
-    match std::fs::create_dir(dir) {
+    match DirBuilder::new().mode(0o700).create(dir) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
         _ => {}
     }

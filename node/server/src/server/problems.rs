@@ -162,9 +162,9 @@ fn raft_outages(node: &NodeState) -> Vec<String> {
                 .push(format!("closed: this node lost what it had acknowledged: {why}; {advice}"));
         }
     }
-    if node.cluster.has_lost_data() {
+    if node.cluster.is_empty_and_waiting() {
         reasons.push(
-            "the data directory is empty, although this node has run before, so it forms no cluster; mount its volume and restart it, or see \"A node starts empty\" in docs/operations/nodes.md".into(),
+            "the data directory is empty, and this node may form no cluster; if it has run before, mount its volume and restart it. Otherwise see \"A node starts empty\" in docs/operations/nodes.md".into(),
         );
     }
     for g in &status.groups {

@@ -47,10 +47,14 @@ fn an_empty_node_forms_no_cluster_and_the_nodes_of_a_restore_serve_nobody_before
     assert_fails(&world.quorate(&["chat", "create", "early"]), "has joined no cluster");
 
     let shell = Shell::of(&world);
-    done(shell.set("ADDRESS", world.d.node(&home).peer).execute(
-        "REQUEST=$(quorate-node prepare $ADDRESS --dir ae/node-1)
-         quorate home move-node ae --restore --node 1=$REQUEST",
-    ));
+    let move_node = |options: &str| {
+        done(shell.execute(&format!(
+            "REQUEST=$(quorate-node prepare $ADDRESS --dir ae/node-1)
+             quorate home move-node ae {options} --node 1=$REQUEST"
+        )));
+    };
+    shell.set("ADDRESS", world.d.node(&home).peer);
+    move_node("--restore");
     // In the second round, the cluster is already formed.
     for _ in 0..2 {
         world.d.kill(&home);
@@ -60,6 +64,7 @@ fn an_empty_node_forms_no_cluster_and_the_nodes_of_a_restore_serve_nobody_before
             assert_fails(&world.quorate(&Vec::from_iter(line.split(' '))), "restored");
         }
     }
+    assert_fails(&shell.execute("quorate cluster add-node ae --node 2 --address a:1"), "restore");
     let restored = restore(&world, &target, &[]);
     assert_eq!(restored.code, Some(0), "{restored:?}");
     assert_eq!(texts(&world, &chat), ["a", "b"]);
@@ -67,5 +72,14 @@ fn an_empty_node_forms_no_cluster_and_the_nodes_of_a_restore_serve_nobody_before
     for cluster in [HOME, "ch"] {
         lose_data(&mut world, cluster);
         assert_not_ready(&world, cluster, "data directory is empty");
+    }
+
+    // Neither a later token nor a new machine may form a cluster.
+    world.d.kill(&home);
+    for script in ["", "rm -r ae/node-1"] {
+        done(shell.execute(script));
+        move_node("--no-push");
+        assert!(world.dir().join("ae/node-1/enrolment.json").exists());
+        assert_eq!(FirstStart::load(&world.dir().join("ae/node-1")).unwrap(), None);
     }
 }

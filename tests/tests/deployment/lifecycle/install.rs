@@ -99,7 +99,7 @@ fn nodes_run_in_the_container_image_and_under_systemd() {
     assert_eq!(machine.inside("stat -c '%U %a' /var/lib/quorate"), "quorate 700\n");
     sh.set("REQUEST", machine.inside(&script("install#run-it-with-systemd/2")).trim());
     machine.ok(
-        r#"quorate home token d/ae --node 1 --request "$REQUEST"; cp d/ae/node-1.token machine"#,
+        r#"quorate home move-node d/ae --new-cluster --node "1=$REQUEST"; cp d/ae/node-1.token machine"#,
     );
     machine.inside(&script("install#run-it-with-systemd/3"));
     machine.wait_ready(&world, HOME);

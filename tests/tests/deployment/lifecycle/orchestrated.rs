@@ -53,7 +53,7 @@ fn a_node_enrols_once_and_restarts_on_a_volume_that_belongs_to_its_group() {
     let give_token = r#"install -m 644 "$COMPANIES/ae/node-1.token" new; mv new token"#;
     ok(&shell, give_token);
     until(&shell, "cat second.log", 0, "the token is for another key");
-    ok(&shell, r#"quorate home token "$COMPANIES/ae" --node 1 --request "$REQUEST""#);
+    ok(&shell, r#"quorate home move-node "$COMPANIES/ae" --new-cluster --node "1=$REQUEST""#);
     ok(&shell, give_token);
     wait_ready();
     stop(pod);
@@ -66,6 +66,7 @@ fn a_node_enrols_once_and_restarts_on_a_volume_that_belongs_to_its_group() {
     wait_ready();
     stop(pod);
     ok(&shell, "test $(stat -c %a volume/node.key) = 600; jq empty *.log");
+    ok(&shell, "test $(stat -c %a volume/data) = 700");
 
     // A day later, only the token that the node took is still accepted.
     let enrol = |token: &str| {

@@ -131,7 +131,7 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
     )?;
     if !context.output.json {
         remark(
-            "Before you let users in, check that `quorate status` shows today's policy: see docs/operations/restore.md.",
+            "The home now serves users. Check that `quorate status` shows today's policy: see docs/operations/restore.md.",
         );
     }
     Ok(match sample {

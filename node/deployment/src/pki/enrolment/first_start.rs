@@ -8,6 +8,7 @@
 //! knows that it is not new.
 
 use crate::pki::files::{self, Access, FileError};
+use quorate_core::types::WallMs;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -21,6 +22,21 @@ pub enum FirstStart {
     New,
     /// A home that serves no user until a restore has ended.
     Restore,
+}
+
+/// A company's decision that a node founds a cluster. Every token for that key repeats it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::pki) struct Founding {
+    pub kind: FirstStart,
+    /// Tells two decisions apart, so that a node follows each only once.
+    pub decided_ms: WallMs,
+}
+
+impl Founding {
+    pub(in crate::pki) fn now(kind: FirstStart) -> Self {
+        Self { kind, decided_ms: quorate_platform::now_ms() }
+    }
 }
 
 impl FirstStart {

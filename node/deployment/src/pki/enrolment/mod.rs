@@ -13,6 +13,7 @@ mod tests;
 mod token;
 
 pub use first_start::FirstStart;
+pub(super) use first_start::Founding;
 pub use request::{DEFAULT_PORT, NodeRequest};
 pub(super) use token::TokenBody;
 pub use token::{TOKEN_BYTES_MAX, TOKEN_HOURS, Token};
@@ -116,6 +117,8 @@ struct Enrolment {
     node: NodeId,
     address: String,
     issued_ms: WallMs,
+    /// The last one that this node followed.
+    founding: Option<Founding>,
 }
 
 fn candidate(dir: &Path, name: &str) -> PathBuf {
@@ -300,10 +303,9 @@ pub fn enrol(dir: &Path, token: &Token, now_ms: WallMs) -> Result<bool, EnrolErr
         write(CONFIG_FILE, &config.to_toml())?;
     }
     // A later token must not turn a node that has lost its data into a new cluster.
-    if body.is_for_restore {
-        FirstStart::Restore.save(dir)?;
-    } else if earlier.is_none() && !body.config.nodes.is_empty() {
-        FirstStart::New.save(dir)?;
+    let followed = earlier.and_then(|earlier| earlier.founding);
+    if let Some(founding) = body.founding.filter(|founding| Some(*founding) != followed) {
+        founding.kind.save(dir)?;
     }
     let enrolment = Enrolment {
         cluster: own.id.clone(),
@@ -311,6 +313,7 @@ pub fn enrol(dir: &Path, token: &Token, now_ms: WallMs) -> Result<bool, EnrolErr
         node,
         address: body.request.address(),
         issued_ms: body.issued_ms,
+        founding: body.founding.or(followed),
     };
     files::replace_json(&dir.join(ENROLMENT_FILE), &enrolment)?;
     Ok(changed == Some(true))

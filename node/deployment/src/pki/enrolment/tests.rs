@@ -129,7 +129,7 @@ fn enrolling_again_keeps_keys_and_settings_and_never_goes_back() {
 
     let moved = prepare(&node, "[fd00::1]:8001").unwrap();
     assert_refused(ch.rekey_node(1, moved.clone()), "move-node");
-    ch.move_nodes(&[NodeSpec::of_request(Custodian, 1, moved)], false).unwrap();
+    ch.move_nodes(&[NodeSpec::of_request(Custodian, 1, moved)], None).unwrap();
     assert!(enrol(&node, &token(&ch, 1), now_ms()).unwrap());
     assert_refused(enrol(&node, &old, now_ms()), "newer token");
     for address in ["[::]:8001", "10.0.0.1:8002", "127.0.0.1:8003", "[fd00::1]:8001"] {

@@ -1,7 +1,7 @@
 //! A company's answer to a node's request: a line with the signature, and then JSON.
 
-use super::EnrolError;
 use super::request::NodeRequest;
+use super::{EnrolError, Founding};
 use crate::config::Config;
 use crate::pki::ca::BACKDATE;
 use crate::pki::descriptor::{Descriptor, verifying};
@@ -27,8 +27,7 @@ pub(in crate::pki) struct TokenBody {
     pub bundle: Bundle,
     /// The text of `officers.json`, for a custodian's founding nodes.
     pub first_statements: Option<String>,
-    /// Whether the node was made to found a home for a restore.
-    pub is_for_restore: bool,
+    pub founding: Option<Founding>,
 }
 
 fn signed_bytes(json: &str) -> Vec<u8> {

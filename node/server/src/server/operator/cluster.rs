@@ -35,6 +35,11 @@ impl NodeState {
 impl Handle<AddClusterNode> for NodeState {
     async fn handle(&self, by: Caller, add: AddClusterNode) -> Reply {
         self.require_membership()?;
+        // The new node would not know that it must wait, and would serve users as a leader.
+        if self.home().is_some_and(|home| home.awaits_restore()) {
+            let refusal = problem::REFUSED.because("this home has not finished its restore");
+            return Err(refusal.next_step("run `quorate home restore` first, then add the node"));
+        }
         let AddNode { node: id, address } = add.body;
         tracing::warn!(operator = by.name, node = id, "adding a node");
         self.cluster.add_learner(id, &address).await.map_err(membership_failure)?;
@@ -183,7 +188,7 @@ fn membership_failure(error: MembershipError) -> Failure {
         Refused { .. } | LastVoter(_) | NoMajority { .. } => problem::REFUSED.because(error),
         NoMember(_) => problem::INVALID.because(error),
         Unreachable { node, .. } => Failure::unavailable(error).next_step(format!(
-            "if node {node} is not running, start it with `quorate-node enrol node-{node}.token`; otherwise check its address and log. Then repeat the command"
+            "if node {node} is not running, start it with `quorate-node enrol node-{node}.token`; otherwise unlock it, or check its address and log. Then repeat the command"
         )),
         Step { .. } => Failure::unavailable(error).outcome(Outcome::Unknown),
     }
