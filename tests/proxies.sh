@@ -170,6 +170,12 @@ check_limits() {
     head -c $((4 << 20)) /dev/zero >body
     # The node refuses it before it has read the body, which a proxy may report as 502.
     [[ $(status --data-binary @body https://chat.example/v1/chats) =~ 401|502 ]] || fail "a body of 4 MiB does not reach a node"
+    # A node drops a request with too many headers. The proxy must not take that for the node's failure.
+    local headers=() n
+    for n in {1..70}; do headers+=(-H "h$n: x"); done
+    head -c 200000 /dev/zero >body
+    for n in {1..9}; do status "${headers[@]}" --data-binary @body https://chat.example/v1/chats >/dev/null; done
+    answers https://chat.example/v1/status || fail "one caller has made the proxy give all nodes up"
 }
 
 # check_callers PORT: one caller uses up its limit at the sign-in service, in spite of forged headers. Another keeps its own.

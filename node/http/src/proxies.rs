@@ -34,10 +34,13 @@ pub(crate) fn origin_of(connection: Origin, headers: &HeaderMap, proxies: &[Prox
     origin
 }
 
-/// Some load balancers add the caller's port.
+/// Some load balancers add the caller's port, or brackets.
 fn parse_entry(entry: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(entry).ok()?.trim();
-    text.parse::<IpAddr>().or_else(|_| text.parse::<SocketAddr>().map(|at| at.ip())).ok()
+    text.trim_matches(['[', ']'])
+        .parse::<IpAddr>()
+        .or_else(|_| text.parse::<SocketAddr>().map(|at| at.ip()))
+        .ok()
 }
 
 /// Gives a proxy's connection to the caller in its PROXY header, if it sends one.

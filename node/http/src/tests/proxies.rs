@@ -69,7 +69,8 @@ async fn exchange(stream: &mut TcpStream, method_and_path: &str, forwarded: &str
 #[tokio::test]
 async fn the_caller_is_the_last_forwarded_address_that_is_no_proxy() {
     let server = serve(with_proxies()).await;
-    let cases: [(&[&str], &str); 8] = [
+    let cases: [(&[&str], &str); 9] = [
+        (&["[2001:db8::1]"], "2001:db8::"),
         (&[], "nobody"),
         (&["ü, 192.0.2.66, 192.0.2.1"], "192.0.2.1"),
         (&["192.0.2.66, 10.0.0.1, 192.0.2.1, 10.0.0.2,10.0.0.3"], "192.0.2.1"),
