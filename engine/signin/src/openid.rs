@@ -297,6 +297,8 @@ impl IdToken {
         let issued_s = claims.required::<f64>("iat", "a number")? as i64;
         let is_current = (earliest_s..=latest_s).contains(&issued_s);
         claims.check(is_current, "iat", "is not during this login; compare the clocks")?;
+        let valid_from_s = claims.optional::<f64>("nbf", "a number")?.unwrap_or(0.0) as i64;
+        claims.check(valid_from_s <= latest_s, "nbf", "is in the future")?;
 
         let fresh = earliest_s - expected.max_age_s as i64..=latest_s;
         // Glewlwyd writes 0 for a time that it does not know.

@@ -91,6 +91,7 @@ fn a_wrong_claim_that_decides_is_refused_by_its_name() {
         ("exp", json!(SECRET)),
         ("iat", json!(NOW_S - 61)),
         ("iat", json!(NOW_S + 61)),
+        ("nbf", json!(NOW_S + 61)),
     ] {
         refused(claims(&json!({name: value})), name);
     }
