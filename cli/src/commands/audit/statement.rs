@@ -143,8 +143,8 @@ pub(super) fn verify(
     audit: &Audit,
 ) -> Result<SignedStatement, Failure> {
     let note = Note::parse(bytes).map_err(wrong)?;
-    // The signature line has the signer's id, which looks like a key.
-    if note.to_string().contains(&format!("/{auditor} ")) {
+    // The signature line has the signer's id, which looks like a key after `ed25519:`.
+    if note.to_string().contains(&format!("/{} ", hex::encode(auditor.0))) {
         let next = "give the public key, which `quorate audit init-key` printed below the id";
         return Err(Failure::usage("--auditor has the auditor's id instead of its key", next));
     }

@@ -216,7 +216,7 @@ fn the_audit_guide_leads_from_the_credential_to_the_signed_report() {
     let verify = ["--json", "audit", "report", "verify", text(&page), "--bundle", text(&bundle)];
     let other = AuditorKey::create(&desk.join("other.key")).unwrap().public().to_string();
     value(world.quorate(&[&verify[..], &["--auditor", &other]].concat()), 1);
-    let id = AuditorKey::load(&desk.join("auditor.key")).unwrap().id().to_string();
+    let id = format!("ed25519:{}", AuditorKey::load(&desk.join("auditor.key")).unwrap().id());
     let signed = desk.join("2026.signed");
     let args = ["audit", "verify", text(&bundle), "--signed", text(&signed), "--auditor", &id];
     let mistaken = world.quorate(&args);
