@@ -5,6 +5,7 @@ use super::retention::enter;
 use super::verdicts::{could_not_tell, run, verify_edited};
 use crate::simulated;
 use crate::world::{HOME, World, node, sleep, topology};
+use quorate_deployment::pki::enrolment::FirstStart;
 use quorate_simulation::deployment::replace_dir;
 use quorate_simulation::machine::empty_dir;
 use serde_json::{Value, json};
@@ -50,7 +51,10 @@ fn a_restore_is_the_homes_and_custodians_go_on_recording_disclosures() {
     assert_eq!(findings(&value(run(&world, &kept, &[]), 0)), []);
     enter(&world, "2");
     work(&world, &chat);
-    with_disk(&world, empty_dir);
+    with_disk(&world, |data| {
+        empty_dir(data);
+        FirstStart::Restore.save(data.parent().unwrap()).unwrap();
+    });
     let key = world.dir().join(HOME).join("identity.key");
     let restored =
         world.quorate(&["home", "restore", "target", "--identity-key", text(&key), "--yes"]);
