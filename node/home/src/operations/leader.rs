@@ -25,6 +25,8 @@ pub trait LeaderOperation: Clone + Serialize + DeserializeOwned + Send + Sync + 
     const WRITES: bool;
     /// Whether it may run while the shard is being restored.
     const RESTORES: bool = false;
+    /// Whether it may run on the nodes of a restore before that has begun.
+    const PREPARES_RESTORE: bool = false;
 
     fn shard(&self) -> ShardRef;
     /// Whether the node of a restore drill serves it.
@@ -129,6 +131,7 @@ pub async fn perform<O: LeaderOperation>(
         target: operation.shard(),
         writes: O::WRITES,
         restores: O::RESTORES,
+        prepares_restore: O::PREPARES_RESTORE,
         is_drill_read: operation.is_drill_read(),
     };
     let leader = prepare(parts, caller, kind).await?;
@@ -151,6 +154,7 @@ struct OperationKind {
     target: ShardRef,
     writes: bool,
     restores: bool,
+    prepares_restore: bool,
     is_drill_read: bool,
 }
 
@@ -163,7 +167,7 @@ async fn prepare(parts: &Parts, caller: Caller, kind: OperationKind) -> Result<L
         parts.cx.require_loaded_drill()?;
     } else if !kind.restores {
         parts.cx.require_no_drill()?;
-        if shard.is_restoring() || parts.cx.awaits_restore() {
+        if shard.is_restoring() || (!kind.prepares_restore && parts.cx.awaits_restore()) {
             return Err(not_done("the home is being restored").without_retry());
         }
     }

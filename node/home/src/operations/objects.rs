@@ -110,6 +110,7 @@ pub struct PlaceObjects {
 impl LeaderOperation for PlaceObjects {
     type Reply = PlacementView;
     const WRITES: bool = true;
+    const PREPARES_RESTORE: bool = true;
     fn shard(&self) -> ShardRef {
         ShardRef::Shard(self.shard)
     }
