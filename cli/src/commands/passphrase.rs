@@ -39,7 +39,7 @@ fn ask(question: &str, path: &Path, is_new: bool) -> Result<Passphrase, Failure>
             }
         }),
     };
-    secrets::check_length(text?, is_new)
+    secrets::parse_passphrase(&text?, is_new)
 }
 
 fn explain(failure: Failure) -> String {
@@ -91,10 +91,10 @@ impl NewKeyArgs {
             return Ok(known);
         }
         let new = ask("New passphrase", path, true)?;
-        if ask("Repeat it", path, true)?.0 != new.0 {
+        if ask("Repeat it", path, true)? != new {
             return Err(Failure::usage("the two passphrases differ", "run the command again"));
         }
-        if taken.iter().any(|other| other.0 == new.0) {
+        if taken.contains(&new) {
             let what = format!("{} needs a passphrase of its own", path.display());
             return Err(Failure::usage(
                 what,

@@ -64,7 +64,7 @@ pub async fn run(export: Option<PathBuf>, dir: &Path, output: Output) -> Result<
     let original = std::fs::read(&file).map_err(|e| Failure::file("read", &file, &e))?;
     say(output, INTRODUCTION)?;
     let words = hex::encode(rand::random::<[u8; 16]>());
-    let passphrase = Arc::new(Passphrase(words.clone().into_bytes().into()));
+    let passphrase = Arc::new(Passphrase::parse(words.as_bytes()).map_err(Failure::internal)?);
     let mut topology = Topology::default_deployment();
     topology.homes[0].passphrase = Some(passphrase.clone());
     let layout = create_from(&topology, &dir.join("deployment"))?;

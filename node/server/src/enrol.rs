@@ -2,7 +2,7 @@
 
 use crate::arguments::{Common, Enrol, Prepare, Run, Seal, UNIT_DIR};
 use crate::{Exit, failed, misconfigured};
-use quorate_authz::unlock::{PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase, SlotKind};
+use quorate_authz::unlock::{Passphrase, SlotKind};
 use quorate_deployment::config::{Config, Variables};
 use quorate_deployment::pki::credentials::{CREDENTIAL_BYTES_MAX, Credentials, ISSUER_KEY};
 use quorate_deployment::pki::enrolment::{self, CONFIG_FILE, EnrolError, TOKEN_BYTES_MAX, Token};
@@ -98,37 +98,28 @@ fn read_input() -> Result<Zeroizing<Vec<u8>>, Exit> {
 }
 
 fn new_passphrase() -> Result<Passphrase, Exit> {
-    // `quorate` also drops white space at the end, so it could never unlock with it.
+    if !io::stdin().is_terminal() {
+        return parse_passphrase(&read_input()?);
+    }
     let prompt = |text| {
-        rpassword::prompt_password(text)
-            .map(Zeroizing::new)
-            .map(|typed| Zeroizing::new(typed.as_bytes().trim_ascii_end().to_vec()))
-            .map_err(failed)
+        let typed = rpassword::prompt_password(text).map(Zeroizing::new).map_err(failed)?;
+        parse_passphrase(typed.as_bytes())
     };
-    let is_typed = io::stdin().is_terminal();
-    let text = match is_typed {
-        true => prompt("Passphrase: ")?,
-        false => Zeroizing::new(read_input()?.trim_ascii_end().to_vec()),
-    };
-    if is_typed && prompt("Repeat it: ")? != text {
+    let first = prompt("Passphrase: ")?;
+    if prompt("Repeat it: ")? != first {
         return Err(misconfigured("the two passphrases differ; run the command again"));
     }
-    checked_passphrase(text)
+    Ok(first)
 }
 
 fn read_passphrase(path: &Path) -> Result<Passphrase, Exit> {
     let text = files::read(path).map(Zeroizing::new);
     let text = text.map_err(|e| misconfigured(format!("a new node needs its passphrase: {e}")))?;
-    checked_passphrase(Zeroizing::new(text.trim_ascii_end().to_vec()))
+    parse_passphrase(&text)
 }
 
-fn checked_passphrase(text: Zeroizing<Vec<u8>>) -> Result<Passphrase, Exit> {
-    if !(PASSPHRASE_BYTES_MIN..=PASSPHRASE_BYTES_MAX).contains(&text.len()) {
-        return Err(misconfigured(format!(
-            "the passphrase needs {PASSPHRASE_BYTES_MIN} to {PASSPHRASE_BYTES_MAX} bytes; six random words are good"
-        )));
-    }
-    Ok(Passphrase(text))
+fn parse_passphrase(text: &[u8]) -> Result<Passphrase, Exit> {
+    Passphrase::parse_new(text).map_err(|e| misconfigured(format!("{e}; {}", e.next_step())))
 }
 
 fn set_slots_aside(dir: &Path, has_passphrase: bool) -> Result<(), Exit> {

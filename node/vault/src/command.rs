@@ -106,9 +106,7 @@ impl OwnProvider for CommandProvider {
         if wrapped.windows(text.len()).any(|part| part == text.as_bytes()) {
             return Err(self.error("wrap", "its output contains the key"));
         }
-        let slot = SlotPublic::new(name, Provider::Command(wrapped.to_vec()), &key);
-        // A slot that does not open would lose the node at its next start.
-        self.unlock_key(&slot).map(|_| slot)
+        Ok(SlotPublic::new(name, Provider::Command(wrapped.to_vec()), &key))
     }
 
     fn slot_name(&self) -> &'static str {

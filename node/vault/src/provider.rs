@@ -18,6 +18,7 @@ const SYSTEMD_CREDENTIALS: &str = "/run/credentials";
 pub trait OwnProvider: KeyProvider + Send + Sync + 'static {
     /// Returns whether it can open a slot with these parameters.
     fn opens(&self, provider: &Provider) -> bool;
+    /// Makes a slot without testing it. Call `new_allowed_slot` instead.
     fn new_slot(&self, name: CustodianId) -> Result<SlotPublic, ProviderError>;
     /// Returns the default name of its slot.
     fn slot_name(&self) -> &'static str;
@@ -58,7 +59,7 @@ pub(crate) fn check_credential(
     Err(ProviderError::CredentialOnDisk { path: path.display().to_string() })
 }
 
-/// Makes a slot with `own`, if `allowed` has the kind as which it counts. Blocks.
+/// Makes a slot with `own`, if it opens and `allowed` has the kind as which it counts. Blocks.
 pub(crate) fn new_allowed_slot(
     own: &dyn OwnProvider,
     name: CustodianId,
@@ -67,6 +68,12 @@ pub(crate) fn new_allowed_slot(
     check_credential(own, allowed)?;
     let slot = own.new_slot(name)?;
     allowed.check(&slot)?;
+    // A slot that does not open would lose the node at its next start.
+    match own.unlock_key(&slot) {
+        Ok(key) if slot.is_of(&key) => {}
+        Ok(_) => return Err(ProviderError::NewSlotDoesNotOpen("it gave another key".into())),
+        Err(e) => return Err(ProviderError::NewSlotDoesNotOpen(e.to_string())),
+    }
     if !allowed.allows(SlotKind::KeyFile) && own.opens_without_credential(&slot) {
         return Err(ProviderError::CredentialUnused);
     }

@@ -148,13 +148,13 @@ impl OwnProvider for Token {
         let unlock_key = draw().map_err(system_error)?;
         let mut nonce = [0u8; NONCE_LEN];
         rand::rngs::SysRng.try_fill_bytes(&mut nonce).map_err(system_error)?;
-        let mut wrapped = nonce.to_vec();
         let sealed = self.session(|session| {
             let key = self.key(session, true)?;
             let gcm = GcmParams::new(&mut nonce, name.as_str().as_bytes(), TAG_BITS.into())?;
             Ok(session.encrypt(&Mechanism::AesGcm(gcm), key, unlock_key.expose())?)
         });
-        wrapped.extend(sealed.map_err(|e| self.error(e))?);
+        // Some tokens choose the nonce themselves, and write it over ours.
+        let wrapped = [&nonce[..], &sealed.map_err(|e| self.error(e))?].concat();
         let params = TokenParams { key_label: self.0.key.clone(), wrapped };
         Ok(SlotPublic::new(name, Provider::Token(params), &unlock_key))
     }

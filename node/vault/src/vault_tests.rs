@@ -141,7 +141,7 @@ fn prepared_keys_are_never_plain_and_survive_an_interrupted_change_of_slots() {
     };
     assert!(company(plain.path()).unwrap_err().to_string().contains("--passphrase"));
     let (node, words) =
-        (dir.path().join("node-1"), Passphrase(b"six random words".to_vec().into()));
+        (dir.path().join("node-1"), Passphrase::parse(b"six random words").unwrap());
     assert!(enrolment::set_first_slot(&plain.path().join("node-1"), &words).is_err());
     let reused = plain.path().join("reused");
     enrolment::prepare(&reused, "127.0.0.1").unwrap();

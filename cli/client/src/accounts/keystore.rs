@@ -257,7 +257,7 @@ impl Keystore {
     /// Encrypts the device's key with `passphrase`, from the next [`Self::save`] on.
     pub fn seal(&mut self, passphrase: &Passphrase) -> Result<(), Failure> {
         let argon2id = PassphraseParams::recommended(&mut rand::rng());
-        let root = RootKey(argon2id.derive(&passphrase.0).map_err(|e| bad(&self.dir, e))?);
+        let root = RootKey(argon2id.derive(passphrase).map_err(|e| bad(&self.dir, e))?);
         let locked = vault::lock(&root, &label(&self.account), rand::random(), &self.key()?.seed());
         self.sealed = Some(StoredKey::Sealed { argon2id, locked: hex::encode(locked) });
         Ok(())
@@ -272,7 +272,7 @@ impl Keystore {
     pub fn open(&mut self, passphrase: &Passphrase) -> Result<(), Failure> {
         let Some(StoredKey::Sealed { argon2id, locked }) = &self.sealed else { return Ok(()) };
         let locked = hex::decode(locked).map_err(|_| bad(&self.dir, "the key is not hex"))?;
-        let root = RootKey(argon2id.derive(&passphrase.0).map_err(|e| bad(&self.dir, e))?);
+        let root = RootKey(argon2id.derive(passphrase).map_err(|e| bad(&self.dir, e))?);
         let seed = vault::unlock(&root, &label(&self.account), &locked).map_err(|_| {
             let what = format!("wrong passphrase for the keystore in {}", self.dir.display());
             let next = "try again; if you lost it, run `quorate recover begin`";

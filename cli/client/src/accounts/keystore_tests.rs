@@ -89,7 +89,7 @@ fn nothing_of_the_key_is_printed() {
 fn under_a_passphrase_the_key_is_not_in_the_file() {
     let tmp = tempfile::tempdir().unwrap();
     let mut w = keystore(tmp.path());
-    let passphrase = |t: &str| Passphrase(Zeroizing::new(t.as_bytes().to_vec()));
+    let passphrase = |t: &str| Passphrase::parse(t.as_bytes()).unwrap();
     w.seal(&passphrase("correct horse battery")).unwrap();
     w.save().unwrap();
     let text = std::fs::read_to_string(tmp.path().join(DEVICE_FILE)).unwrap();

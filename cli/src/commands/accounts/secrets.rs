@@ -1,6 +1,6 @@
 //! Reads passphrases and share files. Secrets never come from the command line.
 
-use quorate_authz::unlock::{HeldShare, PASSPHRASE_BYTES_MAX, PASSPHRASE_BYTES_MIN, Passphrase};
+use quorate_authz::unlock::{HeldShare, PASSPHRASE_BYTES_MAX, Passphrase};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::recovery_code::RecoveryCode;
@@ -58,18 +58,12 @@ pub(crate) fn passphrase(source: PassphraseSource, new: bool) -> Result<Passphra
             first
         }
     };
-    check_length(text, new)
+    parse_passphrase(&text, new)
 }
 
-pub(crate) fn check_length(text: Zeroizing<Vec<u8>>, new: bool) -> Result<Passphrase, Failure> {
-    let len = text.len();
-    if (new && len < PASSPHRASE_BYTES_MIN) || len == 0 || len > PASSPHRASE_BYTES_MAX {
-        let next = format!(
-            "choose {PASSPHRASE_BYTES_MIN} to {PASSPHRASE_BYTES_MAX} bytes; six random words are good"
-        );
-        return Err(Failure::usage(format!("the passphrase has {len} bytes"), next));
-    }
-    Ok(Passphrase(text))
+pub(crate) fn parse_passphrase(text: &[u8], new: bool) -> Result<Passphrase, Failure> {
+    let parsed = if new { Passphrase::parse_new(text) } else { Passphrase::parse(text) };
+    parsed.map_err(|e| Failure::usage(e, e.next_step()))
 }
 
 /// Reads a keystore's passphrase, twice if it is a new one that is typed.

@@ -601,7 +601,7 @@ async fn replace_slot(args: ReplaceSlot, context: &Context) -> CommandResult {
     if !args.own {
         let typed = passphrase(args.passphrase, true)?;
         let params = PassphraseParams::recommended(&mut rand::rng());
-        let key = params.derive(&typed.0).map_err(wrong)?;
+        let key = params.derive(&typed).map_err(wrong)?;
         let name = CustodianId::new(&name).map_err(wrong)?;
         let slot = SlotPublic::new(name, Provider::Passphrase(params), &key);
         (request.public, request.slot) = (Some(hex::encode(slot.encode())), None);

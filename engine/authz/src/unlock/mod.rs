@@ -13,11 +13,12 @@
 
 mod ceremony;
 mod kinds;
+mod passphrase;
 mod share;
 mod slot;
 mod tree;
 
-pub use {ceremony::*, kinds::*, share::*, slot::*, tree::*};
+pub use {ceremony::*, kinds::*, passphrase::*, share::*, slot::*, tree::*};
 
 use quorate_core::crypto::keyslot::KeyslotError;
 use quorate_core::types::{CustodianId, Secret};
@@ -45,6 +46,8 @@ pub enum ProviderError {
     CredentialOnDisk { path: String },
     #[error("the key command works without its credential, {COUNTS_AS_KEY_FILE}")]
     CredentialUnused,
+    #[error("the new key slot is not used, because its provider cannot open it again: {0}")]
+    NewSlotDoesNotOpen(String),
 }
 
 impl ProviderError {
@@ -58,23 +61,6 @@ impl ProviderError {
 pub trait KeyProvider {
     /// Returns the unlock key of `slot`.
     fn unlock_key(&self, slot: &SlotPublic) -> Result<Secret<32>, ProviderError>;
-}
-
-pub struct Passphrase(pub zeroize::Zeroizing<Vec<u8>>);
-
-impl std::fmt::Debug for Passphrase {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Passphrase(..)")
-    }
-}
-
-impl KeyProvider for Passphrase {
-    fn unlock_key(&self, slot: &SlotPublic) -> Result<Secret<32>, ProviderError> {
-        let Provider::Passphrase(params) = &slot.provider else {
-            return Err(ProviderError::other_provider(slot, "a passphrase"));
-        };
-        Ok(params.derive(&self.0)?)
-    }
 }
 
 /// Quotes the command with which an officer proposes `action`, for a hint.

@@ -6,6 +6,7 @@
 //! - A sealed root key is bound to its deployment, cluster, node, slot, provider and generation.
 //! - A tag under the root key covers all slots. Without that key, nobody adds or swaps one unnoticed.
 
+use super::passphrase::Passphrase;
 use super::tree::HolderTree;
 use crate::officers::KeyHash;
 use quorate_core::crypto::keyslot::{self, KeyslotError, SealedRoot, SlotBinding};
@@ -21,8 +22,6 @@ pub const TABLE_BYTES_MAX: usize = 64 << 10;
 pub const TOKEN_WRAPPED_BYTES_MAX: usize = 256;
 pub const COMMAND_OUTPUT_BYTES_MAX: usize = 4 << 10;
 const TOKEN_LABEL_BYTES_MAX: usize = 64;
-pub const PASSPHRASE_BYTES_MIN: usize = 12;
-pub const PASSPHRASE_BYTES_MAX: usize = 1 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SlotError {
@@ -102,8 +101,14 @@ impl PassphraseParams {
     }
 
     /// Derives the unlock key. Fails if the parameters are out of bounds.
-    pub fn derive(&self, passphrase: &[u8]) -> Result<Secret<32>, KeyslotError> {
-        keyslot::passphrase_key(passphrase, &self.salt, self.memory_kib, self.passes, self.lanes)
+    pub fn derive(&self, passphrase: &Passphrase) -> Result<Secret<32>, KeyslotError> {
+        keyslot::passphrase_key(
+            passphrase.expose(),
+            &self.salt,
+            self.memory_kib,
+            self.passes,
+            self.lanes,
+        )
     }
 }
 

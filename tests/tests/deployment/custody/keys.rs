@@ -307,6 +307,8 @@ fn a_passphrase_opens_a_node_and_replacing_it_leaves_the_old_one_nothing() {
     let rekey = ["custodian", "keys", "replace-slot", "is", "--reason", "setup"];
     let short = with_passphrase(&world, &rekey, "short");
     assert!(short.code == Some(2) && short.err.contains("12"), "{short:?}");
+    let lines = with_passphrase(&world, &rekey, "six random words\nlogin: anna");
+    assert!(lines.code == Some(2) && lines.err.contains("one line"), "{lines:?}");
     let old = "six random words are good here";
     assert_eq!(with_passphrase(&world, &rekey, old).code, Some(0));
     approve_slot(&world, "is");
@@ -322,8 +324,9 @@ fn a_passphrase_opens_a_node_and_replacing_it_leaves_the_old_one_nothing() {
     world.wait_ready();
 
     // A new passphrase generates a new root key. The old one cannot open the new file.
-    let new = "quite another six random words";
-    assert_eq!(with_passphrase(&world, &rekey, new).code, Some(0));
+    // It is set with a combining accent, and typed later with the accented letter.
+    let (set, new) = ("quite another cafe\u{301} of words", "quite another caf\u{e9} of words");
+    assert_eq!(with_passphrase(&world, &rekey, set).code, Some(0));
     let check = ["custodian", "keys", "check", "is"];
     let early = with_passphrase(&world, &check, new);
     assert_eq!(early.code, CONFLICT, "a certificate is not enough");
@@ -386,28 +389,61 @@ fn soft_token(dir: &Path) -> Option<PathBuf> {
     Some(conf)
 }
 
-#[test]
-fn a_token_opens_a_node_by_itself_and_without_it_the_node_stays_locked() {
-    let scratch = tempfile::tempdir().unwrap();
-    let Some(conf) = soft_token(scratch.path()) else {
-        return;
-    };
+/// Lays out a deployment whose custodian `is` uses a token through `module`. Its PIN is in `dir`.
+fn lay_out_with_token(dir: &Path, module: &str) -> Option<World> {
+    let conf = soft_token(dir)?;
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     // The library reads its configuration from the environment of the node.
     world.d.env.push(("SOFTHSM2_CONF".into(), conf.to_str().unwrap().into()));
-    let is = node("is", 1);
-    let pin = scratch.path().join("pin");
+    let pin = dir.join("pin");
     std::fs::write(&pin, "123456\n").unwrap();
     std::fs::set_permissions(&pin, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
-    let config = world.d.node(&is).config.clone();
-    let text = std::fs::read_to_string(&config).unwrap();
+    let config = &world.d.node(&node("is", 1)).config;
+    let text = std::fs::read_to_string(config).unwrap();
     let table = format!(
-        "[keys.pkcs11]\nmodule = \"{SOFTHSM}\"\ntoken = \"quorate\"\nkey = \"root\"\npin_file = \"{}\"\n\n[trust]",
+        "[keys.pkcs11]\nmodule = \"{module}\"\ntoken = \"quorate\"\nkey = \"root\"\npin_file = \"{}\"\n\n[trust]",
         pin.display()
     );
     let text =
         text.replace("provider = \"key-file\"", "provider = \"pkcs11\"").replace("[trust]", &table);
-    std::fs::write(&config, text).unwrap();
+    std::fs::write(config, text).unwrap();
+    Some(world)
+}
+
+#[test]
+fn a_token_that_chooses_its_own_nonce_makes_a_slot_that_opens_or_none() {
+    let scratch = tempfile::tempdir().unwrap();
+    let module = scratch.path().join("module.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/deployment/custody/own_nonce_token.c");
+    let mut compile = Command::new("cc");
+    compile.args(["-shared", "-fPIC", &format!("-DMODULE=\"{SOFTHSM}\""), source, "-ldl", "-o"]);
+    assert!(compile.arg(&module).status().unwrap().success());
+    let Some(mut world) = lay_out_with_token(scratch.path(), module.to_str().unwrap()) else {
+        return;
+    };
+    let is = node("is", 1);
+    let log = world.d.log_of(&is);
+    world.d.start_node_with(&is, &[("HIDE_NONCE", "1")]).unwrap();
+    let refused = eventually(WAIT, || {
+        let text = std::fs::read_to_string(&log)?;
+        anyhow::ensure!(text.contains("its provider cannot open it again"), "{text}");
+        Ok(())
+    });
+    refused.unwrap();
+    world.d.kill(&is);
+
+    world.d.start_all().unwrap();
+    world.wait_ready();
+    restart(&mut world, &is);
+    world.wait_ready();
+}
+
+#[test]
+fn a_token_opens_a_node_by_itself_and_without_it_the_node_stays_locked() {
+    let scratch = tempfile::tempdir().unwrap();
+    let Some(mut world) = lay_out_with_token(scratch.path(), SOFTHSM) else { return };
+    let (is, pin) = (node("is", 1), scratch.path().join("pin"));
+    let config = world.d.node(&is).config.clone();
     world.d.start_all().unwrap();
     world.wait_ready();
     let chat = world.chat("behind a token");

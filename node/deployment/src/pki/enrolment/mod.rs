@@ -155,7 +155,7 @@ pub fn set_first_slot(dir: &Path, passphrase: &Passphrase) -> Result<(), EnrolEr
         return same.map(drop).ok_or(EnrolError::HasKeys);
     }
     let params = PassphraseParams::recommended(&mut quorate_platform::system_rng());
-    let key = params.derive(&passphrase.0).map_err(|e| files::content(&path, e.to_string()))?;
+    let key = params.derive(passphrase).map_err(|e| files::content(&path, e.to_string()))?;
     let name = "main".parse().expect("a valid name");
     let slot = SlotPublic::new(name, Provider::Passphrase(params), &key);
     files::replace(&path, &slot.encode(), Access::Secret)?;

@@ -85,7 +85,8 @@ impl Entity {
         }
         // A person might choose that of the root keys, which the drill's machine must not learn.
         let text = hex::encode(&Secret::<32>::generate(&mut system_rng()).expose()[..16]);
-        let passphrase = Passphrase(text.clone().into_bytes().into());
+        let passphrase =
+            Passphrase::parse(text.as_bytes()).expect("32 hex digits are a passphrase");
         let (pem, operator_key) = (issued.key_pem.as_bytes(), Path::new("operator.key"));
         set_first_slot(dir, &passphrase)?;
         Credentials::at(dir).write(&dir.join(key), pem)?;

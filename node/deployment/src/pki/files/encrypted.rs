@@ -55,7 +55,7 @@ struct DerivedKey {
 
 impl DerivedKey {
     fn new(argon2id: PassphraseParams, passphrase: &Passphrase) -> Result<Arc<Self>, KeyslotError> {
-        Ok(Arc::new(Self { key: BlobKey(argon2id.derive(&passphrase.0)?), argon2id }))
+        Ok(Arc::new(Self { key: BlobKey(argon2id.derive(passphrase)?), argon2id }))
     }
 
     fn remember(self: Arc<Self>) -> Protection {

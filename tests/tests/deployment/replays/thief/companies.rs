@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub const WORDS: &str = "six random words are good here";
 
 fn passphrase() -> Passphrase {
-    Passphrase(WORDS.as_bytes().to_vec().into())
+    Passphrase::parse(WORDS.as_bytes()).unwrap()
 }
 
 /// Lays out two homes and three custodians. The two nodes of `ch` send each other keys.
