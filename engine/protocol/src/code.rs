@@ -2,6 +2,8 @@
 //!
 //! Both enums keep a code that they do not know, so a client copes with a later server.
 
+use quorate_core::refusal::GrantRefusal;
+
 quorate_core::open_enum! {
     /// Why a home or a custodian does not accept a signed statement.
     ///
@@ -179,6 +181,34 @@ quorate_core::open_enum! {
     }
     /// A home refused a statement.
     Statement(StatementCode) after "statement_"
+}
+
+/// Gives a refusal the same code in a reply and at the end of a stream.
+impl From<GrantRefusal> for ErrorCode {
+    fn from(why: GrantRefusal) -> Self {
+        use GrantRefusal::*;
+        match why {
+            TooLong | NotCompact | NotBase64url | Header | Critical | Algorithm | Type
+            | Payload | Actions | Chats | Old | Lifetime | SignatureForm => Self::GrantMalformed,
+            Signature => Self::GrantSignature,
+            Secret => Self::GrantSecret,
+            NotYetValid => Self::GrantNotYet,
+            Expired => Self::GrantExpired,
+            OtherDeployment => Self::GrantOtherDeployment,
+            OtherHome => Self::GrantOtherHome,
+            ActionNotGranted => Self::GrantAction,
+            ChatNotGranted => Self::GrantChat,
+            DateNotGranted => Self::GrantDate,
+            DeviceUnknown
+            | DeviceExpired
+            | DeviceRevoked
+            | ChatUnknown
+            | ChatForked
+            | NotMember
+            | EpochBeforeMembership
+            | ServiceCredential => why.code().into(),
+        }
+    }
 }
 
 #[cfg(test)]

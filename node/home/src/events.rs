@@ -323,7 +323,7 @@ fn end(code: ErrorCode, detail: impl ToString) -> Event {
 /// Builds the last event of a stream whose reader lost permission.
 fn end_denied(why: GrantRefusal, detail: String) -> Event {
     let next_step = "open a new stream with a valid grant that names only the account's chats";
-    Event::End { code: why.code().into(), detail, next_step: next_step.into() }
+    Event::End { code: why.into(), detail, next_step: next_step.into() }
 }
 
 /// A stream, as its connection reads it.
@@ -585,6 +585,13 @@ mod tests {
     use crate::tests::world::{World, append, caller};
     use futures::StreamExt;
     use quorate_http::home_api::HomeApi;
+
+    /// A grant can expire between the stream's look at the clock and its check of the reader.
+    #[test]
+    fn a_grant_that_expires_during_a_check_ends_the_stream_like_any_expiry() {
+        let last = end_denied(GrantRefusal::Expired, String::new());
+        assert!(matches!(last, Event::End { code: ErrorCode::GrantExpired, .. }), "{last:?}");
+    }
 
     /// A connection whose client does not read stops polling its stream.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -45,13 +45,13 @@ fn shorten([a, b, c, d, e, f, g, h, ..]: Tag) -> NonZeroU64 {
 }
 
 fn ending(error: OperationError) -> Ending {
-    use GrantRefusal::{DeviceExpired, DeviceRevoked, DeviceUnknown};
+    use GrantRefusal::{DeviceExpired, DeviceRevoked, DeviceUnknown, Expired};
     match error {
         OperationError::Home(HomeError::Denied {
-            why: why @ (DeviceExpired | DeviceRevoked | DeviceUnknown),
+            why: why @ (DeviceExpired | DeviceRevoked | DeviceUnknown | Expired),
             detail,
             ..
-        }) => (why.code().into(), detail),
+        }) => (why.into(), detail),
         other => (ErrorCode::Unavailable, other.to_string()),
     }
 }

@@ -103,29 +103,27 @@ impl From<HomeError> for Failure {
 /// Returns kind and code: 401 if signing a new grant helps, 403 if the caller lacks permission.
 fn classify_grant(why: GrantRefusal) -> (ProblemKind, ErrorCode) {
     use GrantRefusal::*;
-    match why {
+    let kind = match why {
         TooLong | NotCompact | NotBase64url | Header | Critical | Algorithm | Type | Payload
-        | Actions | Chats | Old | Lifetime | SignatureForm => {
-            (problem::GRANT_INVALID, ErrorCode::GrantMalformed)
+        | Actions | Chats | Old | Lifetime | SignatureForm | Signature | NotYetValid | Expired => {
+            problem::GRANT_INVALID
         }
-        Signature => (problem::GRANT_INVALID, ErrorCode::GrantSignature),
-        Secret => (problem::GRANT_SECRET, ErrorCode::GrantSecret),
-        NotYetValid => (problem::GRANT_INVALID, ErrorCode::GrantNotYet),
-        Expired => (problem::GRANT_INVALID, ErrorCode::GrantExpired),
-        OtherDeployment => (problem::FORBIDDEN, ErrorCode::GrantOtherDeployment),
-        OtherHome => (problem::FORBIDDEN, ErrorCode::GrantOtherHome),
-        ActionNotGranted => (problem::FORBIDDEN, ErrorCode::GrantAction),
-        ChatNotGranted => (problem::FORBIDDEN, ErrorCode::GrantChat),
-        DateNotGranted => (problem::FORBIDDEN, ErrorCode::GrantDate),
-        DeviceUnknown
+        Secret => problem::GRANT_SECRET,
+        OtherDeployment
+        | OtherHome
+        | ActionNotGranted
+        | ChatNotGranted
+        | DateNotGranted
+        | DeviceUnknown
         | DeviceExpired
         | DeviceRevoked
         | ChatUnknown
         | ChatForked
         | NotMember
         | EpochBeforeMembership
-        | ServiceCredential => (problem::FORBIDDEN, why.code().into()),
-    }
+        | ServiceCredential => problem::FORBIDDEN,
+    };
+    (kind, why.into())
 }
 
 fn classify_service(why: ServiceRefusal) -> ProblemKind {
