@@ -168,7 +168,12 @@ impl World {
                 if deletion["target"]["what"] == "clear" {
                     self.with_code(user, format!("chat announce {chat_id}"));
                 }
-                self.as_user(user, format!("deletion retry {chat_id} {id} --yes {ALL_DATES}"));
+                let retry = format!("deletion retry {chat_id} {id} {ALL_DATES}");
+                let asked = self.as_user(user, &retry).text;
+                let option = asked.split_once("(--deletes ").and_then(|(_, x)| x.split_once(')'));
+                if let Some((what, _)) = option {
+                    self.as_user(user, format!("{retry} --deletes {what}"));
+                }
                 let of_chat = &self.model.chats[chat];
                 // The new statement needs the rights of the old one.
                 let is_admin = user == of_chat.creator || of_chat.admins.contains(&user);

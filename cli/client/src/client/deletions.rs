@@ -149,7 +149,8 @@ impl Client {
 
     /// Signs one of this account's deletions again, after a custodian cancelled or refused it.
     ///
-    /// The statement permits the same destruction as `original`, so show that to the user first.
+    /// The statement permits the same destruction as `original`. A home can invent a statement,
+    /// so have the user confirm what it deletes first.
     pub async fn retry_deletion(&self, original: &Mandate) -> Result<Deletion, ClientError> {
         let (d, target) = (original.deletion(), Deletion::new(original, 0).target);
         let signer = self.signer().ok_or(ClientError::NoKeystore)?;

@@ -108,9 +108,14 @@ fn a_freeze_and_a_cancellation_save_the_keys_and_lose_no_deletion() {
 
     says(&world, &["deletion", "show", &ended, &ending], "ch, is, sg (cancelled by its officers");
     let retry = ["deletion", "retry", &ended, &ending, "--wait", "unreadable"];
-    let unconfirmed = world.quorate(&retry);
-    assert!(unconfirmed.code == Some(2) && unconfirmed.err.contains("deletes the chat"));
-    world.quorate_ok(&[&retry[..], &["--yes"]].concat());
+    // A home can list any statement as the deletion of one message.
+    for believed in [&[][..], &["--deletes", "own:1"]] {
+        let unconfirmed = world.quorate(&[&retry, believed].concat());
+        assert!(unconfirmed.code == Some(2) && unconfirmed.err.contains("deletes the chat"));
+    }
+    assert_eq!(world.quorate(&[&retry[..], &["--yes"]].concat()).code, Some(2));
+    says(&world, &["deletion", "show", &ended, &ending], "ch, is, sg (cancelled by its officers");
+    world.quorate_ok(&[&retry[..], &["--deletes", "chat"]].concat());
     delete(&world, &["message", "delete", &early, "2", "--wait", "unreadable"]);
 
     let kept = world.scratch().join("kept");

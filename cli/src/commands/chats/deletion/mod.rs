@@ -116,8 +116,11 @@ pub enum DeletionCommand {
         id: Option<StatementHash>,
         #[command(flatten)]
         dates: DatesArgs,
-        /// Sign it; without this flag, only show what it deletes
-        #[arg(long)]
+        /// Sign the deletion with this id only if it deletes exactly this, such as `own:7,8` or `chat` [default: only show what it deletes]
+        #[arg(long, value_name = "WHAT", requires = "id")]
+        deletes: Option<String>,
+        /// Confirm the retry of all stalled deletions
+        #[arg(long, conflicts_with = "id")]
         yes: bool,
         #[command(flatten)]
         until: WaitArgs,
@@ -163,10 +166,14 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
             })?;
             pending::cancel(chat, &ids, context).await
         }
-        DeletionCommand::Retry { chat, id, dates, yes, until } => {
+        DeletionCommand::Retry { chat, id, dates, deletes, yes, until } => {
             let chat = context.verified_chat(&chat).await?;
             let client = dates.client(chat, context).await?;
-            retry(&Tracker::new(&client, chat, until, context)?, id, yes).await
+            let tracker = Tracker::new(&client, chat, until, context)?;
+            match id {
+                Some(id) => retry_one(&tracker, id, deletes.as_deref()).await,
+                None => retry_stalled(&tracker, yes).await,
+            }
         }
         DeletionCommand::Verify { file, level, received } => {
             verify(&file, level, &received.apply(context))
@@ -174,37 +181,47 @@ pub async fn run(command: DeletionCommand, context: &Context) -> CommandResult {
     }
 }
 
-async fn retry(tracker: &Tracker<'_>, id: Option<StatementHash>, yes: bool) -> CommandResult {
+async fn retry_stalled(tracker: &Tracker<'_>, yes: bool) -> CommandResult {
     let Tracker { client, chat, context, .. } = *tracker;
-    let confirm = |what: &str| match yes {
-        true => Ok(()),
-        false => Err(Failure::usage(what, "if you want that, repeat the command with --yes")),
+    if !yes {
+        let what = "this destroys what stalled deletions have hidden";
+        return Err(Failure::usage(what, "if you want that, repeat the command with --yes"));
+    }
+    let Some(rekey) = client.rekey(chat).await? else {
+        return context.done(&json!({"stalled": false}), || {
+            "The home reports no stalled deletion that you can retry".into()
+        });
     };
-    let Some(id) = id else {
-        confirm("this destroys what stalled deletions have hidden")?;
-        return match client.rekey(chat).await? {
-            Some(rekey) => {
-                let exit = tracker.follow(rekey.id).await?;
-                let mut left = client.left_by_rekey(chat, &rekey).await.map_err(Failure::from);
-                if let Err(e) = &mut left
-                    && e.code == ErrorCode::GrantDate
-                {
-                    e.what = "retried some deletions, but older deletions still wait".into();
-                }
-                if left? > 0 {
-                    remark("More epochs wait for a new key. Run this command again.");
-                }
-                Ok(exit)
-            }
-            None => context.done(&json!({"stalled": false}), || {
-                "The home reports no stalled deletion that you can retry".into()
-            }),
-        };
-    };
+    let exit = tracker.follow(rekey.id).await?;
+    let mut left = client.left_by_rekey(chat, &rekey).await.map_err(Failure::from);
+    if let Err(e) = &mut left
+        && e.code == ErrorCode::GrantDate
+    {
+        e.what = "retried some deletions, but older deletions still wait".into();
+    }
+    if left? > 0 {
+        remark("More epochs wait for a new key. Run this command again.");
+    }
+    Ok(exit)
+}
+
+/// Signs a deletion again, if the user has named what it deletes.
+///
+/// The id and the statement both come from the home, which can invent them. A valid signature
+/// would not be enough either: the home also has cancelled statements, and those of a thief.
+async fn retry_one(
+    tracker: &Tracker<'_>,
+    id: StatementHash,
+    deletes: Option<&str>,
+) -> CommandResult {
+    let Tracker { client, chat, .. } = *tracker;
     let original = original_statement(client, chat, id).await?;
-    let subject = text::subject(&Deletion::new(&original, 0).target);
-    let (at, device) = (time(original.deletion().at_ms), original.deletion().device);
-    confirm(&format!("this deletes {subject}, as device {device} asked at {at}"))?;
+    let target = Deletion::new(&original, 0).target;
+    let exact = text::exact_subject(&target);
+    if deletes != Some(&exact) {
+        let what = format!("this deletes {} (--deletes {exact})", text::subject(&target));
+        return Err(Failure::usage(what, "if you want that, repeat the command with that option"));
+    }
     let level = client.retry_deletion(&original).await?.level;
     // That statement only destroys keys. One that has no successor yet must be opened first.
     if level == DeletionLevel::Hidden && !original.deletion().what.ends_epochs() {
@@ -217,7 +234,7 @@ async fn retry(tracker: &Tracker<'_>, id: Option<StatementHash>, yes: bool) -> C
     tracker.follow(id).await
 }
 
-/// Gets a deletion's statement. Its id is its hash, so the home cannot substitute another.
+/// Gets the statement whose hash is `id`. It does not check who signed it.
 async fn original_statement(
     client: &Client,
     chat: ChatId,

@@ -38,6 +38,17 @@ pub(super) fn subject(target: &DeletionTarget) -> String {
     }
 }
 
+/// Names the kind of a deletion and all its ids in one word, such as `own:7,8` or `me:1-40`.
+pub(super) fn exact_subject(target: &DeletionTarget) -> String {
+    let messages = target.messages.iter().map(u64::to_string);
+    let range = target.range.map(|(first, last)| format!("{first}-{last}"));
+    let objects = target.objects.iter().map(|id| format!("object-{id}"));
+    match Vec::from_iter(messages.chain(range).chain(objects)).join(",").as_str() {
+        "" => target.what.name().into(),
+        ids => format!("{}:{ids}", target.what.name()),
+    }
+}
+
 /// Whether only another statement can destroy what this deletion has hidden.
 pub(super) fn needs_rekey(deletion: &Deletion) -> bool {
     deletion.target.hide_only
