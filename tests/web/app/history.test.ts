@@ -240,6 +240,11 @@ describe("old history in the chat app", () => {
     await anna.page.getByText("Its name has changed since you confirmed it").waitFor();
     await checkScreen("other-title");
     await anna.press("Cancel");
+    await search("harbour");
+    await anna.press("In this chat");
+    await anna.press(/^Search back to/);
+    await anna.page.getByText("Its name has changed since you confirmed it").waitFor();
+    await anna.press("Cancel");
     assert.deepEqual(signedDates(), []);
 
     await anna.page.unrouteAll();

@@ -28,11 +28,19 @@ function useShown(label: string): boolean {
 const monthsOf = ({ fromMs, toMs }: Dates) =>
   [...new Set([fromMs, Math.max(fromMs, toMs - 1)].map(month))].join(" to ");
 
-/** A button that opens the dates in its label. */
-export function OpenButton({ label, open }: { label: string; open: () => void }) {
+interface OpenButtonProps {
+  label: string;
+  /** The chat that the user has chosen by its title, or `undefined` if they mean all chats. */
+  chat: string | undefined;
+  open: () => void;
+}
+
+/** A button that opens the dates in its label, once the user knows the chat's title. */
+export function OpenButton({ label, chat, open }: OpenButtonProps) {
   const isShown = useShown(label);
+  const confirmAndOpen = () => (chat ? requireKnownTitle(chat).then(open, console.debug) : open());
   return (
-    <button class="link" aria-disabled={!isShown} onClick={() => isShown && open()}>
+    <button class="link" aria-disabled={!isShown} onClick={() => isShown && confirmAndOpen()}>
       {label}
     </button>
   );
@@ -42,9 +50,8 @@ export function OpenButton({ label, open }: { label: string; open: () => void })
 export function ShowMonth({ dateMs, history }: { dateMs: number; history: History }) {
   const dates = monthOf(dateMs);
   const name = month(dates.fromMs);
-  const open = () =>
-    requireKnownTitle(history.chat.id).then(() => history.open(dates), console.debug);
-  return name ? <OpenButton label={`Show ${name}`} open={open} /> : null;
+  const open = () => history.open(dates);
+  return name ? <OpenButton label={`Show ${name}`} chat={history.chat.id} open={open} /> : null;
 }
 
 export function OpenDatesBar({ history }: { history: History }) {

@@ -121,6 +121,7 @@ export function SearchResults({
             <p>
               <OpenButton
                 label={`Search back to ${month(further.fromMs)}`}
+                chat={chat}
                 open={() => setQuery({ ...query, old: further })}
               />{" "}
               This opens that time of {count(further.chats.length, "chat")} to the server.
