@@ -65,8 +65,13 @@ impl Worker for Scrubber {
     async fn work(&mut self, step: &Step) -> WorkResult {
         let began = self.objects.cx.clock.mono();
         match round(&self.objects, &self.shard, &mut self.checked).await {
-            Ok(()) => {
-                self.pause_ms = ROUND_MS.max((self.objects.cx.clock.mono() - began) * PAUSE_FACTOR)
+            Ok(lacking) => {
+                self.pause_ms = ROUND_MS.max((self.objects.cx.clock.mono() - began) * PAUSE_FACTOR);
+                if lacking > 0 {
+                    _ = step.failed(format!(
+                        "{lacking} chunks of large objects are missing or damaged here, and could not be copied from another node; see docs/operations/objects.md"
+                    ));
+                }
             }
             // A backoff would shorten the pause, and a bucket's timeout must not lengthen it.
             Err(e) => _ = step.failed(format!("could not check all chunks: {e}")),
@@ -75,17 +80,19 @@ impl Worker for Scrubber {
     }
 }
 
-/// Runs one round. `checked` is the cursor of the hash verification.
+/// Runs one round, and returns how many chunks are still missing.
+///
+/// `checked` is the cursor of the hash verification.
 pub async fn round(
     objects: &Arc<Objects>,
     shard: &Shard,
     checked: &mut Option<ChunkRef>,
-) -> Result<()> {
+) -> Result<usize> {
     check(objects, shard, checked).await?;
     let lacking = fetch_missing(objects, shard).await?;
     let labels = [("shard", shard.number.to_string())];
     metrics::gauge!("quorate_home_chunks_lacking", &labels).set(lacking as f64);
-    delete_unneeded(objects, shard).await
+    delete_unneeded(objects, shard).await.map(|()| lacking)
 }
 
 /// Returns the chunks that need a local file and have none.
@@ -169,7 +176,7 @@ async fn fetch(objects: &Arc<Objects>, shard: &Shard, chunk: ChunkRef) -> bool {
     false
 }
 
-/// Verifies the next few files. Reading a damaged file deletes it.
+/// Verifies the next few files. A damaged one then counts as missing.
 async fn check(objects: &Arc<Objects>, shard: &Shard, after: &mut Option<ChunkRef>) -> Result<()> {
     let step = shard.view(|kv| read::chunks_after(kv, after.as_ref(), CHECKED_MAX))?;
     *after = step.last().copied().filter(|_| step.len() == CHECKED_MAX);

@@ -127,8 +127,7 @@ pub async fn store_local(
 /// Reads an undamaged chunk from this node's disk.
 pub async fn load_local(objects: &Arc<Objects>, chunk: ChunkRef) -> Option<SealedChunk> {
     let store = objects.store.clone();
-    let found = blocking(move || store.get(&chunk)).await.ok()?;
-    found.inspect_err(|e| tracing::error!("a chunk's file cannot be read: {e}")).ok()?
+    blocking(move || store.get(&chunk)).await.ok()?
 }
 
 /// Reads a local chunk that passes `check`.

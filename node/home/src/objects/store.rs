@@ -25,6 +25,7 @@ use quorate_platform::panics;
 use quorate_raft::space::{RESERVE_INODES, Space};
 use quorate_raft::wal::Fatal;
 use quorate_raft::wal::disk::create_dir_durably;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
@@ -85,6 +86,8 @@ pub struct ChunkStore {
     next: AtomicU64,
     /// Held while a file is renamed into place or deleted. Counts the renames.
     names: Mutex<u64>,
+    /// Chunks whose file was damaged or unreadable at the last read. Lock `names` first.
+    damaged: Mutex<BTreeSet<ChunkRef>>,
     fatal: Fatal,
     free_bytes_min: u64,
 }
@@ -102,6 +105,7 @@ impl ChunkStore {
             dir: dir.to_owned(),
             next: AtomicU64::new(0),
             names: Mutex::new(0),
+            damaged: Mutex::default(),
             fatal: Fatal::default(),
             free_bytes_min: FREE_BYTES_MIN,
         })
@@ -115,9 +119,9 @@ impl ChunkStore {
         self.of(&chunk.of).join(file_name(chunk))
     }
 
-    /// Whether this version of the chunk has a file. The file may be damaged.
+    /// Whether this version of the chunk has a file in which no read has found damage.
     pub fn has(&self, chunk: &ChunkRef) -> bool {
-        self.path(chunk).is_file()
+        self.path(chunk).is_file() && !self.damaged.lock().contains(chunk)
     }
 
     /// Stores a chunk durably. Fails if the bytes do not match `chunk` or cannot be written.
@@ -149,6 +153,7 @@ impl ChunkStore {
         *names += 1;
         create_dir_durably(&dir)?;
         fs::rename(incoming, path)?;
+        self.damaged.lock().remove(chunk);
         drop(names);
         self.durable(File::open(&dir)?.sync_all(), &dir)
     }
@@ -176,26 +181,31 @@ impl ChunkStore {
         Err(io::Error::new(ErrorKind::StorageFull, why))
     }
 
-    /// Reads a chunk. A damaged file is deleted and reported as `None`, so that repair replaces it.
-    pub fn get(&self, chunk: &ChunkRef) -> io::Result<Option<SealedChunk>> {
+    /// Reads a chunk. A damaged or unreadable file counts as missing, so that repair replaces it.
+    ///
+    /// The file stays until then, because it may be the last copy, and the fault may pass.
+    pub fn get(&self, chunk: &ChunkRef) -> Option<SealedChunk> {
         let path = self.path(chunk);
-        match read(&path, chunk)? {
-            ChunkFile::Whole(sealed) => return Ok(Some(sealed)),
-            ChunkFile::Nothing => return Ok(None),
-            ChunkFile::Damaged => {}
+        let (mut found, mut _names) = (read(&path, chunk), None);
+        if !matches!(found, Ok(ChunkFile::Whole(_) | ChunkFile::Nothing)) {
+            // The file may have been repaired meanwhile.
+            _names = Some(self.names.lock());
+            found = read(&path, chunk);
         }
-        let _names = self.names.lock();
-        // The file may have been repaired meanwhile.
-        match read(&path, chunk)? {
-            ChunkFile::Whole(sealed) => Ok(Some(sealed)),
-            ChunkFile::Nothing => Ok(None),
-            ChunkFile::Damaged => {
-                metrics::counter!("quorate_home_chunks_damaged_total").increment(1);
-                tracing::error!(path = %path.display(), "deleting a damaged chunk file; check this node's disk");
-                fs::remove_file(&path)?;
-                Ok(None)
+        let why = match found {
+            Ok(ChunkFile::Whole(sealed)) => {
+                self.damaged.lock().remove(chunk);
+                return Some(sealed);
             }
+            Ok(ChunkFile::Nothing) => return None,
+            Ok(ChunkFile::Damaged) => "its hash is wrong".to_owned(),
+            Err(e) => e.to_string(),
+        };
+        if self.damaged.lock().insert(*chunk) {
+            metrics::counter!("quorate_home_chunks_damaged_total").increment(1);
+            tracing::error!(path = %path.display(), "cannot read a chunk's file: {why}; check this node's disk");
         }
+        None
     }
 
     /// Lists the objects and uploads that have a directory.
@@ -218,9 +228,14 @@ impl ChunkStore {
         Ok(found.iter().filter_map(|(name, _)| parse_file_name(of, name)).collect())
     }
 
-    /// Deletes a chunk's file if it was encrypted before `before_ms` or its header is cut off.
+    /// Deletes a chunk's file if it was encrypted before `before_ms`, or is known to be damaged.
     pub fn delete_older(&self, chunk: &ChunkRef, before_ms: WallMs) -> io::Result<bool> {
         let path = self.path(chunk);
+        let names = self.names.lock();
+        if self.damaged.lock().remove(chunk) {
+            return fs::remove_file(&path).map(|()| true);
+        }
+        drop(names);
         let mut header = [0; HEADER_BYTES];
         let read = File::open(&path).and_then(|mut f| f.read_exact(&mut header));
         match read {
@@ -243,7 +258,11 @@ impl ChunkStore {
     /// Deletes a chunk's file, unless any file was stored after [`ChunkStore::writes`] was `writes`.
     pub fn delete_if_unchanged(&self, chunk: &ChunkRef, writes: u64) -> io::Result<()> {
         let names = self.names.lock();
-        if *names == writes { fs::remove_file(self.path(chunk)) } else { Ok(()) }
+        if *names != writes {
+            return Ok(());
+        }
+        self.damaged.lock().remove(chunk);
+        fs::remove_file(self.path(chunk))
     }
 
     /// Deletes the directories of an object that has no files left.

@@ -22,11 +22,11 @@ fn open() -> (tempfile::TempDir, ChunkStore) {
 fn a_chunk_is_read_back_and_a_former_sealing_stays_beside_it() {
     let (_dir, store) = open();
     let (first, second) = (chunk(3, 1), chunk(3, 2));
-    assert_eq!(store.get(&first.0).unwrap(), None);
+    assert_eq!(store.get(&first.0), None);
     for (c, sealed) in [&first, &second, &second] {
         store.put(c, sealed).unwrap();
         assert!(store.has(c));
-        assert_eq!(store.get(c).unwrap().as_ref(), Some(sealed));
+        assert_eq!(store.get(c).as_ref(), Some(sealed));
     }
     let mut found = store.chunks(&first.0.of).unwrap();
     found.sort();
@@ -62,16 +62,25 @@ fn every_flipped_bit_cut_and_move_is_damage_and_damage_is_missing() {
     bad.extend([vec![], good[..40].to_vec(), good[..good.len() - 1].to_vec()]);
     bad.push([&good[..], b"more"].concat());
     for bytes in bad {
-        fs::write(&path, bytes).unwrap();
-        assert_eq!(store.get(&c).unwrap(), None);
+        store.put(&c, &sealed).unwrap();
+        assert!(store.has(&c), "repair replaces it");
+        fs::write(&path, &bytes).unwrap();
+        assert_eq!(store.get(&c), None);
         assert!(!store.has(&c), "it is missing now");
+        assert_eq!(fs::read(&path).unwrap(), bytes, "it may be the last copy");
     }
+    // Reading the start of this file fails like a bad sector.
+    store.put(&c, &sealed).unwrap();
+    fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink("/proc/self/mem", &path).unwrap();
+    assert!(store.has(&c) && store.get(&c).is_none() && !store.has(&c));
+    assert!(store.delete_older(&c, 0).unwrap() && !path.exists());
     // An intact chunk stored under another chunk's name.
     let (other, _) = chunk(1, 1);
     fs::write(store.path(&other), &good).unwrap();
-    assert_eq!(store.get(&other).unwrap(), None);
+    assert_eq!(store.get(&other), None);
     store.put(&c, &sealed).unwrap();
-    assert_eq!(store.get(&c).unwrap(), Some(sealed));
+    assert_eq!(store.get(&c), Some(sealed));
 }
 
 #[test]
