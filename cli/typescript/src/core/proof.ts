@@ -228,11 +228,11 @@ class Judge {
         .sort((a, b) => beforeMs(b) - beforeMs(a));
       const spreads = this.#keys.map((key) => spread(key, ofKey(all, key)));
       const cleared = [...new Set(signers(counting))];
-      // During a move, the later history may be only at the new custodians.
-      const present = what === "clear" ? this.#known[0] : undefined;
+      // During a move, the unlisted epochs may be only at the new custodians.
+      const present = this.#known[0]!;
       const blocks = (names: string[]) =>
         spreads.some((key) => !key.opens(without(key.holders, names))) &&
-        !present?.opens(without(present.custodians, names));
+        !present.opens(without(present.custodians, names));
       const last = cleared.find((_, n) => blocks(cleared.slice(0, n + 1)));
       const latest = counting.find((a) => a.custodian === last);
       isUnreadable &&= latest !== undefined;

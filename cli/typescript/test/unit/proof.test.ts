@@ -142,11 +142,16 @@ test("a home cannot prove a clear whose last epoch is too early", async () => {
       assert.deepEqual([level, clearedBeforeMs], [beforeMs ? "unreadable" : "hidden", beforeMs]);
     }
   }
+});
+
+test("a proof about unlisted epochs must block the present policy", async () => {
   // The home reports a key under the former policy, and the later history is at other custodians.
   const none = all({ remaining: { ...holding().remaining, first_epochs: [] } });
   const policies = [policyOf(2, ["ch", "nz", "uy"]), POLICY];
-  assert.equal(await levelOf(none, [KEY], [4], "clear", policies), "hidden");
-  assert.equal(await levelOf(none, [KEY], [4], "clear"), "unreadable");
+  for (const what of ["clear", "chat"]) {
+    assert.equal(await levelOf(none, [KEY], [4], what, policies), "hidden");
+    assert.equal(await levelOf(none, [KEY], [4], what), "unreadable");
+  }
 });
 
 test("the epoch of a former revision may keep the key that its edit made", async () => {

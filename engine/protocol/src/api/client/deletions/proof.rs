@@ -291,10 +291,10 @@ impl ProofCheck<'_> {
             times.insert((before_ms.min(signed.at_ms), a.custodian.clone()));
         }
         let blocks = |set: &BTreeSet<CustodianId>| {
-            // During a move, the later history may be only at the new custodians.
-            let present = self.policies.first().filter(|_| is_clear);
+            // During a move, the unlisted epochs may be only at the new custodians.
+            let present = self.policies.first();
             verified.keys.iter().any(|key| !key.opens(&(&key.custodians() - set)))
-                && present.is_none_or(|policy| !policy.satisfied_by(&(&policy.custodians() - set)))
+                && present.is_some_and(|policy| !policy.satisfied_by(&(&policy.custodians() - set)))
         };
         let cleared = &empty | &unsure;
         let (is_proven, is_blocked) = (blocks(&empty), blocks(&cleared));

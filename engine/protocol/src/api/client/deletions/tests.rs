@@ -347,12 +347,22 @@ fn a_home_cannot_prove_a_clear_whose_last_epoch_is_too_early() {
         assert_eq!(judge(made_ms, None, new), expected, "too many keys to search: {made_ms:?}");
     }
     assert_eq!(judge([new; 3], None, EARLIEST_MS), (Unreadable, Some(EARLIEST_MS)));
+}
 
-    // The home reports a key under the former policy, and the later history is at c3 and c4.
-    let (present, former) = (old_key(gate(2, 2..5, &[])), old_key(gate(2, 0..3, &[])));
-    let proof = proof_of(DeletionScope::Clear, 3, |_| {});
-    let verified = proof.verify(&DEPLOYMENT, &log_keys(0), &[present.policy, former.policy]);
-    assert_eq!((verified.unwrap().level, verify(&proof).unwrap().level), (Hidden, Unreadable));
+#[test]
+fn a_proof_about_unlisted_epochs_must_block_the_present_policy() {
+    use DeletionLevel::{Hidden, Unreadable};
+    for what in [DeletionScope::Clear, DeletionScope::Chat] {
+        // The home reports a key of c0 to c2. The later history may be at c3 and c4.
+        for (present, level) in [(2..5, Hidden), (1..4, Unreadable)] {
+            let policies = [present, 0..3].map(|leaves| old_key(gate(2, leaves, &[])).policy);
+            let proof = proof_of(what, 3, |_| {});
+            let verified = proof.verify(&DEPLOYMENT, &log_keys(0), &policies).unwrap();
+            assert_eq!(verified.level, level, "{what:?}");
+            let is_dated = what == DeletionScope::Clear && level == Unreadable;
+            assert_eq!(verified.cleared_before_ms.is_some(), is_dated);
+        }
+    }
 }
 
 #[test]
