@@ -550,6 +550,8 @@ pub struct StatementRequest {
 pub struct VouchRequest {
     pub chain: ChainId,
     pub request: StatementRequest,
+    /// For [`SignedTip::challenge`].
+    pub challenge: Option<quorate_core::types::Nonce>,
 }
 
 /// Asks for the statements of an account.

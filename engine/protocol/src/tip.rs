@@ -11,7 +11,7 @@ use quorate_authz::envelope::{ENVELOPE_BYTES_MAX, Envelope};
 use quorate_core::crypto::labels::{SIGN_TIP, SIGN_VOUCHER};
 use quorate_core::crypto::sign::{SIGNATURE_LEN, SigningKey};
 use quorate_core::types::bound::{AtMost, ByteString};
-use quorate_core::types::{CustodianId, DeploymentId, WallMs};
+use quorate_core::types::{CustodianId, DeploymentId, Nonce, WallMs};
 use quorate_log::EntryRef;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -36,6 +36,8 @@ pub struct SignedTip {
     ///
     /// It is 0 in an acknowledgement and in a voucher, which say nothing about later statements.
     pub signed_ms: WallMs,
+    /// A client's challenge. It says that the chat's statement was still in effect when it arrived.
+    pub challenge: Option<Nonce>,
     /// Ed25519 by the custodian's log key over [`SignedTip::signed_bytes`], 64 bytes.
     #[serde(with = "ByteString::<SIGNATURE_LEN>")]
     pub signature: Vec<u8>,
@@ -72,6 +74,7 @@ impl SignedTip {
             entry,
             time_ms,
             signed_ms: 0,
+            challenge: None,
             signature,
         }
     }
@@ -95,12 +98,11 @@ impl SignedTip {
             entry,
             time_ms,
             signed_ms,
+            challenge,
             signature: _,
         } = self;
-        signed(
-            label,
-            &(deployment, custodian, chain, number, hash, restrictions, entry, time_ms, signed_ms),
-        )
+        let statement = (deployment, custodian, chain, number, hash);
+        signed(label, &(statement, restrictions, entry, time_ms, signed_ms, challenge))
     }
 
     /// Checks the custodian, the chain and the signature.
@@ -209,13 +211,14 @@ mod tests {
         let account = ChainId::Account(quorate_core::types::AccountId([5; 32]));
         assert_eq!(tip.verify(&d, &ch, &account, &vk), Err(StatementError::Chain(ch.clone())));
         let bad = Err(StatementError::Signature(ch.clone()));
-        let changed: [fn(&mut SignedTip); 7] = [
+        let changed: [fn(&mut SignedTip); 8] = [
             |h| h.restrictions = [7; 32],
             |h| h.number = 3,
             |h| h.hash = [7; 32],
             |h| h.entry = 5,
             |h| h.time_ms = 6,
             |h| h.signed_ms = 6,
+            |h| h.challenge = Some(Nonce([0; 16])),
             |h| h.signature[0] ^= 1,
         ];
         for change in changed {

@@ -11,7 +11,7 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountPayload;
 use quorate_authz::membership::ChatPayload;
 use quorate_core::policy::Policy;
-use quorate_core::types::{AccountId, ChatId, CustodianId, StatementHash};
+use quorate_core::types::{AccountId, ChatId, CustodianId, Nonce, StatementHash};
 use quorate_home::rows::table;
 use quorate_home::statements::{ADOPTED_MAX, adoptable, ancestors, is_deliverable};
 use quorate_home::{Command, Reply, read};
@@ -49,6 +49,8 @@ pub type Relayed = (StatementHash, BTreeSet<CustodianId>);
 pub enum Purpose {
     Vouch,
     Store,
+    /// Acknowledge it with a client's challenge, if it is still in effect.
+    Confirm(Nonce),
 }
 
 /// The custodians' answers to one statement.
@@ -216,7 +218,7 @@ pub async fn collect(
                 let is_clear = is_vouched || replies.is_refused(&policy);
                 (is_clear, is_clear && !awaited.iter().any(|id| cx.custodians.answers(id)))
             }
-            Purpose::Store => (
+            Purpose::Store | Purpose::Confirm(_) => (
                 active.all().all(|policy| replies.is_effective(policy)),
                 awaited.is_empty() && (replies.consents.is_empty() || listed().all(is_blocked)),
             ),
@@ -356,8 +358,8 @@ pub async fn ask_in_order(
     let (deadline, mut from) = (cx.clock.mono() + STATEMENT_MS_MAX, None);
     loop {
         let reply = match purpose {
-            Purpose::Vouch => ask(cx, custodian, purpose, chain, statement, deadline).await?,
             Purpose::Store => deliver(cx, custodian, chain, statement, deadline).await?,
+            _ => ask(cx, custodian, purpose, chain, statement, deadline).await?,
         };
         let behind = reply.as_ref().err().filter(|why| why.code == StatementCode::Behind);
         let next = behind.and_then(|why| why.have.map_or(Some(0), |have| have.checked_add(1)));
@@ -520,8 +522,10 @@ async fn ask(
         reply.map(|tip| Some(Voucher { tip, is_held: true }))
     };
     let reply = match (purpose, chain) {
-        (Purpose::Vouch, _) => {
-            all.ask(custodian, to_custodian::Vouch(VouchRequest { chain, request }), wait_ms).await
+        (Purpose::Vouch | Purpose::Confirm(_), _) => {
+            let challenge = if let Purpose::Confirm(nonce) = purpose { Some(nonce) } else { None };
+            let request = VouchRequest { chain, request, challenge };
+            all.ask(custodian, to_custodian::Vouch(request), wait_ms).await
         }
         (Purpose::Store, ChainId::Chat(_)) => {
             all.ask(custodian, to_custodian::ChatStatement(request), wait_ms).await.map(held)

@@ -188,6 +188,7 @@ pub(crate) fn custodian_request() -> Target {
         CustodianRequest::Vouch(VouchRequest {
             chain: ChainId::Chat(key(1).chat),
             request: statement(),
+            challenge: Some(quorate_core::types::Nonce([7; 16])),
         }),
     ];
     let corpus = requests.iter().map(|r| encode(PROTOCOL_VERSION, r)).collect();
@@ -262,6 +263,7 @@ pub(crate) fn custodian_reply() -> Target {
             entry: 300,
             time_ms: 1_800_000_000_000,
             signed_ms: 0,
+            challenge: None,
             signature: rng.bytes(64),
         })),
         CustodianReply::Statement(Err(StatementRefused {

@@ -183,7 +183,11 @@ fn the_vectors_of_custodians_are_current() {
         );
         let redated = SignedTip { signed_ms: NOW_MS + 5_000, ..tip.clone() };
         let current = redated.clone().signed(&DEPLOYMENT, &key);
-        for tip in [tip.clone(), SignedTip { number: number + 1, ..tip }, current, redated] {
+        let challenge = Some(quorate_core::types::Nonce([0xc4; 16]));
+        let retried = SignedTip { challenge, ..tip.clone() }.signed(&DEPLOYMENT, &key);
+        let retried = matches!(chain, ChainId::Chat(_)).then_some(retried);
+        let all = [tip.clone(), SignedTip { number: number + 1, ..tip }, current, redated];
+        for tip in all.into_iter().chain(retried) {
             let valid = tip.verify(&DEPLOYMENT, &custodian, &chain, &key.public()).is_ok();
             let signed_bytes = hex::encode(tip.signed_bytes(&DEPLOYMENT));
             let ack = StatementAck::from(&tip);

@@ -1,7 +1,7 @@
 //! Submits account statements so that retries and concurrent changes cause no fork.
 //!
 //! The home gives each number to one statement. A statement is saved before it is sent, so a
-//! repeated command sends the same one. Revocations and vetoes have no number, so they can be
+//! repeated command sends the same one, unless it is a setting. Revocations and vetoes have no number, so they can be
 //! signed again, and can bypass the home.
 
 use super::card::Tip;
@@ -245,6 +245,11 @@ impl PendingStatement {
             AccountChange::Renew { .. } => is_recent,
             // Custodians also acknowledge one that has expired.
             AccountChange::Announce { .. } if !is_recent => false,
+            // A home could replay the acknowledgements of a setting that was changed since.
+            AccountChange::SetAuthorities { .. }
+            | AccountChange::SetInactivity { .. }
+            | AccountChange::SetRecovery { .. }
+            | AccountChange::SetRestricted { .. } => false,
             // A later statement may have undone it.
             _ => s.change == self.change && tip.0 <= s.number,
         };
@@ -282,6 +287,24 @@ mod tests {
     use quorate_authz::identity::Intent;
     use quorate_core::crypto::sign::SigningKey;
     use quorate_core::types::{DeploymentId, DeviceId};
+
+    #[test]
+    fn a_setting_is_signed_again_whatever_tip_the_home_shows() {
+        use AccountChange::*;
+        let (dir, key) = (tempfile::tempdir().unwrap(), SigningKey::generate(&mut rand::rng()));
+        let (of, tip) = ((DeploymentId([1; 16]), AccountId([2; 32])), (0, StatementHash([3; 32])));
+        for change in [
+            SetAuthorities { authorities: Default::default() },
+            SetInactivity { months: 6 },
+            SetRecovery { code_only: true },
+            SetRestricted { restricted: true },
+            Close,
+        ] {
+            let pending = PendingStatement::new(dir.path(), &of.1, &change);
+            pending.save(&sign_statement_at(of, tip, now_ms(), change.clone(), &[&key])).unwrap();
+            assert_eq!(pending.load(tip).is_some(), change == Close);
+        }
+    }
 
     #[test]
     fn an_old_announcement_is_not_sent_again() {

@@ -15,7 +15,7 @@ use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::periods::{CustodianKeys, KeyPeriod, KeyStanding};
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, DeploymentId, WallMs};
+use quorate_core::types::{CustodianId, DeploymentId, Nonce, WallMs};
 use quorate_deployment::config::{ClusterRole, Config};
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::attest::{Attestation, attested_as_of, claimed_signer};
@@ -246,6 +246,24 @@ impl TrustedCustodians {
         acks: &StatementAcks,
     ) -> Acceptance {
         self.updated(chain, &acks.acks).await.judge(chain, tip, acks)
+    }
+
+    /// Judges the retry of a chat's statement, by the acknowledgements that have its `challenge`.
+    ///
+    /// Returns `None` if a new statement is needed, because this one may have been undone.
+    pub async fn judge_retry(
+        &self,
+        chain: ChainId,
+        tip: Tip,
+        challenge: Nonce,
+        mut acks: StatementAcks,
+    ) -> Option<Acceptance> {
+        let trusted = self.updated(chain, &acks.acks).await;
+        let holders = trusted.judge(chain, tip, &acks).signed;
+        acks.acks.retain(|ack| ack.challenge == Some(challenge));
+        let now = trusted.judge(chain, tip, &acks);
+        let is_undisputed = !holders.is_empty() && now.signed == holders;
+        (now.is_in_force() || is_undisputed).then_some(now)
     }
 
     /// Like [`Self::updated`], for the attestations in a proof.
@@ -493,7 +511,7 @@ impl TrustedCustodians {
     fn verify(&self, chain: ChainId, ack: &StatementAck) -> Option<CustodianId> {
         let custodian = CustodianId::new(&ack.custodian).ok()?;
         let key = self.log_key(&custodian)?;
-        let StatementAck { number, entry, time_ms, signed_ms, .. } = *ack;
+        let StatementAck { number, entry, time_ms, signed_ms, challenge, .. } = *ack;
         let hash = hex::FromHex::from_hex(&ack.hash).ok()?;
         let signature = hex::decode(&ack.signature).ok()?;
         let restrictions = hex::FromHex::from_hex(&ack.restrictions).ok()?;
@@ -506,6 +524,7 @@ impl TrustedCustodians {
             entry,
             time_ms,
             signed_ms,
+            challenge,
             signature,
         };
         tip.verify(&self.deployment, &tip.custodian, &chain, key).is_ok().then_some(tip.custodian)
@@ -692,6 +711,29 @@ mod tests {
         assert!(!known.judge(chain, (3, StatementHash([8; 32])), &acks).is_in_force());
         known.lost.insert(id("nz"));
         assert!(known.judge(chain, (3, StatementHash([8; 32])), &acks).is_in_force());
+    }
+
+    #[tokio::test]
+    async fn a_retry_counts_only_acknowledgements_with_its_challenge() {
+        let (chain, tip) = (ChainId::Chat(ChatId([5; 32])), (3, [8; 32]));
+        let [old, new] = [1, 2].map(|n| Some(Nonce([n; 16])));
+        let signed = |n: usize, challenge| {
+            let tip = SignedTip::unsigned(id(NAMES[n]), chain, tip, (7, 9));
+            let tip = SignedTip { challenge, ..tip }.signed(&DeploymentId([1; 16]), &key(n as u8));
+            StatementAck::from(&tip)
+        };
+        let relabelled = |n| StatementAck { challenge: new, ..signed(n, old) };
+        for (acks, expected) in [
+            (vec![signed(0, new), signed(1, new), signed(2, None)], Some(Assurance::InForce)),
+            (vec![signed(0, new)], Some(Assurance::Unknown)),
+            (vec![signed(0, new), signed(1, None), signed(2, None)], None),
+            (vec![signed(0, old), signed(1, old)], None),
+            (vec![relabelled(0), relabelled(1)], None),
+        ] {
+            let (tip, challenge) = ((3, StatementHash(tip.1)), new.unwrap());
+            let judged = known().judge_retry(chain, tip, challenge, said(acks)).await;
+            assert_eq!(judged.map(|acceptance| acceptance.assurance), expected);
+        }
     }
 
     #[test]

@@ -125,7 +125,10 @@ impl Client {
             let tip = self.tip_for(chat, change).await?;
             let statement = signer.chat_statement(chat, tip, change.clone(), invite);
             let body = PostStatement { statement: (&statement).into() };
-            let error = match self.call(&SubmitChatStatement { chat, body }).await {
+            let error = match self
+                .call(&SubmitChatStatement { chat, query: Default::default(), body })
+                .await
+            {
                 Ok(acks) => return Ok(((tip.0 + 1, StatementHash(statement.hash())), acks)),
                 Err(error) => error,
             };

@@ -22,12 +22,14 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::private_file;
 use quorate_client::small_file::{self, read_limited};
 use quorate_core::crypto::sign::SigningKey;
-use quorate_core::types::{AccountId, ChatId, EpochNo, HomeId, Outcome, PublicKey, StatementHash};
+use quorate_core::types::{
+    AccountId, ChatId, EpochNo, HomeId, Nonce, Outcome, PublicKey, StatementHash,
+};
 use quorate_deployment::pki::files;
 use quorate_protocol::api::sync::DeleteMark;
 use quorate_protocol::api::timers::GetChatTimer;
 use quorate_protocol::api::{
-    GetChatTip, ListInvites, Members, PostStatement, SubmitChatStatement, TipQuery,
+    GetChatTip, ListInvites, Members, PostStatement, RetryQuery, SubmitChatStatement, TipQuery,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use serde_json::{Value, json};
@@ -490,34 +492,28 @@ impl<'a> MemberEditor<'a> {
         invite: Option<&SigningKey>,
         file: &Path,
     ) -> Result<(u64, Acceptance), Failure> {
-        let send = async |number, statement: &Envelope| {
+        let send = async |statement: &Envelope, challenge| {
             let body = PostStatement { statement: statement.into() };
-            let acks = self.client.call(&SubmitChatStatement { chat, body }).await?;
-            let tip = (number, StatementHash(statement.hash()));
-            Ok::<_, ClientError>(match &self.trusted {
-                Some(trusted) => Ok(trusted.judge_updated(ChainId::Chat(chat), tip, &acks).await),
-                None => Err(acks.refused),
-            })
+            let query = RetryQuery { challenge };
+            self.client.call(&SubmitChatStatement { chat, query, body }).await
         };
-        let mut earlier = None;
-        // If the pending statement is refused now (too old, overtaken), a new one may be accepted.
+        let (chain, mut earlier) = (ChainId::Chat(chat), None);
+        // If the pending statement is refused now or was undone, a new one may be accepted.
         if let Ok(bytes) = read_limited(file)
             && let Ok(pending) = serde_json::from_slice::<Envelope>(&bytes)
             && let Ok(ChatPayload::Statement(s)) = pending.read("statement about a chat")
             && (s.chat, &s.change) == (chat, change)
         {
-            match send(s.number, &pending).await {
-                Ok(Ok(acceptance)) if !acceptance.signed.is_empty() => {
-                    // After a leave or a join, the home may refuse to show the tip.
-                    let may_fail = matches!(change, ChatChange::Leave | ChatChange::Join { .. });
-                    let tip = self.client.tip_for(chat, change).await;
-                    if tip.map_or(may_fail, |tip| tip.0 <= s.number) {
-                        return Ok((s.number, acceptance));
+            let (tip, challenge) =
+                ((s.number, StatementHash(pending.hash())), Nonce(rand::random()));
+            match (send(&pending, Some(challenge)).await, &self.trusted) {
+                (Ok(acks), Some(trusted)) => {
+                    match trusted.judge_retry(chain, tip, challenge, acks).await {
+                        Some(acceptance) => return Ok((s.number, acceptance)),
+                        None => earlier = Some(pending),
                     }
-                    // A later statement may have undone it. If not, a new one is refused.
-                    earlier = Some((pending.clone(), (s.number, acceptance)));
                 }
-                Err(e) if e.outcome() == Outcome::Unknown => return Err(e.into()),
+                (Err(e), _) if e.outcome() == Outcome::Unknown => return Err(e.into()),
                 _ => {}
             }
         }
@@ -528,28 +524,25 @@ impl<'a> MemberEditor<'a> {
             let tip = self.client.tip_for(chat, change).await?;
             let statement = signer.chat_statement(chat, tip, change.clone(), invite);
             small_file::save(file, &statement)?;
-            match send(tip.0 + 1, &statement).await {
-                Ok(Ok(acceptance)) => return Ok((tip.0 + 1, acceptance)),
-                Ok(Err(refused)) => {
+            match (send(&statement, None).await, &self.trusted) {
+                (Ok(acks), Some(trusted)) => {
+                    let tip = (tip.0 + 1, StatementHash(statement.hash()));
+                    return Ok((tip.0, trusted.judge_updated(chain, tip, &acks).await));
+                }
+                (Ok(acks), None) => {
                     let mut failure = unverified(&format!("the sent {}", change.name()));
-                    for (custodian, code, reason) in refused {
+                    for (custodian, code, reason) in acks.refused {
                         failure.what += &format!("\n  {custodian} refused ({code}): {reason}");
                     }
                     return Err(failure);
                 }
-                Err(e) if e.outcome() == Outcome::Unknown => return Err(e.into()),
-                Err(e) => {
+                (Err(e), _) if e.outcome() == Outcome::Unknown => return Err(e.into()),
+                (Err(e), _) => {
                     let _ = std::fs::remove_file(file);
                     if !races.should_retry(&e, tip).await {
-                        let failure = Failure::from(e);
-                        let still_holds = matches!(
-                            failure.code,
-                            ErrorCode::Statement(
-                                StatementCode::NotAMember | StatementCode::AlreadyMember
-                            )
-                        );
-                        let (pending, result) = earlier.filter(|_| still_holds).ok_or(failure)?;
-                        return small_file::save(file, &pending).map(|()| result);
+                        // More custodians may confirm the earlier statement at the next retry.
+                        let _ = earlier.map(|pending| small_file::save(file, &pending));
+                        return Err(e.into());
                     }
                 }
             }

@@ -82,16 +82,19 @@ export function changeChat(
   invite?: DeviceKey,
 ): Promise<Outcome> {
   const name = `${cx.account}/chat/${chat}`;
-  const submit = async ({ number, statement }: Saved) => {
+  const submit = async ({ number, statement }: Saved, challenge?: string) => {
     const call = {
       path: pathOf(chat, "/statements"),
+      query: { challenge },
       json: { statement },
       access: { act: "write", chats: [] },
     } as const;
     try {
       const { acks } = await cx.home.call(call, s.object({ acks: acksShape }));
       const tip = { number, hash: statementHash(statement.payload) };
-      const outcome = await requireSigned(cx.trust, { chat }, tip, acks, needsQuorum(change));
+      // Without a challenge, a home could replay the answers to a change that was undone since.
+      const fresh = acks.filter((ack) => ack.challenge === challenge);
+      const outcome = await requireSigned(cx.trust, { chat }, tip, fresh, needsQuorum(change));
       await cx.store.set(name, undefined);
       return outcome;
     } catch (error) {
@@ -116,9 +119,9 @@ export function changeChat(
     const saved = (await cx.store.get(name)) as Saved | undefined;
     if (saved?.change === JSON.stringify(change) && cx.clock.now() - saved.atMs < SAVED_MS_MAX) {
       try {
-        return await submit(saved);
+        return await submit(saved, hex(random(16)));
       } catch (error) {
-        // A new statement may be accepted where this one was refused or overtaken.
+        // A new statement may be accepted where this one was refused or undone.
         if (!isRefusal(error) && !hasCode(error, "statement_not_done")) throw error;
       }
     }

@@ -119,13 +119,15 @@ const ackShape = s.object({
   time_ms: s.count,
   /** When the custodian knew this to be the account's tip. 0 unless its chain was read. */
   signed_ms: s.count,
+  /** The challenge of a retry, if the chat's statement is still in effect at the custodian. */
+  challenge: s.optional(s.hexOf(16)),
   signature: s.hexOf(64),
 });
 export const acksShape = s.list(ackShape, 64);
 export type Ack = s.Of<typeof ackShape>;
 
 export function tipBytes(deployment: string, chain: Chain, ack: Omit<Ack, "signature">) {
-  const { id, integer, text } = codec;
+  const { id, integer, optional, text } = codec;
   return codec.signed(
     "quorate/head/1",
     id(deployment),
@@ -137,6 +139,7 @@ export function tipBytes(deployment: string, chain: Chain, ack: Omit<Ack, "signa
     integer(ack.entry),
     integer(ack.time_ms),
     integer(ack.signed_ms),
+    optional(ack.challenge === undefined ? undefined : id(ack.challenge)),
   );
 }
 

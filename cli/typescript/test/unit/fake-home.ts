@@ -63,13 +63,21 @@ export const trust = readTrust(trustFile);
 
 export function acks(
   chain: Chain,
-  tip: Tip,
+  tip: Tip & { challenge?: string | undefined },
   names = NAMES,
   restrictions = "00".repeat(32),
   signed_ms = 0,
 ) {
   const sign = async (custodian: string) => {
-    const ack = { custodian, ...tip, restrictions, entry: 7, time_ms: 9, signed_ms };
+    const ack = {
+      custodian,
+      challenge: undefined,
+      ...tip,
+      restrictions,
+      entry: 7,
+      time_ms: 9,
+      signed_ms,
+    };
     return {
       ...ack,
       signature: hex(await (await logKey(custodian)).sign(tipBytes(DEPLOYMENT, chain, ack))),

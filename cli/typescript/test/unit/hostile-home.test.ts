@@ -241,7 +241,12 @@ test("after an unknown outcome, a later session submits the same statement", asy
   );
   await assert.rejects(first.me.chat(CHAT).leave(), { kind: "unknown_outcome" });
   const second = await sessionAt(
-    async ({ body }) => ({ acks: await acks({ chat: CHAT }, tipOf(body.statement)) }),
+    async ({ body, query }) => ({
+      acks: await acks(
+        { chat: CHAT },
+        { ...tipOf(body.statement), challenge: query.get("challenge")! },
+      ),
+    }),
     ACCOUNT,
     store,
   );
@@ -250,6 +255,18 @@ test("after an unknown outcome, a later session submits the same statement", asy
     second.asked.map(({ body }) => body),
     [first.asked.at(-1)?.body],
   );
+});
+
+test("a home cannot report a retry as done with earlier acknowledgements", async () => {
+  for (const challenge of [undefined, "07".repeat(16)]) {
+    const { me } = await sessionAt(async ({ body, query }) => {
+      if (!body) return { ...TIP, members: [] };
+      if (!query.has("challenge")) return problem(503, "timeout", { outcome: "unknown" });
+      return { acks: await acks({ chat: CHAT }, { ...tipOf(body.statement), challenge }) };
+    });
+    for (const _ of ["first attempt", "retry"])
+      await assert.rejects(me.chat(CHAT).remove(OTHER), { kind: "unknown_outcome" });
+  }
 });
 
 test("a home cannot hide a device from the chain that custodians signed", async () => {

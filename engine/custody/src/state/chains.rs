@@ -6,8 +6,9 @@
 use crate::state::rows::{CustodiansRow, ForkRow, HomeRow, LinkRow};
 use crate::state::tables;
 use quorate_authz::chain::ChainId;
+use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::AccountState;
-use quorate_authz::membership::{ChatGenesis, ChatPayload, ChatSummary};
+use quorate_authz::membership::{ChatChange, ChatGenesis, ChatPayload, ChatSummary};
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, DeviceId, HomeId, StatementHash, WallMs};
@@ -162,6 +163,28 @@ pub fn chat_statement_hash(
 ) -> Result<Option<StatementHash>, KvError> {
     let row = tables::CHAIN.get(kv, (ChainId::Chat(*chat), number))?;
     Ok(row.map(|r| StatementHash(r.envelope.hash())))
+}
+
+/// Whether a chat's chain has this statement, and no later one has undone it.
+///
+/// A change that can be signed again without a refusal counts only as the newest statement.
+pub fn is_in_effect(kv: &dyn KvRead, statement: &Envelope) -> Result<bool, KvError> {
+    use ChatChange::*;
+    let Ok(ChatPayload::Statement(s)) = statement.read("chat statement") else { return Ok(false) };
+    let Some(summary) = chat(kv, &s.chat)? else { return Ok(false) };
+    if chat_statement_hash(kv, &s.chat, s.number)? != Some(StatementHash(statement.hash())) {
+        return Ok(false);
+    }
+    let member = tables::MEMBER.get(kv, (&s.chat, &s.change.subject().unwrap_or(s.account)))?;
+    Ok(match s.change {
+        Remove { .. } | Leave => member.is_none(),
+        Add { role, .. } => member.is_some_and(|m| (m.since, m.role) == (s.number, role)),
+        AddBot { .. } | Join { .. } => member.is_some_and(|m| m.since == s.number),
+        SetRole { role, .. } => member.is_some_and(|m| m.role == role),
+        RevokeInvite { key } => !tables::INVITE.contains(kv, (&s.chat, &key))?,
+        SetPublic { public } => summary.public_from.is_some() == public,
+        AddMany { .. } | AllowSubscribers | Invite { .. } | SetTimer { .. } => false,
+    } || summary.tip.number == s.number)
 }
 
 /// Returns the statement that officers chose for this number of a chat.

@@ -8,7 +8,7 @@ use quorate_authz::identity::{
 };
 use quorate_core::crypto::sign::SIGNATURE_LEN;
 use quorate_core::types::bound::AtMost;
-use quorate_core::types::{AccountId, DeviceId};
+use quorate_core::types::{AccountId, DeviceId, Nonce};
 use quorate_log::LoggedName;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -84,6 +84,9 @@ pub struct StatementAck {
     pub time_ms: u64,
     /// In an account's tip, when the custodian knew it to be the newest, in Unix milliseconds. Otherwise 0.
     pub signed_ms: u64,
+    /// The request's `challenge`, if the chat's statement is still in effect at this custodian.
+    #[schema(value_type = Option<schema::Hex16>)]
+    pub challenge: Option<Nonce>,
     /// Ed25519 by the custodian's log key, hex.
     pub signature: String,
 }
@@ -98,6 +101,7 @@ impl From<&SignedTip> for StatementAck {
             entry: tip.entry,
             time_ms: tip.time_ms,
             signed_ms: tip.signed_ms,
+            challenge: tip.challenge,
             signature: hex::encode(&tip.signature),
         }
     }

@@ -54,7 +54,9 @@ impl Client {
         let statement =
             access.signer.chat_statement(access.id, (tip.number, tip.hash), signed, None);
         let body = PostStatement { statement: Statement::from(&statement) };
-        let reply = self.call(access, &SubmitChatStatement { chat: access.id, body }).await?;
+        let reply = self
+            .call(access, &SubmitChatStatement { chat: access.id, query: Default::default(), body })
+            .await?;
         let own = (tip.number + 1, hex::encode(statement.hash()));
         let acks = reply.acks.iter().filter(|a| (a.number, &a.hash) == (own.0, &own.1));
         let accepted: BTreeSet<&str> = acks.map(|a| a.custodian.as_str()).collect();

@@ -425,10 +425,10 @@ impl HomeService {
                 let statement = Vouched { envelope: r.statement, vouchers: r.vouchers };
                 reply.send(self.chains.submit(proposer, ChainKind::Account, statement).await?)
             }
-            CustodianCall::Vouch(VouchRequest { chain, request: r }, reply) => {
+            CustodianCall::Vouch(VouchRequest { chain, request: r, challenge }, reply) => {
                 approved(&r.home, r.deployment)?;
                 let cluster = cluster.ok_or_else(|| invalid("the caller is not a home"))?;
-                reply.send(self.chains.vouch(cluster, &chain, &r.statement).await?)
+                reply.send(self.chains.vouch(cluster, &chain, &r.statement, challenge).await?)
             }
             CustodianCall::Lookup(r, reply) => {
                 approved(&r.home, r.deployment)?;

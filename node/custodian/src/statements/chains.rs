@@ -19,7 +19,7 @@ use quorate_core::crypto::labels;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvError;
-use quorate_core::types::{AccountId, ChatId, CustodianId, Outcome, PolicyId};
+use quorate_core::types::{AccountId, ChatId, CustodianId, Nonce, Outcome, PolicyId};
 use quorate_custody::{
     ChainKind, ChainPosition, ChainTip, Chained, Command, Custody, Effect, HomeCluster,
     StorageAdmission,
@@ -150,6 +150,7 @@ impl Chains {
         caller: &HomeCluster,
         chain: &ChainId,
         statement: &Envelope,
+        challenge: Option<Nonce>,
     ) -> RequestResult<Result<Option<Voucher>, StatementRefused>> {
         let kind = ChainKind::of(chain);
         let at = match self.verify_submitted(kind, statement) {
@@ -168,7 +169,11 @@ impl Chains {
             if at.is_restriction() {
                 return Ok(Ok(None));
             }
-            let tip = self.acknowledge(self.unsigned(chain, Some(&at))?, term).await?;
+            let is_signed = challenge.is_some()
+                && self.replica.view(|kv| quorate_custody::is_in_effect(kv, statement))?;
+            let challenge = challenge.filter(|_| is_signed);
+            let tip = SignedTip { challenge, ..self.unsigned(chain, Some(&at))? };
+            let tip = self.acknowledge(tip, term).await?;
             return Ok(Ok(Some(Voucher { tip, is_held: true })));
         }
         time?;

@@ -10,7 +10,7 @@ use quorate_authz::membership::ChatChange;
 use quorate_authz::standing::{DeviceStanding, MemberStanding};
 use quorate_core::crypto::labels::SIGN_AUTHORITY;
 use quorate_core::crypto::seal::{parts_info, seal_parts};
-use quorate_core::types::KeyEpoch;
+use quorate_core::types::{KeyEpoch, Nonce};
 use quorate_http::registry::{CallingAuthority, RegistryApi, RegistryError};
 use quorate_platform::system_rng;
 use quorate_protocol::peer::{ReshareReply, ReshareRequest};
@@ -103,7 +103,17 @@ impl Site {
     }
 
     async fn vouch(&self, chain: ChainId, statement: &Envelope) -> Option<Voucher> {
-        let request = VouchRequest { chain, request: request_for(statement, Vec::new()) };
+        self.vouch_with(chain, statement, None).await
+    }
+
+    async fn vouch_with(
+        &self,
+        chain: ChainId,
+        statement: &Envelope,
+        challenge: Option<Nonce>,
+    ) -> Option<Voucher> {
+        let request =
+            VouchRequest { chain, request: request_for(statement, Vec::new()), challenge };
         match self.c.answer(&home_node(), CustodianRequest::Vouch(request)).await {
             CustodianReply::Vouch(Ok(voucher)) => voucher,
             other => panic!("{other:?}"),
@@ -647,6 +657,44 @@ async fn a_vouched_statement_is_accepted_after_the_revocation_of_its_signer() {
     assert_eq!(ch.vouch(chain, &added(2)).await, Some(Voucher { tip, is_held: true }));
 }
 
+#[tokio::test]
+async fn a_custodian_signs_a_challenge_only_while_the_statement_is_in_effect() {
+    use ChatChange::{Remove, RevokeInvite, SetPublic, SetRole};
+    use quorate_authz::{membership::Invite, standing::Role};
+    let ch = Site::start(&Arc::new(World::default()), "ch", T0).await;
+    ch.tell("account", &founded(1)).await.unwrap();
+    ch.tell("chat", &chat_of(1)).await.unwrap();
+    let (chain, challenge) = (ChainId::Chat(chat()), Some(Nonce([7; 16])));
+    let (account, key) = (account_of(2), public(9));
+    let invite = Invite { from_epoch: 0, history: true, expires_ms: T0 + HOUR, uses: 1 };
+    let mut all: Vec<Envelope> = Vec::new();
+    // Each change, and the numbers of the statements that are in effect after it.
+    for (change, expected) in [
+        (people::adds(2, 0), &[1][..]),
+        (SetRole { account, role: Role::Admin }, &[2]),
+        (SetRole { account, role: Role::Member }, &[1, 3]),
+        (Remove { account }, &[4]),
+        (SetPublic { public: true }, &[4, 5]),
+        (SetPublic { public: false }, &[4, 6]),
+        (ChatChange::Invite { key, invite }, &[4, 6, 7]),
+        (RevokeInvite { key }, &[4, 6, 8]),
+        (people::adds(2, 0), &[3, 6, 8, 9]),
+        (SetPublic { public: true }, &[3, 5, 8, 9, 10]),
+    ] {
+        let (genesis, number) = (chat_of(1), all.len() as u64 + 1);
+        let next = people::of_chat(&genesis, all.last().unwrap_or(&genesis), number, change);
+        assert_eq!(ch.vouch_with(chain, &next, challenge).await.unwrap().tip.challenge, None);
+        ch.tell("chat", &next).await.unwrap();
+        all.push(next);
+        let mut signed = Vec::new();
+        for statement in &all {
+            let tip = ch.vouch_with(chain, statement, challenge).await.unwrap().tip;
+            signed.extend((tip.challenge == challenge).then_some(tip.number));
+        }
+        assert_eq!(signed, expected);
+    }
+}
+
 /// Checks that after `trouble`, only a removal gets a voucher. The others are refused for `why`.
 async fn check_that_only_a_removal_is_vouched(trouble: impl AsyncFnOnce(&mut Site), why: &str) {
     let mut ch = Site::start(&Arc::new(World::default()), "ch", T0 + HOUR / 2).await;
@@ -659,7 +707,8 @@ async fn check_that_only_a_removal_is_vouched(trouble: impl AsyncFnOnce(&mut Sit
     assert!(ch.vouch(chain, &addition).await.is_some(), "control");
 
     trouble(&mut ch).await;
-    let request = VouchRequest { chain, request: request_for(&addition, Vec::new()) };
+    let request =
+        VouchRequest { chain, request: request_for(&addition, Vec::new()), challenge: None };
     let reply = ch.c.answer(&home_node(), CustodianRequest::Vouch(request)).await;
     assert!(
         matches!(&reply, CustodianReply::Busy { reason, .. } if reason.contains(why)),

@@ -57,7 +57,7 @@ async fn a_drill_changes_nothing_at_a_custodian() {
             keys: Vec::new(),
         }]),
         R::Register(RegisterRequest { home: home.clone(), deployment, tip: None }),
-        R::Vouch(VouchRequest { chain: ChainId::Chat(chat), request: signed }),
+        R::Vouch(VouchRequest { chain: ChainId::Chat(chat), request: signed, challenge: None }),
         R::Release(ReleaseRequest { reason: Reason::Write, ..user.release(1, &[1]) }),
         R::MandateRelease(MandateReleaseRequest {
             request,

@@ -106,7 +106,15 @@ impl LeaderOperation for SubmitChatStatement {
             Reply::NotFound => return Err(no_chat(&chat)),
             other => return Err(rejected("statement", other)),
         }
-        let replies = relay_chat_statement(&leader.access, (chat, s.number), &mut relayed).await?;
+        let mut replies =
+            relay_chat_statement(&leader.access, (chat, s.number), &mut relayed).await?;
+        drop(relayed);
+        if let Some(challenge) = self.query.challenge
+            && replies.acks().next().is_some()
+        {
+            let (purpose, statement) = (Purpose::Confirm(challenge), statement.into());
+            replies = Box::pin(collect(&leader.cx, purpose, ChainId::Chat(chat), &statement)).await;
+        }
         Ok((index, replies.into_reply(&leader.cx.active_policy(), s.change.gives_access())?))
     }
 }

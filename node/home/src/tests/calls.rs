@@ -82,7 +82,7 @@ impl Home {
         statement: Statement,
     ) -> HomeResult<StatementAcks> {
         let body = PostStatement { statement };
-        self.perform(caller, SubmitChatStatement { chat, body }).await
+        self.perform(caller, SubmitChatStatement { chat, query: Default::default(), body }).await
     }
     pub async fn delete(
         &self,

@@ -47,6 +47,7 @@ impl RegistryApi for FakeRegistry {
             entry: 4,
             time_ms: 5,
             signed_ms: 0,
+            challenge: None,
             signature: "s".into(),
         };
         self.run(what, AccountTip { account, tip })

@@ -59,7 +59,7 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
     let (StatementHash(tip), public) = (tip.unwrap(), ChatChange::SetPublic { public: true });
     let common = sign(&h, &laptop, forked, (1, tip), public.clone());
     let body = PostStatement { statement: (&common).into() };
-    let submit = SubmitChatStatement { chat: forked, body };
+    let submit = SubmitChatStatement { chat: forked, query: Default::default(), body };
     let by_another = world.wait(world.client().call(&submit)).unwrap_err();
     assert!(
         matches!(by_another, ClientError::Problem(p) if p.code.to_string() == "statement_other_signer")

@@ -369,7 +369,11 @@ fn revoking_a_device_while_it_leaves_a_chat_does_not_block_the_chat() {
                 });
             }
             // Either the statement or the revocation may win.
-            let _ = world.wait(client.call(&SubmitChatStatement { chat, body }));
+            let _ = world.wait(client.call(&SubmitChatStatement {
+                chat,
+                query: Default::default(),
+                body,
+            }));
         });
     }
     owner.done(&["chat", "invite", &id]);

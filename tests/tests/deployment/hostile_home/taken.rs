@@ -190,7 +190,7 @@ impl<'a> Hostile<'a> {
     /// Collects the vouchers of all custodians, which must consent.
     pub(crate) fn vouched(&self, chain: ChainId, envelope: Envelope) -> Vouched {
         let request = self.request_for(envelope.clone().into());
-        let request = CustodianRequest::Vouch(VouchRequest { chain, request });
+        let request = CustodianRequest::Vouch(VouchRequest { chain, request, challenge: None });
         let ask = |custodian| match self.ask(custodian, &request) {
             CustodianReply::Vouch(Ok(voucher)) => voucher,
             other => panic!("{other:?}"),

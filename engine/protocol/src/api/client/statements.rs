@@ -5,7 +5,7 @@ use crate::api::{registry, schema};
 use crate::code::StatementCode;
 use crate::operation::{PageLimit, RequestBody};
 use quorate_authz::envelope::PAYLOAD_BYTES_MAX;
-use quorate_core::types::{AccountId, ChatId, DeviceId};
+use quorate_core::types::{AccountId, ChatId, DeviceId, Nonce};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
@@ -55,6 +55,15 @@ impl RequestBody for PostStatement {
     const BYTES_MAX: usize = ONE_STATEMENT_BODY_BYTES_MAX;
 }
 
+#[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct RetryQuery {
+    /// 16 new random bytes, in hex. Send them with each retry, and count only `acks` that have them.
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{32}$")]
+    pub challenge: Option<Nonce>,
+}
+
 operation! {
     /// Submit a signed statement about a chat's members to every custodian. Safe to repeat.
     SubmitChatStatement "chat_statement" POST "/v1/chats/{chat}/statements" {
@@ -62,6 +71,7 @@ operation! {
         chat: ChatId,
     }
     tag: "members",
+    query: RetryQuery,
     body: PostStatement,
     grant: Write, |_| Vec::new(),
     reply: 200 StatementAcks, "Enough custodians acknowledged it; verify their answers",

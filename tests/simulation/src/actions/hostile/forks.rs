@@ -91,7 +91,11 @@ impl Scene {
     }
 
     fn with_vouchers(&self, w: &mut World, mut request: StatementRequest) -> StatementRequest {
-        let asked = VouchRequest { chain: ChainId::Chat(self.chat), request: request.clone() };
+        let asked = VouchRequest {
+            chain: ChainId::Chat(self.chat),
+            request: request.clone(),
+            challenge: None,
+        };
         for (_, reply) in
             ask_many(w, self.home, &FIRST_CUSTODIANS, &[CustodianRequest::Vouch(asked)])
         {
@@ -253,7 +257,8 @@ pub fn sign_next_level(w: &mut World) -> Option<()> {
     request.statement = Envelope { payload, signatures: Vec::new() };
     request.statement.add(SIGN_MEMBERSHIP, &request.deployment, &load(&keystore).key().unwrap());
     let body = PostStatement { statement: (&request.statement).into() };
-    let (submit, home) = (SubmitChatStatement { chat: scene.chat, body }, scene.home);
+    let (submit, home) =
+        (SubmitChatStatement { chat: scene.chat, query: Default::default(), body }, scene.home);
     let is_taken =
         w.run_process(CLIENT, async move { client_of(&keystore, home)?.call(&submit).await.ok() })?;
     w.tell(format!("{} signs a statement of level {NEXT_LEVEL}", w.name(scene.admin)));

@@ -35,7 +35,9 @@ impl Person {
     /// Submits a statement, and returns its [`outcome`].
     pub async fn submit(&self, chat: ChatId, statement: &Envelope) -> String {
         let body = PostStatement { statement: statement.into() };
-        outcome(self.client.call(&SubmitChatStatement { chat, body }).await)
+        outcome(
+            self.client.call(&SubmitChatStatement { chat, query: Default::default(), body }).await,
+        )
     }
 
     /// Makes a change that must be allowed.
