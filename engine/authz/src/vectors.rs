@@ -103,6 +103,7 @@ fn expected() -> Value {
     let set = Restrictions {
         revoked: [(first, true), (second, false)].into(),
         vetoed: [statement].into(),
+        keeps_unknown: [first].into(),
     };
     let sets =
         [Restrictions::default(), set].map(|s| json!({"set": s, "hash": hex::encode(s.hash())}));

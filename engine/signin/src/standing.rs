@@ -130,8 +130,11 @@ impl<'a> Copies<'a> {
             (device.revoked_ms, device.expires_ms) = (closed_ms, 0);
         }
         let (revoked, vetoed) = (revoked.into_iter().collect(), vetoed.into_iter().collect());
+        let unfinished =
+            self.common(|a| a.restrictions.keeps_unknown.iter().map(|&id| (id, (), id)));
+        let keeps_unknown = unfinished.into_iter().collect();
         let (restrictions, recovery) =
-            (Restrictions { revoked, vetoed }, recovery.first().cloned());
+            (Restrictions { revoked, vetoed, keeps_unknown }, recovery.first().cloned());
         Some(Account {
             id,
             number,

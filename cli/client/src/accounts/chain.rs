@@ -78,7 +78,7 @@ pub struct VerifiedChain {
     pub freshness: Freshness,
     /// The account at each custodian. It is not signed.
     pub views: AccountViews,
-    /// The devices that a blocking set of custodians has revoked.
+    /// The devices that a blocking set of custodians has revoked, keeping no unknown device.
     pub revoked: BTreeSet<DeviceId>,
     /// The devices whose veto a blocking set has ended.
     without_veto: BTreeSet<DeviceId>,
@@ -153,7 +153,16 @@ impl VerifiedChain {
         }
         let distrusted = revoked_at.keys().chain(&keystore.known.revoked).copied().collect();
         revoked_at.retain(|_, names| trusted.assurance(names) >= Assurance::InForce);
-        let revoked = revoked_at.keys().copied().collect();
+        // A custodian with another tip may know a kept device that these statements do not show.
+        let is_finished = |device: &DeviceId| {
+            let mut names = revoked_at[device].clone();
+            names.retain(|at| {
+                acceptance.signed.iter().any(|signer| signer == at.as_str())
+                    && views[at.as_str()].restrictions.has_finished(device)
+            });
+            trusted.assurance(&names) >= Assurance::InForce
+        };
+        let revoked = revoked_at.keys().copied().filter(is_finished).collect();
         revoked_at.retain(|device, names| {
             names.retain(|at| views[at.as_str()].restrictions.revoked[device]);
             trusted.assurance(names) >= Assurance::InForce

@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct KnownDevices {
     /// For each device that another one added: that other one.
     pub added_by: BTreeMap<DeviceId, DeviceId>,
-    /// The devices whose revocation is in force.
+    /// The devices whose revocation is in force, and keeps no device that is unknown here.
     pub revoked: BTreeSet<DeviceId>,
-    /// Those of them whose veto has ended, too.
+    /// The devices whose veto has ended.
     pub without_veto: BTreeSet<DeviceId>,
 }
 
@@ -37,8 +37,11 @@ impl KnownDevices {
         let added_by = BTreeMap::from_iter(reporters.into_keys());
         let [revoked, without_veto] = [false, true].map(|ends_veto| {
             let prevails = |id: &DeviceId| {
-                let reports = views.values().filter_map(|view| view.restrictions.revoked.get(id));
-                reports.filter(|ended| **ended || !ends_veto).count() > views.len() / 2
+                let reports = views.values().filter(|view| match ends_veto {
+                    true => view.restrictions.revoked.get(id) == Some(&true),
+                    false => view.restrictions.has_finished(id),
+                });
+                reports.count() > views.len() / 2
             };
             BTreeSet::from_iter(added_by.keys().copied().filter(prevails))
         });

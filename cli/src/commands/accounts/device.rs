@@ -218,7 +218,7 @@ async fn approve(session: &mut Session<'_>, file: &Path, device: DeviceId) -> Co
 async fn list(session: &mut Session<'_>) -> CommandResult {
     session.refresh().await?;
     let names = DeviceNames::read(session.homes()).await;
-    let Session { keystore, views, .. } = &*session;
+    let Session { keystore, views, authorities, .. } = &*session;
     let own = keystore.device()?;
     // The keystore has one branch only, but a home cannot hide the devices in it.
     let mut devices = keystore.devices();
@@ -230,12 +230,21 @@ async fn list(session: &mut Session<'_>) -> CommandResult {
             view.restrictions.revoked.contains_key(&id) || view.closed_ms.is_some()
         });
         let at = Vec::from_iter(at.map(|(custodian, _)| custodian.as_str()));
-        let revoked = keystore.known.revoked.contains(&id) || 2 * at.len() > views.len();
+        let unaware =
+            views.iter().filter(|(_, view)| view.restrictions.keeps_unknown.contains(&id));
+        let unaware = Vec::from_iter(unaware.map(|(custodian, _)| custodian.as_str()));
+        // A home can invent views, so a majority counts only if the custodians were asked directly.
+        let is_reported = authorities.is_some() && 2 * at.len() > views.len() + 2 * unaware.len();
+        let revoked = keystore.known.revoked.contains(&id) || is_reported;
         let (this, may_veto) = (id == own, restrict::may_veto(views, &id));
-        values.push(json!({"this": this, "id": id, "name": names.get(id), "expires_ms": expires_ms, "revoked": revoked, "revoked_at": at, "may_veto": may_veto}));
+        values.push(json!({"this": this, "id": id, "name": names.get(id), "expires_ms": expires_ms, "revoked": revoked, "revoked_at": at, "keeps_unknown": !revoked && !unaware.is_empty(), "may_veto": may_veto}));
         let note = match revoked {
             true if may_veto => "revoked, but it may veto".to_owned(),
             true => "revoked".to_owned(),
+            false if !unaware.is_empty() => format!(
+                "warning: revoke it again; its revocation keeps a device that is unknown at {}",
+                unaware.join(", ")
+            ),
             false if !at.is_empty() => format!("warning: revoked only at {}", at.join(", ")),
             false if this => "this device".to_owned(),
             false => String::new(),

@@ -3,6 +3,7 @@
 import type { Device, Freshness, Notice, Waiting } from "../api/accounts.ts";
 import { readPayload, requiresShape, updateNeeded, variant } from "../core/payload.ts";
 import {
+  KEEPS_UNKNOWN,
   REVOKED,
   VETOED,
   VETO_ENDED,
@@ -13,6 +14,7 @@ import * as s from "../core/shape.ts";
 import { accountId, deviceId, statementHash } from "../core/statement.ts";
 import { Queues } from "../core/tasks.ts";
 import {
+  type Ack,
   type Tip,
   acksShape,
   isBlocking,
@@ -69,8 +71,8 @@ const viewShape = s.object({
   ),
   recovery: s.optional(s.object({ statement: s.id, public: s.key, begun_ms: s.count })),
 });
-/** The account at one custodian. Only `entry` and `items`, its restrictions, are signed. */
-type View = s.Of<typeof viewShape> & { entry: number; items: Set<string> };
+/** The account at one custodian. Only its tip and `items`, its restrictions, are signed. */
+type View = s.Of<typeof viewShape> & Omit<Ack, "restrictions"> & { items: Set<string> };
 const payloadShape = s.object({
   genesis: s.optional(
     s.object({
@@ -151,19 +153,19 @@ export type Wait = Intent & Pick<Waiting, "id" | "device" | "readyMs">;
 
 function linkOf(account: string, statement: { payload: string }): Link {
   const { genesis, statement: fields } = readPayload(statement.payload, payloadShape, "statement");
-  const common = { hash: statementHash(statement.payload) };
+  const hash = statementHash(statement.payload);
   if (genesis && accountId(statement.payload) === account) {
     if (genesis.requires.length > 0) throw updateNeeded("the account");
     const { home, authorities, expires_ms, created_ms: atMs } = genesis;
     const about = { device: deviceId(genesis.device), authorities, expires_ms };
-    return { ...common, ...about, home, number: 0, atMs, change: "genesis" };
+    return { hash, ...about, home, number: 0, atMs, change: "genesis" };
   }
   if (fields?.account !== account) throw s.malformed("a statement is about another account");
   const [change, value] = fields.change;
   const about = CHANGES.get(change)?.(value, change) ?? {};
   if (about.public) about.device = deviceId(about.public);
   const { number, previous, at_ms: atMs } = fields;
-  return { ...common, ...about, number, previous, atMs, change };
+  return { hash, ...about, number, previous, atMs, change };
 }
 
 export class AccountChain {
@@ -258,7 +260,7 @@ export class AccountChain {
       try {
         const view = viewShape(reply.custodians?.[ack.custodian], "custodians");
         if (restrictionsHash(view.restrictions) !== ack.restrictions) return false;
-        views.set(ack.custodian, { ...view, entry: ack.entry, items: new Set(view.restrictions) });
+        views.set(ack.custodian, { ...ack, ...view, items: new Set(view.restrictions) });
         return true;
       } catch {
         // One custodian's malformed answer must not make the chain unreadable.
@@ -296,7 +298,13 @@ export class AccountChain {
       const mayVeto = !recovered.has(id) && !this.#isInForce(VETO_ENDED + id);
       const isRevoked = !mayVeto || isBlocking(this.#d.trust, revokedAt);
       const state = isRevoked ? "revoked" : expiresMs <= this.#d.clock.now() ? "expired" : "live";
-      if (added) devices.set(id, { ...added, state, revokedAt, mayVeto, expiresMs });
+      // A custodian with another tip may know a kept device that these statements do not show.
+      const finishedAt = revokedAt.filter((name) => {
+        const { items, number, hash } = this.#views.get(name)!;
+        return !items.has(KEEPS_UNKNOWN + id) && this.links[number]?.hash === hash;
+      });
+      const keepsUnknown = isRevoked && !isBlocking(this.#d.trust, finishedAt);
+      if (added) devices.set(id, { ...added, state, revokedAt, mayVeto, keepsUnknown, expiresMs });
     }
     return [...devices.values()];
   }

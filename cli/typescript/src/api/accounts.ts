@@ -123,6 +123,8 @@ export interface Device {
   revokedAt: string[];
   /** Whether it can stop what waits. It still can after one authority has revoked it. */
   mayVeto: boolean;
+  /** Whether its revocation may keep a device that is not listed. Ask the user to revoke it again. */
+  keepsUnknown: boolean;
   addedBy: "sign_up" | "approval" | "recovery";
   /** The device that approved it. */
   approver: string | undefined;

@@ -36,8 +36,8 @@ export const codec = {
   id: (id: string): Bytes => concat(codec.integer(id.length / 2), unhex(id)),
   text: (text: string): Bytes => concat(codec.integer(utf8(text).length), utf8(text)),
   list: (items: Uint8Array[]): Bytes => concat(codec.integer(items.length), ...items),
-  optional: (value: Uint8Array | undefined): Bytes =>
-    value ? concat(codec.flag(true), value) : codec.flag(false),
+  optional: <T>(value: T | undefined, encode: (value: T) => Bytes): Bytes =>
+    value === undefined ? codec.flag(false) : concat(codec.flag(true), encode(value)),
   /** Returns what a custodian signs: label ‖ 00 ‖ codec(1, fields). */
   signed: (label: string, ...fields: Uint8Array[]): Bytes =>
     concat(utf8(label), Uint8Array.of(0, 1), ...fields),

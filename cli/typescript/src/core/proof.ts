@@ -95,7 +95,7 @@ export function attestationBytes(deployment: string, a: Omit<Attestation, "signa
     flag(a.epoch >= ADMIN),
     integer(a.epoch % ADMIN),
     id(a.key_id),
-    optional(a.policy === undefined ? undefined : id(a.policy)),
+    optional(a.policy, id),
     list(a.earlier.map(id)),
     list(a.dealt_into.map(id)),
     integer(a.entry),
@@ -103,8 +103,8 @@ export function attestationBytes(deployment: string, a: Omit<Attestation, "signa
     flag(a.purged),
     list(of_epoch.map(id)),
     flag(has_more),
-    optional(first_epochs && list(first_epochs.map(integer))),
-    optional(oldest_ms === undefined ? undefined : integer(oldest_ms)),
+    optional(first_epochs?.map(integer), list),
+    optional(oldest_ms, integer),
   );
 }
 

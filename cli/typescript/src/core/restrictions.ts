@@ -7,17 +7,19 @@ import * as s from "./shape.ts";
 const ITEMS_MAX = 32_768;
 
 /** An item is one of these bytes and an id, in hex. */
-export const [REVOKED, VETO_ENDED, VETOED] = ["00", "01", "02"];
+export const [REVOKED, VETO_ENDED, VETOED, KEEPS_UNKNOWN] = ["00", "01", "02", "03"];
 
-const setShape = s.object({ revoked: s.record, vetoed: s.list(s.id, ITEMS_MAX) });
+const ids = s.list(s.id, ITEMS_MAX);
+const setShape = s.object({ revoked: s.record, vetoed: ids, keeps_unknown: ids });
 
 /** Reads a set as its sorted items. */
 export const restrictionsShape: s.Shape<string[]> = (value, path) => {
-  const { revoked, vetoed } = setShape(value, path);
-  const devices = s.list(s.id, ITEMS_MAX)(Object.keys(revoked), path);
+  const { revoked, vetoed, keeps_unknown } = setShape(value, path);
+  const devices = ids(Object.keys(revoked), path);
   return [
     ...devices.map((id) => (s.flag(revoked[id], path) ? VETO_ENDED : REVOKED) + id),
     ...vetoed.map((hash) => VETOED + hash),
+    ...keeps_unknown.map((id) => KEEPS_UNKNOWN + id),
   ].sort();
 };
 

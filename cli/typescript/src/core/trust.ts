@@ -134,12 +134,9 @@ export function tipBytes(deployment: string, chain: Chain, ack: Omit<Ack, "signa
     text(ack.custodian),
     ...("account" in chain ? [integer(0), id(chain.account)] : [integer(1), id(chain.chat)]),
     integer(ack.number),
-    unhex(ack.hash),
-    unhex(ack.restrictions),
-    integer(ack.entry),
-    integer(ack.time_ms),
-    integer(ack.signed_ms),
-    optional(ack.challenge === undefined ? undefined : id(ack.challenge)),
+    unhex(ack.hash + ack.restrictions),
+    ...[ack.entry, ack.time_ms, ack.signed_ms].map(integer),
+    optional(ack.challenge, id),
   );
 }
 
@@ -165,11 +162,13 @@ const opens = (trust: Trust, set: readonly string[]) =>
 export const isBlocking = (trust: Trust, signed: readonly string[]) =>
   !opens(trust, missingFrom(trust, signed));
 
+const ofTip = (acks: readonly Ack[], tip: Tip) =>
+  acks.filter(({ number, hash }) => number === tip.number && hash === tip.hash);
+
 /** Returns the latest time at which a blocking set has signed `tip` as the newest, or 0. */
 export function signedMsOf(trust: Trust, tip: Tip, verified: readonly Ack[]): number {
-  const ofTip = verified.filter(({ number, hash }) => number === tip.number && hash === tip.hash);
   const signed: string[] = [];
-  for (const ack of ofTip.sort((a, b) => b.signed_ms - a.signed_ms)) {
+  for (const ack of ofTip(verified, tip).sort((a, b) => b.signed_ms - a.signed_ms)) {
     signed.push(ack.custodian);
     if (isBlocking(trust, signed)) return ack.signed_ms;
   }
@@ -207,8 +206,7 @@ export async function requireSigned(
   acks: readonly Ack[],
   needsQuorum: boolean,
 ): Promise<Outcome> {
-  const ofTip = acks.filter(({ number, hash }) => number === tip.number && hash === tip.hash);
-  const signed = await signersOf(trust, chain, ofTip);
+  const signed = await signersOf(trust, chain, ofTip(acks, tip));
   const outcome = outcomeOf(trust, signed);
   if (outcome && (!needsQuorum || opens(trust, signed))) return outcome;
   const who = signed.length > 0 ? `only ${signed.join(", ")}` : "no custodian";

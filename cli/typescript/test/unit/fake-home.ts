@@ -95,7 +95,7 @@ export async function accountViews(
 ) {
   const [signed, custodians] = [[] as object[], {} as Record<string, any>];
   for (const name of NAMES) {
-    const restrictions = { revoked: {}, vetoed: [], ...sets[name] };
+    const restrictions = { revoked: {}, vetoed: [], keeps_unknown: [], ...sets[name] };
     const hash = restrictionsHash(restrictionsShape(restrictions, name));
     signed.push(...(await acks({ account }, tip, [name], hash, signedMs)));
     custodians[name] = { restrictions, announced: [] };

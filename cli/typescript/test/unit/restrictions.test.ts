@@ -62,6 +62,28 @@ test("a home cannot hide a revocation, and one custodian cannot invent one", asy
   }
 });
 
+test("a home cannot hide that a revocation keeps an unknown device", async () => {
+  const { me, home, tip, signed } = await setUp();
+  const keepsUnknown = async () => (await me.devices())[0]!.keepsUnknown;
+  const finished = { revoked: { [idOf(0)]: true } };
+  const unfinished = { ...finished, keeps_unknown: [idOf(0)] };
+  home.sets = { ch: finished, is: finished, sg: unfinished };
+  assert.equal(await keepsUnknown(), false, "one custodian raises no alarm");
+  // The home has given the kept device to ch alone.
+  const later = { number: tip().number + 1, hash: "07".repeat(32) };
+  const ahead = await accountViews(me.account, later, home.sets);
+  home.edit = ({ acks }) => (acks[0] = ahead.acks[0]);
+  assert.equal(await keepsUnknown(), true);
+  home.sets.is = unfinished;
+  home.edit = () => undefined;
+  assert.equal(await keepsUnknown(), true);
+  await me.revokeDevice(idOf(0));
+  assert.deepEqual(signed().revoke.keeps, [me.device]);
+  home.edit = ({ custodians: { is, sg } }) =>
+    (is.restrictions = sg.restrictions = ahead.custodians.ch.restrictions);
+  await assert.rejects(me.devices(), { code: "statement_not_done" });
+});
+
 test("a revocation keeps its signer, whatever one custodian says and however many were added", async () => {
   const { me, home, signed } = await setUp(40);
   home.sets.sg = { revoked: { [idOf(1)]: true, [me.device]: true } };

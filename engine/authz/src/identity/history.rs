@@ -500,7 +500,12 @@ impl<'a> Tree<'a> {
         for (device, added) in added.filter(|(device, _)| revoked.contains(device)) {
             let record = state.devices.remove(&device).unwrap_or(added);
             let ends_veto = without_veto.contains(&device);
-            let entry = RevokedDevice { record, revoked_ms, by_closing: false, ends_veto };
+            let lists = set.keeps.range((device, false)..=(device, true));
+            let mut kept = lists.flat_map(|(_, keeps)| keeps);
+            let keeps_unknown =
+                kept.any(|id| !state.devices.contains_key(id) && !revoked.contains(id));
+            let entry =
+                RevokedDevice { record, revoked_ms, by_closing: false, ends_veto, keeps_unknown };
             state.revoked.entry(device).or_insert(entry);
         }
         let AccountState { recovery, announced, devices, code_only, .. } = &mut state;

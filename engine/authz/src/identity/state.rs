@@ -58,6 +58,8 @@ pub struct RevokedDevice {
     pub by_closing: bool,
     /// Whether it has also lost its veto.
     pub ends_veto: bool,
+    /// Whether its revocation keeps a device that is unknown here, and so can still arrive.
+    pub keeps_unknown: bool,
 }
 
 /// The effect of an account's revocations and vetoes at one custodian.
@@ -68,6 +70,9 @@ pub struct Restrictions {
     pub revoked: BTreeMap<DeviceId, bool>,
     #[serde(with = "AtMost::<{ Restrictions::VETOED_MAX }>")]
     pub vetoed: BTreeSet<StatementHash>,
+    /// The revoked devices whose revocation keeps a device that the custodian does not know.
+    #[serde(with = "AtMost::<{ Restrictions::REVOKED_MAX }>")]
+    pub keeps_unknown: BTreeSet<DeviceId>,
 }
 
 impl Restrictions {
@@ -80,11 +85,17 @@ impl Restrictions {
     pub fn hash(&self) -> [u8; 32] {
         let revoked = self.revoked.iter().map(|(id, ends_veto)| (u8::from(*ends_veto), id.0));
         let vetoed = self.vetoed.iter().map(|hash| (2, hash.0));
+        let unfinished = self.keeps_unknown.iter().map(|id| (3, id.0));
         let mut hasher = blake3::Hasher::new_derive_key(labels::RESTRICTIONS);
-        for (kind, id) in BTreeSet::from_iter(revoked.chain(vetoed)) {
+        for (kind, id) in BTreeSet::from_iter(revoked.chain(vetoed).chain(unfinished)) {
             hasher.update(&[kind]).update(&id);
         }
         hasher.finalize().into()
+    }
+
+    /// Whether `device` is revoked, and no addition of it can still get access.
+    pub fn has_finished(&self, device: &DeviceId) -> bool {
+        self.revoked.contains_key(device) && !self.keeps_unknown.contains(device)
     }
 }
 
@@ -177,7 +188,9 @@ impl AccountState {
         let revoked_ms = *self.closed_ms.get_or_insert(at_ms);
         (self.recovery, self.announced) = (None, Vec::new());
         for (device, record) in std::mem::take(&mut self.devices) {
-            let revoked = RevokedDevice { record, revoked_ms, by_closing: true, ends_veto: true };
+            let (by_closing, ends_veto, keeps_unknown) = (true, true, false);
+            let revoked =
+                RevokedDevice { record, revoked_ms, by_closing, ends_veto, keeps_unknown };
             self.revoked.insert(device, revoked);
         }
     }
@@ -185,7 +198,9 @@ impl AccountState {
     pub fn restrictions(&self) -> Restrictions {
         let revoked = self.revoked.iter().filter(|(_, r)| !r.by_closing);
         let revoked = revoked.map(|(id, r)| (*id, r.ends_veto)).collect();
-        Restrictions { revoked, vetoed: self.vetoed.clone() }
+        let unfinished = self.revoked.iter().filter(|(_, r)| r.keeps_unknown);
+        let keeps_unknown = unfinished.map(|(id, _)| *id).collect();
+        Restrictions { revoked, vetoed: self.vetoed.clone(), keeps_unknown }
     }
 
     /// Returns the key of a device that may veto, even if it has expired or was revoked.

@@ -134,6 +134,7 @@ pub struct Account {
     /// All devices, including expired and revoked ones.
     pub devices: Vec<AccountDevice>,
     /// `revoked` maps each revoked device to whether its veto has ended. `vetoed` lists hashes.
+    /// `keeps_unknown` lists the devices whose revocation keeps one that this custodian does not know.
     #[schema(value_type = Object)]
     pub restrictions: Restrictions,
     /// Whether every recovery needs the code.

@@ -2,6 +2,12 @@
 
 use crate::simulated;
 use crate::world::{CUSTODIANS, Ran, World, node, run, topology};
+use quorate_authz::identity::Restrict;
+use quorate_client::accounts::VerifiedChain;
+use quorate_client::accounts::enrolment::sign_restriction;
+use quorate_client::{Deployment, Keystore, now_ms};
+use quorate_core::types::DeviceId;
+use quorate_protocol::api::{PostStatement, SubmitAccountStatement};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
@@ -205,4 +211,32 @@ fn a_repeated_removal_does_not_report_one_that_was_undone() {
     json(&chat_as("bo", &["add", chat, "cem"]));
     let removed = json(&chat_as("anna", &["remove", chat, "cem"]));
     assert!(removed["number"] == 6 && removed["assurance"] == "in_force", "{removed}");
+}
+
+#[test]
+fn a_device_that_revoked_itself_and_kept_an_unknown_one_is_not_shown_as_revoked() {
+    let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
+    let (anna, dir) = (world.wait(world.d.log_in("anna")).unwrap(), world.scratch().join("phone"));
+    let device_as =
+        |args: &[&str]| json(&world.quorate_as("anna", &[&["--json", "device"], args].concat()));
+    device_as(&["add", "--to", text(&dir)]);
+    let (phone, account) = (Keystore::load(&dir).unwrap(), anna.account);
+    let (device, keeps) = (phone.device().unwrap(), [DeviceId([7; 32])].into());
+    let change = Restrict::Revoke { device, keeps, ends_veto: true };
+    let signed =
+        sign_restriction((anna.deployment, account), now_ms(), change, &[&phone.key().unwrap()]);
+    let deployment = Deployment::find(Some(world.dir())).unwrap();
+    let client = deployment.client(Some(deployment.signer(&anna).unwrap())).unwrap();
+    let body = PostStatement { statement: (&signed).into() };
+    world.wait(client.call(&SubmitAccountStatement { account, body })).unwrap();
+
+    let trusted = deployment.known(None).unwrap().unwrap();
+    for is_finished in [false, true] {
+        let chain = world.wait(VerifiedChain::read(&client, &trusted, &anna, None)).unwrap();
+        assert_eq!(chain.revoked.contains(&device), is_finished);
+        let list = device_as(&["list"]);
+        let row = list["devices"].as_array().unwrap().iter().find(|d| d["this"] == false).unwrap();
+        assert!(row["revoked"] == is_finished && row["keeps_unknown"] == !is_finished, "{list}");
+        device_as(&["revoke", &device.to_string()]);
+    }
 }

@@ -31,8 +31,8 @@ export function Devices() {
       <Problem error={devices.error} />
       <ul class="rows" aria-label="Devices">
         {devices.value
-          ?.filter(({ mayVeto }) => mayVeto)
-          .map(({ id, current, state, revokedAt, addedBy, approver, addedMs }) => (
+          ?.filter(({ mayVeto, keepsUnknown }) => mayVeto || keepsUnknown)
+          .map(({ id, current, state, revokedAt, keepsUnknown, addedBy, approver, addedMs }) => (
             <li key={id}>
               <Icon name="device" />
               <div class="grow">
@@ -48,9 +48,11 @@ export function Devices() {
                 </small>
                 {revokedAt.length > 0 && (
                   <small>
-                    {state === "revoked"
-                      ? "An identity authority has revoked it. It can still stop a recovery."
-                      : `Only ${list(revokedAt)} of the custodians reported it as revoked.`}
+                    {keepsUnknown
+                      ? "It is revoked, but may have kept a device that is not listed. Revoke it again."
+                      : state === "revoked"
+                        ? "An identity authority has revoked it. It can still stop a recovery."
+                        : `Only ${list(revokedAt)} of the custodians reported it as revoked.`}
                   </small>
                 )}
               </div>

@@ -50,6 +50,28 @@ fn a_withheld_addition_is_revoked_although_the_thief_revoked_itself_first() {
 }
 
 #[test]
+fn custodians_sign_that_a_revocation_keeps_an_unknown_device() {
+    let mut w = World::new();
+    w.accept(&[w.adds(1, 2)]);
+    w.accept(&[w.adds(2, 3)]);
+    let withheld = w.adds(2, 4);
+    assert_eq!(w.act(revocation(id(2), &[3, 4], true), &[2]), "ok");
+    let shown = w.state.restrictions();
+    assert_eq!(shown.keeps_unknown, [id(2)].into());
+    assert_ne!(shown.hash(), Restrictions { keeps_unknown: [].into(), ..shown.clone() }.hash());
+    w.source = Source::Vouched;
+    assert!(w.offer(&withheld).unwrap().restrictions().has_finished(&id(2)), "it has arrived");
+
+    // After one authority's revocation, the unknown device would still get a veto.
+    for (ends_veto, by) in [(false, 100), (true, 1)] {
+        assert_eq!(w.act(revocation(id(2), &[3], ends_veto), &[by]), "ok");
+        assert_eq!(w.state.restrictions().has_finished(&id(2)), ends_veto);
+    }
+    w.accept(&[withheld]);
+    assert_eq!([3, 4].map(|n| w.live(n)), [true, false]);
+}
+
+#[test]
 fn a_revocation_spares_a_device_by_keeping_the_line_to_it() {
     let mut w = World::new();
     let lines = [(2, 1), (3, 2), (4, 1)];
