@@ -90,7 +90,7 @@ fn state() -> Account {
     let state = json!({
         "id": ACCOUNT, "number": 3, "hash": TIP, "at_ms": 0, "fork": [], "authorities": ["bank", "post"],
         "devices": devices, "code_only": false, "code": public(CODE), "inactivity_months": 18, "restricted": false,
-        "announced": [], "restrictions": {"revoked": {device_id(&public(REVOKED)).to_string(): true}, "vetoed": []},
+        "announced": [], "restrictions": {"revoked": {device_id(&public(REVOKED)).to_string(): true}, "vetoed": [], "keeps_unknown": []},
     });
     serde_json::from_value(state).unwrap()
 }
