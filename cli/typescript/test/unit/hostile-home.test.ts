@@ -259,13 +259,16 @@ test("after an unknown outcome, a later session submits the same statement", asy
 
 test("a home cannot report a retry as done with earlier acknowledgements", async () => {
   for (const challenge of [undefined, "07".repeat(16)]) {
-    const { me } = await sessionAt(async ({ body, query }) => {
-      if (!body) return { ...TIP, members: [] };
-      if (!query.has("challenge")) return problem(503, "timeout", { outcome: "unknown" });
-      return { acks: await acks({ chat: CHAT }, { ...tipOf(body.statement), challenge }) };
+    let earlier: object | undefined;
+    const { me } = await sessionAt(async ({ body }) => {
+      if (!body) return earlier ? problem(403, "refused") : { ...TIP, members: [] };
+      if (earlier) return earlier;
+      earlier = { acks: await acks({ chat: CHAT }, { ...tipOf(body.statement), challenge }) };
+      return Response.json({});
     });
-    for (const _ of ["first attempt", "retry"])
-      await assert.rejects(me.chat(CHAT).remove(OTHER), { kind: "unknown_outcome" });
+    await assert.rejects(me.chat(CHAT).remove(OTHER), MALFORMED);
+    // The client goes on to sign a new statement, for which it asks for the tip.
+    await assert.rejects(me.chat(CHAT).remove(OTHER), { code: "refused" });
   }
 });
 

@@ -31,7 +31,7 @@ import {
   proofShape,
 } from "../../src/core/proof.ts";
 import { restrictionsHash, restrictionsShape } from "../../src/core/restrictions.ts";
-import { readTrust, tipBytes } from "../../src/core/trust.ts";
+import { acksShape, readTrust, tipBytes } from "../../src/core/trust.ts";
 import { signGrant } from "../../src/net/grants.ts";
 
 const load = (name: string) =>
@@ -96,7 +96,11 @@ test("custodians", async () => {
   assert.ok(acks.length > 0 && attestations.length > 0);
   for (const { chain, ack, valid } of acks) {
     assert.equal(
-      await verify(log_key.public, tipBytes(deployment, chain, ack), ack.signature),
+      await verify(
+        log_key.public,
+        tipBytes(deployment, chain, acksShape([ack], "ack")[0]!),
+        ack.signature,
+      ),
       valid,
     );
   }
