@@ -95,7 +95,7 @@ export function attestationBytes(deployment: string, a: Omit<Attestation, "signa
     flag(a.epoch >= ADMIN),
     integer(a.epoch % ADMIN),
     id(a.key_id),
-    optional(a.policy === undefined ? undefined : id(a.policy)),
+    optional(a.policy, id),
     list(a.earlier.map(id)),
     list(a.dealt_into.map(id)),
     integer(a.entry),
@@ -103,8 +103,8 @@ export function attestationBytes(deployment: string, a: Omit<Attestation, "signa
     flag(a.purged),
     list(of_epoch.map(id)),
     flag(has_more),
-    optional(first_epochs && list(first_epochs.map(integer))),
-    optional(oldest_ms === undefined ? undefined : integer(oldest_ms)),
+    optional(first_epochs?.map(integer), list),
+    optional(oldest_ms, integer),
   );
 }
 
@@ -228,11 +228,11 @@ class Judge {
         .sort((a, b) => beforeMs(b) - beforeMs(a));
       const spreads = this.#keys.map((key) => spread(key, ofKey(all, key)));
       const cleared = [...new Set(signers(counting))];
-      // During a move, the later history may be only at the new custodians.
-      const present = what === "clear" ? this.#known[0] : undefined;
+      // During a move, the unlisted epochs may be only at the new custodians.
+      const present = this.#known[0]!;
       const blocks = (names: string[]) =>
         spreads.some((key) => !key.opens(without(key.holders, names))) &&
-        !present?.opens(without(present.custodians, names));
+        !present.opens(without(present.custodians, names));
       const last = cleared.find((_, n) => blocks(cleared.slice(0, n + 1)));
       const latest = counting.find((a) => a.custodian === last);
       isUnreadable &&= latest !== undefined;

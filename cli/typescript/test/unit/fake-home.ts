@@ -63,13 +63,21 @@ export const trust = readTrust(trustFile);
 
 export function acks(
   chain: Chain,
-  tip: Tip,
+  tip: Tip & { challenge?: string | undefined },
   names = NAMES,
   restrictions = "00".repeat(32),
   signed_ms = 0,
 ) {
   const sign = async (custodian: string) => {
-    const ack = { custodian, ...tip, restrictions, entry: 7, time_ms: 9, signed_ms };
+    const ack = {
+      custodian,
+      challenge: undefined,
+      ...tip,
+      restrictions,
+      entry: 7,
+      time_ms: 9,
+      signed_ms,
+    };
     return {
       ...ack,
       signature: hex(await (await logKey(custodian)).sign(tipBytes(DEPLOYMENT, chain, ack))),
@@ -87,7 +95,7 @@ export async function accountViews(
 ) {
   const [signed, custodians] = [[] as object[], {} as Record<string, any>];
   for (const name of NAMES) {
-    const restrictions = { revoked: {}, vetoed: [], ...sets[name] };
+    const restrictions = { revoked: {}, vetoed: [], keeps_unknown: [], ...sets[name] };
     const hash = restrictionsHash(restrictionsShape(restrictions, name));
     signed.push(...(await acks({ account }, tip, [name], hash, signedMs)));
     custodians[name] = { restrictions, announced: [] };

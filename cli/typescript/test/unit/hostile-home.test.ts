@@ -241,7 +241,12 @@ test("after an unknown outcome, a later session submits the same statement", asy
   );
   await assert.rejects(first.me.chat(CHAT).leave(), { kind: "unknown_outcome" });
   const second = await sessionAt(
-    async ({ body }) => ({ acks: await acks({ chat: CHAT }, tipOf(body.statement)) }),
+    async ({ body, query }) => ({
+      acks: await acks(
+        { chat: CHAT },
+        { ...tipOf(body.statement), challenge: query.get("challenge")! },
+      ),
+    }),
     ACCOUNT,
     store,
   );
@@ -250,6 +255,21 @@ test("after an unknown outcome, a later session submits the same statement", asy
     second.asked.map(({ body }) => body),
     [first.asked.at(-1)?.body],
   );
+});
+
+test("a home cannot report a retry as done with earlier acknowledgements", async () => {
+  for (const challenge of [undefined, "07".repeat(16)]) {
+    let earlier: object | undefined;
+    const { me } = await sessionAt(async ({ body }) => {
+      if (!body) return earlier ? problem(403, "refused") : { ...TIP, members: [] };
+      if (earlier) return earlier;
+      earlier = { acks: await acks({ chat: CHAT }, { ...tipOf(body.statement), challenge }) };
+      return Response.json({});
+    });
+    await assert.rejects(me.chat(CHAT).remove(OTHER), MALFORMED);
+    // The client goes on to sign a new statement, for which it asks for the tip.
+    await assert.rejects(me.chat(CHAT).remove(OTHER), { code: "refused" });
+  }
 });
 
 test("a home cannot hide a device from the chain that custodians signed", async () => {
