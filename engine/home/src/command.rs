@@ -118,11 +118,22 @@ pub enum Command {
     UndoStatement(ChatId, StatementHash),
 }
 
+/// Whether a command may use the reserve of nearly full disks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpaceUse {
+    /// Never, because it adds data.
+    NewData,
+    /// As far as [`crate::reserve`] allows it to the account that asks for it.
+    Allowance(AccountId),
+    /// Always. No account can make the shard grow by repeating only such commands.
+    Reserve,
+}
+
 /// What the code around a command must know about the data in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Footprint {
-    /// Whether a nearly full disk refuses it. Removals, revocations and reads must still work.
-    pub adds_data: bool,
+    /// Removals, revocations and reads must still work on a nearly full disk.
+    pub space: SpaceUse,
     /// The key of the content in it.
     ///
     /// A refused command leaves that content in the raft log. `apply` notes this key, so that a later
@@ -134,7 +145,8 @@ impl Command {
     /// Describes the command's data. Each new command or step must choose, so there is no `_` arm.
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     pub fn footprint(&self) -> Footprint {
-        let new_content = |key| Footprint { adds_data: true, sealed_under: Some(key) };
+        let new_content = |key| Footprint { space: SpaceUse::NewData, sealed_under: Some(key) };
+        let no_content = |space| Footprint { space, sealed_under: None };
         match self {
             Self::WriteMessages(c) => new_content(c.key),
             Self::Deletion(DeletionStep::Edit(c, _)) => new_content(c.key),
@@ -142,10 +154,17 @@ impl Command {
             Self::ChatStatement(c) => {
                 let payload = c.statement.read("chat statement");
                 let is_free = matches!(payload, Ok(ChatPayload::Statement(s)) if !s.is_charged());
-                Footprint { adds_data: !is_free, sealed_under: None }
+                no_content(if is_free { SpaceUse::Allowance(c.account) } else { SpaceUse::NewData })
+            }
+            Self::Deletion(DeletionStep::Record(c) | DeletionStep::Retry(_, c))
+            | Self::Timer(TimerStep::Seen { deletion: c, .. }) => {
+                no_content(SpaceUse::Allowance(c.account))
+            }
+            Self::Moderation(ModerationStep::Block { by, .. } | ModerationStep::Ban { by, .. }) => {
+                no_content(SpaceUse::Allowance(*by))
             }
             Self::CreateChat(_) | Self::SetMarks(_) | Self::Backup(BackupStep::Restore(..)) => {
-                Footprint { adds_data: true, sealed_under: None }
+                no_content(SpaceUse::NewData)
             }
             Self::SetPolicy(_)
             | Self::AdoptStatements(..)
@@ -169,24 +188,20 @@ impl Command {
             | Self::Unsubscribe { .. }
             | Self::Service(ServiceChange::Enrol { .. } | ServiceChange::End { .. })
             | Self::Moderation(
-                ModerationStep::Block { .. }
-                | ModerationStep::Ban { .. }
-                | ModerationStep::Unblock { .. }
+                ModerationStep::Unblock { .. }
                 | ModerationStep::Unban { .. }
                 | ModerationStep::TakeDown { .. }
                 | ModerationStep::LiftTakedown { .. },
             )
             | Self::Register(RegisterStep::Enter(_) | RegisterStep::Witnessed(..))
             | Self::Deletion(
-                DeletionStep::Record(_)
-                | DeletionStep::Pause(_)
+                DeletionStep::Pause(_)
                 | DeletionStep::Intent(_)
                 | DeletionStep::Switch { .. }
                 | DeletionStep::Replicated { .. }
                 | DeletionStep::Erased { .. }
                 | DeletionStep::DropGarbage
                 | DeletionStep::NotAbandoned(_)
-                | DeletionStep::Retry(..)
                 | DeletionStep::Hold(..)
                 | DeletionStep::Cancel(_),
             )
@@ -196,9 +211,7 @@ impl Command {
                 | UploadStep::Abandon(_)
                 | UploadStep::Place(_),
             )
-            | Self::Timer(
-                TimerStep::Seen { .. } | TimerStep::AdminKey { .. } | TimerStep::EndDue { .. },
-            )
+            | Self::Timer(TimerStep::AdminKey { .. } | TimerStep::EndDue { .. })
             | Self::Move(
                 MoveStep::Start(_)
                 | MoveStep::Pace(_)
@@ -217,7 +230,7 @@ impl Command {
                 | BackupStep::EndWaits
                 | BackupStep::Incarnation(_)
                 | BackupStep::Orphans(..),
-            ) => Footprint { adds_data: false, sealed_under: None },
+            ) => no_content(SpaceUse::Reserve),
         }
     }
 }
@@ -602,6 +615,8 @@ pub enum Reply {
     RowTooLarge {
         reason: String,
     },
+    /// A step of a restore has done a part of its work. Propose it again.
+    Unfinished,
 }
 
 impl Reply {

@@ -29,6 +29,7 @@ pub mod proofs;
 pub mod quota;
 pub mod read;
 pub mod register;
+pub mod reserve;
 pub mod rows;
 pub mod salvage;
 pub mod search;

@@ -15,6 +15,10 @@ use std::cell::Cell;
 pub const PASSED_ROWS_MAX: usize = 1 << 18;
 /// A command that works through a queue stops when it has changed this many rows.
 const STEP_ROWS: usize = 8_192;
+/// It also stops when the values that it has written have this size.
+const STEP_BYTES: usize = 8 << 20;
+/// The size of the values that one command may write. Builds with assertions panic beyond it.
+pub const WRITTEN_BYTES_MAX: usize = 4 * STEP_BYTES;
 
 fn pass(passed: &Cell<usize>, rows: usize) {
     passed.update(|count| count + rows);
@@ -80,20 +84,40 @@ pub struct Transaction<'a> {
     store: &'a mut dyn Kv,
     limits: &'static RowLimits,
     changes: Rows,
+    /// The size of the values in `changes`.
+    bytes: usize,
     passed: Cell<usize>,
     exceeded: Option<RowTooLarge>,
 }
 
 impl<'a> Transaction<'a> {
     pub fn new(store: &'a mut dyn Kv, limits: &'static RowLimits) -> Self {
-        Self { store, limits, changes: Rows::default(), passed: Cell::new(0), exceeded: None }
+        Self {
+            store,
+            limits,
+            changes: Rows::default(),
+            bytes: 0,
+            passed: Cell::new(0),
+            exceeded: None,
+        }
+    }
+
+    fn change(&mut self, key: &[u8], value: Option<&[u8]>) {
+        pass(&self.passed, 1);
+        let earlier = self.changes.insert(key.to_vec(), value.map(<[u8]>::to_vec)).flatten();
+        self.bytes += value.map_or(0, <[u8]>::len);
+        self.bytes -= earlier.map_or(0, |row| row.len());
+        debug_assert!(
+            self.bytes <= WRITTEN_BYTES_MAX,
+            "a command wrote more than {WRITTEN_BYTES_MAX} bytes; do this work in steps"
+        );
     }
 
     /// Whether a command that works through a queue must leave the rest to the next one.
     ///
     /// Reads do not count, so that nodes agree while they run different versions of the program.
     pub fn is_step_full(&self) -> bool {
-        self.changes.len() >= STEP_ROWS
+        self.changes.len() >= STEP_ROWS || self.bytes >= STEP_BYTES
     }
 
     /// Ends a command with its `result`. Stores its changes, unless a row was too large.
@@ -105,6 +129,7 @@ impl<'a> Transaction<'a> {
         result: Result<T, KvError>,
     ) -> Result<Result<T, RowTooLarge>, KvError> {
         let changes = std::mem::take(&mut self.changes);
+        self.bytes = 0;
         self.passed.set(0);
         if let Some(exceeded) = self.exceeded.take() {
             return Ok(Err(exceeded));
@@ -154,14 +179,12 @@ impl Kv for Transaction<'_> {
             let bytes = key.len() + value.len();
             return Err(KvError(self.exceeded.insert(RowTooLarge { table, bytes }).to_string()));
         }
-        pass(&self.passed, 1);
-        self.changes.insert(key.to_vec(), Some(value.to_vec()));
+        self.change(key, Some(value));
         Ok(())
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<(), KvError> {
-        pass(&self.passed, 1);
-        self.changes.insert(key.to_vec(), None);
+        self.change(key, None);
         Ok(())
     }
 }
@@ -204,6 +227,15 @@ mod tests {
         while let Some((key, _)) = NOTES.all().first(&kv).unwrap() {
             NOTES.delete(&mut kv, key).unwrap();
         }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[should_panic = "wrote more than"]
+    fn a_command_that_writes_too_many_bytes_panics() {
+        let mut store = filled(0);
+        let mut kv = Transaction::new(&mut store, &LIMITS);
+        kv.change(b"large", Some(&vec![0; WRITTEN_BYTES_MAX + 1]));
     }
 
     #[test]

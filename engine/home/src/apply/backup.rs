@@ -139,7 +139,9 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
         RestoreStep::Deletions(statements) => {
             for statement in &statements {
                 if let Ok(mandate) = Mandate::read(statement) {
-                    repeat_deletion(cx, mandate)?;
+                    if !repeat_deletion(cx, mandate)? {
+                        return Ok(Reply::Unfinished);
+                    }
                 } else if let Ok(cancellation) = Cancellation::read(statement) {
                     pending::apply_cancellation(cx, &cancellation, statement)?;
                 }
@@ -151,7 +153,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             }
             accounts::end_if_orphaned(cx, &chat)?;
         }
-        RestoreStep::DropEpoch(chat, epoch) => drop_epoch(cx, chat, epoch)?,
+        RestoreStep::DropEpoch(chat, epoch) => return drop_epoch(cx, chat, epoch),
         RestoreStep::DropChat(chat) => {
             remove::end_chat(cx, &chat, None)?;
             report(cx, &chat, &|loss| loss.deleted_later = true)?;
@@ -278,8 +280,8 @@ fn exceeds_rights(cx: &Context<'_>, d: &Deletion) -> KvResult<bool> {
     Ok(false)
 }
 
-/// Carries out a deletion that the lost home accepted.
-fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
+/// Carries out a deletion that the lost home accepted. Returns false if it needs another command.
+fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<bool> {
     let d = mandate.deletion();
     // After a restore, message ids are used again, so an earlier statement means other messages.
     let is_outdated = d.at_ms < cx.meta.backup.restored_ms;
@@ -287,27 +289,30 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
         || deletion(cx.kv, &d.chat, &id_of(&mandate))?.is_some()
         || exceeds_rights(cx, d)?
     {
-        return Ok(());
+        return Ok(true);
     }
     rounds::adopt(cx, &mandate)?;
     // A hostile home may have handed over a statement that does not say that it must be pending.
     if d.pending || d.what.ends_epochs() && is_shared(cx.kv, &d.chat, d.at_ms)? {
-        return pending::begin(cx, &mandate, Plan::default());
+        return pending::begin(cx, &mandate, Plan::default()).map(|()| true);
+    }
+    let plan = plan_targets(cx, d)?;
+    if !holds::preserve_ahead(cx, &d.chat, &plan.messages)? {
+        return Ok(false);
     }
     let lost = retire_lost_epochs(cx, &mandate)?;
     if cx.chat(&d.chat)?.is_some() {
-        remove_targets(cx, mandate.clone())?;
+        remove_targets(cx, mandate.clone(), plan)?;
     }
-    add_lost_epochs(cx, &mandate, &lost)
+    add_lost_epochs(cx, &mandate, &lost).map(|()| true)
 }
 
-/// Removes those targets of a repeated deletion that the backup has.
-fn remove_targets(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
-    let d = mandate.deletion();
+/// Finds those messages of a repeated deletion that the backup has.
+fn plan_targets(cx: &Context<'_>, d: &Deletion) -> KvResult<Plan> {
     let mut plan = Plan::default();
     match d.what {
-        DeletionScope::Chat => report(cx, &d.chat, &|loss| loss.deleted_later = true)?,
-        DeletionScope::Clear | DeletionScope::Rekey => {}
+        _ if cx.chat(&d.chat)?.is_none() => {}
+        DeletionScope::Chat | DeletionScope::Clear | DeletionScope::Rekey => {}
         DeletionScope::Me => {
             let mut selection = Selection::from(d);
             for (first, last) in std::mem::take(&mut selection.ranges) {
@@ -316,15 +321,30 @@ fn remove_targets(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
             }
             plan = plan::plan(cx.kv, &selection)?.unwrap_or_default();
         }
-        // No text goes to the admin list, because the admins' 48 hours may be over.
         DeletionScope::Own | DeletionScope::Anyone => {
             for id in &d.messages {
                 // Custodians have checked that an admin may read the named epochs.
                 let is_unnamed =
                     read::header(cx.kv, &d.chat, *id)?.is_some_and(|row| !d.covers(row.epoch));
-                if is_unnamed && d.what == DeletionScope::Anyone {
-                    continue;
+                if !is_unnamed || d.what == DeletionScope::Own {
+                    plan.messages.push(*id);
                 }
+            }
+        }
+        DeletionScope::Former => plan.messages.extend(d.messages.iter().filter(|id| **id > 0)),
+    }
+    Ok(plan)
+}
+
+/// Removes those targets of a repeated deletion that the backup has.
+fn remove_targets(cx: &mut Context<'_>, mandate: Mandate, mut plan: Plan) -> KvResult<()> {
+    let d = mandate.deletion();
+    match d.what {
+        DeletionScope::Chat => report(cx, &d.chat, &|loss| loss.deleted_later = true)?,
+        DeletionScope::Clear | DeletionScope::Rekey | DeletionScope::Me => {}
+        // No text goes to the admin list, because the admins' 48 hours may be over.
+        DeletionScope::Own | DeletionScope::Anyone => {
+            for id in &std::mem::take(&mut plan.messages) {
                 let removed = remove::remove_message(cx, &d.chat, *id)?;
                 plan.out_of_reach.extend(removed.map(|row| row.epoch));
             }
@@ -334,7 +354,7 @@ fn remove_targets(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<()> {
             return report(cx, &d.chat, &|loss| loss.profile_outdated = true);
         }
         DeletionScope::Former => {
-            for id in d.messages.iter().filter(|id| **id > 0) {
+            for id in &std::mem::take(&mut plan.messages) {
                 let removed = remove::remove_message(cx, &d.chat, *id)?;
                 let count = u64::from(removed.is_some());
                 plan.out_of_reach.extend(removed.map(|row| row.epoch));
@@ -398,8 +418,8 @@ fn count_skipped_records(cx: &mut Context<'_>, chat: &ChatId) -> KvResult<()> {
     }
 }
 
-fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()> {
-    let Some(row) = read::epoch(cx.kv, &chat, epoch)? else { return Ok(()) };
+fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<Reply> {
+    let Some(row) = read::epoch(cx.kv, &chat, epoch)? else { return Ok(Reply::Done) };
     let mut count = 0;
     let (ids, others) = candidates(cx.kv, &chat, epoch, row.first)?;
     for item in ids.map(|id| ListItem::Record(id, 0)).chain(others) {
@@ -411,6 +431,10 @@ fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()
                 }
             }
         }
+        if count > 0 && cx.is_step_full() {
+            report(cx, &chat, &|loss| loss.destroyed += count)?;
+            return Ok(Reply::Unfinished);
+        }
     }
     let mut texts = table::UNSEALED.under((chat, epoch));
     while let Some((key @ (.., id, revision), _)) = texts.next_page(cx.kv, 1)?.pop() {
@@ -418,7 +442,7 @@ fn drop_epoch(cx: &mut Context<'_>, chat: ChatId, epoch: EpochNo) -> KvResult<()
         table::REMOVED_TEXT.delete(cx.kv, (chat, id, revision))?;
     }
     rekey::end_epoch(cx, &chat, epoch, None)?;
-    report(cx, &chat, &|loss| loss.destroyed += count)
+    report(cx, &chat, &|loss| loss.destroyed += count).map(|()| Reply::Done)
 }
 
 fn prepare_chat(cx: &mut Context<'_>, chat: ChatId, orphans: &[(EpochNo, KeyId)]) -> KvResult<()> {

@@ -224,6 +224,8 @@ pub struct PendingRow {
     pub out_of_reach: BTreeSet<EpochNo>,
     /// When it was cancelled, and the statement.
     pub cancellation: Option<(WallMs, Envelope)>,
+    /// Whether its day is over and some of its messages are removed, so that nobody can cancel it.
+    pub is_final: bool,
 }
 
 /// Counts the changes of a chat's holders. See [`holds`](super::holds).

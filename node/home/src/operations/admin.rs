@@ -168,9 +168,13 @@ impl LeaderOperation for ShardCommand {
                 return Ok((leader.shard.read_index().await?, ()));
             }
         };
-        match leader.shard.propose(Command::Backup(step.map_err(invalid)?)).await? {
-            (_, Reply::Invalid { reason }) => Err(invalid(reason)),
-            (index, _) => Ok((index, ())),
+        let command = Command::Backup(step.map_err(invalid)?);
+        loop {
+            match leader.shard.propose(command.clone()).await? {
+                (_, Reply::Unfinished) => {}
+                (_, Reply::Invalid { reason }) => return Err(invalid(reason)),
+                (index, _) => return Ok((index, ())),
+            }
         }
     }
 }

@@ -8,7 +8,6 @@ use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::{ChatAction, ChatRefusal};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_home::command::{ModerationStep, Reply};
-use quorate_home::rows::table;
 use quorate_home::{Command, moderation};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::moderation::{BanAccount, Bans, ListBans, ListedTakedown, UnbanAccount};
@@ -16,15 +15,6 @@ use quorate_protocol::operation::{Nothing, PAGE_ITEMS_MAX};
 use serde::{Deserialize, Serialize};
 
 async fn commit(shard: &Shard, step: ModerationStep) -> Result<(u64, Nothing)> {
-    // Ids of strangers can be invented without end, so they must not use a disk's reserve.
-    let may_use_reserve = shard.view(|kv| match &step {
-        ModerationStep::Block { account, .. } => table::ACCOUNT.under(account).any(kv),
-        ModerationStep::Ban { chat, account, .. } => table::MEMBER.contains(kv, (chat, account)),
-        _ => Ok(true),
-    })?;
-    if !may_use_reserve {
-        shard.group.check_space()?;
-    }
     match (shard.propose_checked(Command::Moderation(step.clone())).await?, step) {
         ((index, Reply::Done), _) => Ok((index, Nothing)),
         ((_, Reply::Invalid { reason }), _) => Err(invalid(reason)),

@@ -11,13 +11,15 @@ pub use proposals::Proposed;
 use crate::context::locks::LockMap;
 use crate::error::{OperationError, Result, no_chat, not_done};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use proposals::ProposalQueue;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
 use quorate_home::apply::preview;
-use quorate_home::command::{Reply, TimerStep};
+use quorate_home::command::{Reply, SpaceUse, TimerStep};
 use quorate_home::deletion::timers::any_due;
+use quorate_home::reserve::{self, ReserveUse};
 use quorate_home::rows::{ChatRow, EpochRow};
 use quorate_home::{Command, Proposal, read};
 use quorate_net::workers::ChangeSignals;
@@ -106,6 +108,7 @@ pub struct Shard {
     pub group: Arc<dyn ShardGroup>,
     proposals: ProposalQueue,
     marks: Arc<marks::MarkQueue>,
+    reserve: Arc<Mutex<ReserveUse>>,
     /// The monotonic time until which new commands wait.
     held_until: Arc<AtomicU64>,
     /// Lets one reader of each chat end its overdue timers, while the others wait.
@@ -123,6 +126,7 @@ impl Shard {
             group,
             clock,
             marks: Arc::default(),
+            reserve: Arc::default(),
             held_until: Arc::default(),
             ending_timers: Arc::default(),
             knows_holds: Arc::default(),
@@ -175,8 +179,9 @@ impl Shard {
         while self.clock.mono() < self.held_until.load(Ordering::Relaxed) {
             sleep_ms(1).await;
         }
-        let needs_space = command.footprint().adds_data;
-        let bytes = Proposal { now_ms, command }.encode();
+        let proposal = Proposal { now_ms, command };
+        let bytes = proposal.encode();
+        let needs_space = self.needs_space(proposal).await?;
         let (index, reply) = self.proposals.propose(bytes, needs_space).await?;
         let reply = Reply::decode(&reply)
             .map_err(|e| OperationError::Unknown(format!("malformed reply from the shard: {e}")))?;
@@ -185,6 +190,23 @@ impl Shard {
             Reply::RowTooLarge { reason } => Err(not_done(reason).without_retry()),
             reply => Ok((index, reply)),
         }
+    }
+
+    /// Whether nearly full disks must refuse a command. If not, it may charge an allowance.
+    async fn needs_space(&self, proposal: Proposal) -> Result<bool> {
+        let account = match proposal.command.footprint().space {
+            SpaceUse::NewData => return Ok(true),
+            _ if self.group.check_space().is_ok() => {
+                *self.reserve.lock() = ReserveUse::default();
+                return Ok(false);
+            }
+            SpaceUse::Reserve => return Ok(false),
+            SpaceUse::Allowance(account) => account,
+        };
+        let shard = self.clone();
+        let growth = blocking(move || shard.view(|kv| reserve::growth(kv, proposal.clone())));
+        let growth = growth.await??;
+        Ok(!growth.is_some_and(|bytes| self.reserve.lock().charge(account, bytes)))
     }
 
     /// Delays new commands until `ms` from now. Replaces an earlier delay.

@@ -9,6 +9,7 @@ use crate::command::Reply;
 use crate::deletion::holds::{Hold, Holders, PoliciesInUse, stored_object};
 use crate::deletion::rows::{HoldRow, Preserved, Timer};
 use crate::objects::{ObjectRef, ObjectRow};
+use crate::read;
 use crate::rows::{KvResult, RecordRow, table};
 use quorate_core::types::{ChatId, EpochNo, KeyId, MessageId};
 
@@ -89,7 +90,29 @@ pub fn preserve_record(
     let Some(Hold { row: hold, .. }) = Hold::in_force(cx.kv, chat)? else { return Ok(()) };
     let Some(row) = load(cx)? else { return Ok(()) };
     let key = (chat, hold.first_ms, id, row.revision);
+    if table::PRESERVED_RECORD.get(cx.kv, key)?.is_some_and(|ahead| ahead.row == row) {
+        return Ok(());
+    }
     table::PRESERVED_RECORD.put(cx.kv, key, &Preserved { era: hold.era, row })
+}
+
+/// Preserves records before their removal, so that this copies nothing.
+///
+/// Returns false if the command is full. It has then copied at least one record.
+pub fn preserve_ahead(cx: &mut Context<'_>, chat: &ChatId, ids: &[MessageId]) -> KvResult<bool> {
+    let Some(hold) = Hold::in_force(cx.kv, chat)? else { return Ok(true) };
+    for &id in ids {
+        if let Some(header) = read::header(cx.kv, chat, id)?
+            && !hold.has_record(cx.kv, id, header.revision)?
+        {
+            preserve_record(cx, (chat, id), |cx| table::RECORD.get(cx.kv, (chat, id)))?;
+            // A damaged backup can have a header without its record.
+            if cx.is_step_full() && hold.has_record(cx.kv, id, header.revision)? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
 }
 
 /// Preserves an object if its chat is held. Returns whether its manifest and chunks must stay.

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
+use crate::deletion::holds::Hold;
 use crate::deletion::pending::{
     FOREIGN, PENDING_MAX, WHOLE_CHAT_MAX, may_cancel, must_wait, pending_deletion,
 };
@@ -18,6 +19,7 @@ use crate::deletion::read::deletion;
 use crate::deletion::rows::{ALL_REMOVED, DeletionRow, PendingRow, Timer};
 use crate::deletion::withheld::{EVERYTHING, is_ending};
 use crate::events;
+use crate::limits::COMMAND_BYTES_MAX;
 use crate::marks::mark;
 use crate::objects::ObjectRef;
 use crate::read::{self, shown_header, shown_object};
@@ -103,6 +105,7 @@ pub(in crate::apply) fn begin(cx: &mut Context<'_>, mandate: &Mandate, plan: Pla
         objects: Vec::new(),
         out_of_reach: plan.out_of_reach,
         cancellation: None,
+        is_final: false,
     };
     for id in &d.messages {
         // In a restore, custodians have checked only that the signer may read the named epochs.
@@ -206,7 +209,7 @@ pub(super) fn cancel(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply
         return Ok(Reply::NotFound);
     } else if !may_cancel(cx.kv, &s.chat, &s.account, signed_ms)? {
         (StatementCode::RoleMissing, "only an admin of the chat can cancel a deletion; ask one")
-    } else if found.is_none() {
+    } else if found.as_ref().is_none_or(|(_, row)| row.is_final) {
         (
             StatementCode::NotPending,
             "no such deletion is pending; once its 24 hours are over, it is final",
@@ -247,9 +250,9 @@ pub(in crate::apply) fn end(
     chat: ChatId,
     hash: StatementHash,
 ) -> KvResult<()> {
-    let Some((mandate, row)) = pending_deletion(cx.kv, &chat, hash)? else { return Ok(()) };
+    let Some((mandate, mut row)) = pending_deletion(cx.kv, &chat, hash)? else { return Ok(()) };
     let Some(until_ms) = row.until_ms(&cx.meta) else { return Ok(()) };
-    if until_ms > cx.meta.sweep_ms {
+    if until_ms > cx.meta.sweep_ms || remove_some(cx, (chat, hash), &mut row)? {
         return Timer::Pending(chat, hash).start(cx.kv, until_ms);
     }
     let (d, id) = (mandate.deletion(), id_of(&mandate));
@@ -284,6 +287,38 @@ pub(in crate::apply) fn end(
     }
     put_deletion(cx, &mandate, &recorded)?;
     add_lost_epochs(cx, &mandate, &lost)
+}
+
+/// Removes some of a due deletion's messages, if a hold would copy too much for one command.
+///
+/// Returns whether it did. The others stay hidden, and the last step schedules the new keys.
+fn remove_some(
+    cx: &mut Context<'_>,
+    (chat, hash): (ChatId, StatementHash),
+    row: &mut PendingRow,
+) -> KvResult<bool> {
+    if cx.chat(&chat)?.is_none() || Hold::in_force(cx.kv, &chat)?.is_none() {
+        return Ok(false);
+    }
+    let mut left = Vec::new();
+    for &id in &row.messages {
+        left.extend(read::header(cx.kv, &chat, id)?.map(|header| (id, header)));
+    }
+    if left.iter().map(|(_, header)| header.bytes).sum::<usize>() <= COMMAND_BYTES_MAX {
+        return Ok(false);
+    }
+    let mut removal = Removal::default();
+    for (id, header) in left {
+        remove::remove_message(cx, &chat, id)?;
+        row.out_of_reach.insert(header.epoch);
+        removal.messages.push((id, id));
+        if cx.is_step_full() {
+            break;
+        }
+    }
+    row.is_final = true;
+    table::PENDING_DELETION.put(cx.kv, (chat, hash), row)?;
+    events::record_removal(cx.kv, &chat, removal).map(|()| true)
 }
 
 /// Notes who leaves a chat or stops being an admin. Call it before storing `delta`.

@@ -234,12 +234,14 @@ pub fn drop_garbage(cx: &mut Context<'_>) -> KvResult<()> {
     }
     marks::drop_ended(cx, GARBAGE_ROWS_MAX)?;
     let (mut dropped, mut bytes) = (0, 0);
-    let is_spent = |dropped, bytes| dropped >= GARBAGE_ROWS_MAX || bytes >= COMMAND_BYTES_MAX;
-    while !is_spent(dropped, bytes)
+    let is_spent = |cx: &Context<'_>, dropped, bytes| {
+        dropped >= GARBAGE_ROWS_MAX || bytes >= COMMAND_BYTES_MAX || cx.is_step_full()
+    };
+    while !is_spent(cx, dropped, bytes)
         && let Some((range, to)) = table::GARBAGE.all().first(cx.kv)?
     {
         let mut from = range.clone();
-        while !is_spent(dropped, bytes) {
+        while !is_spent(cx, dropped, bytes) {
             let found = cx.kv.scan(&from, &to, STEP, false)?;
             dropped += STEP;
             for (key, value) in &found {

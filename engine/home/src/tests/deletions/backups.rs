@@ -36,7 +36,7 @@ fn backed_up() -> Scene {
     s
 }
 
-fn restore(s: &mut Scene, step: RestoreStep) -> Reply {
+pub(super) fn restore(s: &mut Scene, step: RestoreStep) -> Reply {
     s.apply(Command::Backup(BackupStep::Restore(1, step)))
 }
 
@@ -56,7 +56,7 @@ fn load(s: &mut Scene, kv: &dyn KvRead) {
 }
 
 /// Replaces the shard by a new one that has loaded its rows.
-fn reload(s: &mut Scene) {
+pub(super) fn reload(s: &mut Scene) {
     let old = std::mem::replace(&mut s.shard, Shard::new(MARGINS)).kv;
     assert_eq!(restore(s, RestoreStep::Begin), Reply::Done);
     load(s, &old);

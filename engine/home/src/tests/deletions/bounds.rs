@@ -58,7 +58,7 @@ fn metered(s: &mut Scene, command: Command) -> (Reply, usize) {
 }
 
 /// Appends messages of account 1 with so many bytes of ciphertext.
-fn fill(s: &mut Scene, sizes: &[usize]) {
+pub(super) fn fill(s: &mut Scene, sizes: &[usize]) {
     for size in sizes {
         let (key, id) = (s.open_key(), s.row().next);
         let mut new = record(id, &id.to_string(), 1);
@@ -67,7 +67,7 @@ fn fill(s: &mut Scene, sizes: &[usize]) {
     }
 }
 
-fn submit(d: &Deletion) -> Command {
+pub(super) fn submit(d: &Deletion) -> Command {
     Command::Deletion(DeletionStep::Record(signed(d, d.account.0[0], false)))
 }
 

@@ -14,6 +14,7 @@ mod moves;
 mod pending;
 mod rounds;
 mod scene;
+mod space;
 mod statements;
 mod tables;
 mod timers;

@@ -1,8 +1,8 @@
 //! Blocks, bans, takedowns and bots, and what becomes of them when a chat or an account ends.
 
-use super::scene::Scene;
+use super::scene::{Scene, fits};
 use crate::command::ModerationStep::{self, Ban, Block, LiftTakedown, TakeDown, Unban, Unblock};
-use crate::command::{Command, DeletionStep, Reply};
+use crate::command::{Command, DeletionStep, Reply, SpaceUse};
 use crate::deletion::pending::may_cancel;
 use crate::deletion::read::has_garbage;
 use crate::inbox::Selection;
@@ -39,7 +39,7 @@ fn sign(s: &mut Scene, by: u8, change: ChatChange) -> String {
     outcome(s.apply(signed(s, by, change)))
 }
 
-fn signed(s: &Scene, by: u8, change: ChatChange) -> Command {
+pub(super) fn signed(s: &Scene, by: u8, change: ChatChange) -> Command {
     let tip = s.row().summary.tip;
     let statement = ChatPayload::Statement(ChatStatement {
         chat: s.chat,
@@ -95,15 +95,15 @@ fn a_block_stops_either_person_of_a_dialogue_but_not_their_deleting_or_leaving()
 fn a_full_disk_refuses_joins_but_no_block_ban_or_departure() {
     let s = public_group();
     let (chat, by, account) = (s.chat, account(1), account(2));
-    assert!(signed(&s, 3, JOIN).footprint().adds_data);
-    assert!(!signed(&s, 2, ChatChange::Leave).footprint().adds_data);
+    assert_eq!(signed(&s, 3, JOIN).footprint().space, SpaceUse::NewData);
+    assert!(fits(&s, &mut Default::default(), &signed(&s, 2, ChatChange::Leave)));
     for step in [
         Block { by, account },
         Unblock { by, account },
         Ban { chat, by, account },
         Unban { chat, by, account },
     ] {
-        assert!(!Command::Moderation(step).footprint().adds_data);
+        assert!(fits(&s, &mut Default::default(), &Command::Moderation(step)));
     }
 }
 
@@ -290,8 +290,8 @@ fn an_admin_bot_neither_bans_nor_cancels_and_can_be_banned() {
 fn a_full_disk_refuses_a_promotion_but_no_demotion() {
     let s = public_group();
     let set = |role| signed(&s, 1, ChatChange::SetRole { account: account(2), role });
-    assert!(set(Role::Admin).footprint().adds_data);
-    assert!(!set(Role::Member).footprint().adds_data);
+    assert_eq!(set(Role::Admin).footprint().space, SpaceUse::NewData);
+    assert_ne!(set(Role::Member).footprint().space, SpaceUse::NewData);
 }
 
 /// A channel of account 1 that allows subscribers.

@@ -23,7 +23,7 @@ use quorate_protocol::api::DeletionLevel::Purged;
 use std::collections::BTreeSet;
 
 /// A group of its creator 1, admin 2 and member 3, in which 3 has written "1", "2" and so on.
-fn group(messages: u64) -> Scene {
+pub(super) fn group(messages: u64) -> Scene {
     let mut s = Scene::new(ChatKind::Group);
     for (n, role) in [(2, Role::Admin), (3, Role::Member)] {
         change_members(

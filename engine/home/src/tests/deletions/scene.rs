@@ -5,6 +5,7 @@ use crate::deletion::list::{Ciphertext, Opener, Survivors};
 use crate::deletion::read as deleted;
 use crate::deletion::rows::{DeletionId, EraseQueue, RekeyRow};
 use crate::deletion::{holds, pending, plan, status};
+use crate::reserve::{ReserveUse, growth};
 use crate::tests::fixtures::*;
 use crate::{apply, read, rows};
 use quorate_authz::deletion::pending::PENDING_MS;
@@ -488,5 +489,16 @@ impl Shard {
         let by = edit.record.account.0[0];
         let former = statement(self, edit.key.chat, by, DeletionScope::Former, &[edit.message]);
         Command::Deletion(DeletionStep::Edit(Box::new(edit), signed(&former, by, false)))
+    }
+}
+
+/// Decides like a leader whose disks are nearly full.
+pub fn fits(s: &Scene, used: &mut ReserveUse, command: &Command) -> bool {
+    match command.footprint().space {
+        SpaceUse::NewData => false,
+        SpaceUse::Reserve => true,
+        SpaceUse::Allowance(by) => growth(&s.shard.kv, s.shard.proposal(s.now, command.clone()))
+            .unwrap()
+            .is_some_and(|bytes| used.charge(by, bytes)),
     }
 }
