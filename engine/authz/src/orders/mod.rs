@@ -260,15 +260,58 @@ pub type FirstStore = (WallMs, KeyId);
 pub struct ScopedEpoch {
     pub epoch: EpochNo,
     pub key: KeyId,
-    /// The assumed start: when its share was stored here, or when a late share's key was made.
+    /// The assumed start: its key's date, or when its first share was stored here.
     pub from_ms: WallMs,
-    /// The assumed end: when its successor was stored, at most seven days later.
+    /// The assumed end: when the next epoch began, at most seven days later.
     pub to_ms: WallMs,
+}
+
+/// How long after the next epoch's date an epoch is assumed to take writes.
+///
+/// The home writes on until custodians have stored the next key, and its clock can be behind.
+pub const EPOCH_OVERLAP_MS_MAX: u64 = 15 * 60 * 1000;
+
+/// The dates that are sealed with a key, and with the keys that limit its period.
+#[derive(Clone, Copy, Debug)]
+pub struct SealedDates {
+    pub own_ms: WallMs,
+    /// Of the key of its epoch that was stored first.
+    pub first_ms: Option<WallMs>,
+    /// Of the key of the next epoch that was stored first.
+    pub next_ms: Option<WallMs>,
+}
+
+/// Like [`in_scope`], for a key that has a date.
+///
+/// A replacement has the date of its epoch, so the period is right even at a custodian that never
+/// had the earlier keys. No other key's date moves the start back: a home that lies about a key
+/// gains only that key, which it made.
+pub fn dated_in_scope(
+    epoch: &StoredEpoch,
+    first @ (at, _): FirstStore,
+    next: Option<FirstStore>,
+    order @ (scope, submitted_ms): (&OrderScope, WallMs),
+    sealed: SealedDates,
+) -> Option<ScopedEpoch> {
+    let Some(number) = epoch.epoch.content().filter(|number| *number != PROFILE_EPOCH) else {
+        return in_scope(epoch, first, next, order);
+    };
+    // The home copies a replacement's date from a row, which an attacker may have changed.
+    let date_ms = sealed.own_ms.max(sealed.first_ms.unwrap_or(0));
+    // A date can be ahead of the epoch's first records.
+    let from_ms = date_ms.min(at);
+    let closed_ms = sealed.next_ms.map(|ms| ms.saturating_add(EPOCH_OVERLAP_MS_MAX));
+    let ends = next.map(|(stored_ms, _)| stored_ms).into_iter().chain(closed_ms);
+    let to_ms = ends.fold(from_ms.saturating_add(EPOCH_RUN_MS_MAX), WallMs::min).max(from_ms + 1);
+    // A home that knows the order must not be able to add epochs to it.
+    let was_known = at < submitted_ms.max(scope.to_ms);
+    let is_covered = was_known && from_ms < scope.to_ms && to_ms > scope.from_ms;
+    is_covered.then_some(ScopedEpoch { epoch: number, key: epoch.key, from_ms, to_ms })
 }
 
 /// Returns `epoch` with its period, if that overlaps the dates of `scope`.
 ///
-/// The epoch's first key dates it, so that a deletion does not move its dates.
+/// This is for a key without a date. The first key of its epoch that was stored here dates it.
 /// `next` is the first key of the chat's next epoch, even if it was shredded since. If a share
 /// arrived after its successor's, its start is unknown and taken as seven days before that one.
 ///

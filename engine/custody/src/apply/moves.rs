@@ -399,6 +399,7 @@ impl Run<'_> {
             generation: batch.generation,
             earlier: Vec::new(),
             dealt_into,
+            date_ms: key.terms.date_ms,
         });
         let (entry, time_ms) = (draft.entry.index, draft.time_ms());
         let stone = Tombstone { cause: TombstoneCause::Moved, entry, time_ms, held };

@@ -102,7 +102,8 @@ impl ShareRow {
         let all: BTreeSet<_> = self.newer.iter().map(|n| n.policy).chain([self.policy]).collect();
         let earlier = all.into_iter().filter(|id| *id != policy).collect();
         let (chat, epoch, dealt_into) = (self.chat, self.epoch, self.dealt_into.clone());
-        DestroyedShare { chat, epoch, policy, generation, earlier, dealt_into }
+        let date_ms = self.terms.date_ms;
+        DestroyedShare { chat, epoch, policy, generation, earlier, dealt_into, date_ms }
     }
 }
 
@@ -126,7 +127,7 @@ pub(crate) struct PendingRow {
     pub(crate) sweep_ms: WallMs,
 }
 
-/// What attestations state about a destroyed share.
+/// What attestations and orders need to know about a destroyed share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestroyedShare {
     pub chat: ChatId,
@@ -138,6 +139,8 @@ pub struct DestroyedShare {
     pub earlier: Vec<PolicyId>,
     /// See [`ShareRow::dealt_into`].
     pub dealt_into: BTreeMap<PolicyId, Generation>,
+    /// The key's date. It still marks the start of its epoch, and the end of the one before.
+    pub date_ms: Option<WallMs>,
 }
 
 /// Marks a key id as permanently refused.

@@ -19,7 +19,10 @@ use quorate_authz::identity::AuthorityRecord;
 use quorate_authz::officers::{
     Order, OrderScope, PROPOSALS_OPEN_MAX, ProposalId, ProposalState, Roster,
 };
-use quorate_authz::orders::{EPOCH_RUN_MS_MAX, OrderState, ScopedEpoch, StoredEpoch, in_scope};
+use quorate_authz::orders::{
+    EPOCH_RUN_MS_MAX, FirstStore, OrderState, ScopedEpoch, SealedDates, StoredEpoch,
+    dated_in_scope, in_scope,
+};
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::crypto::vault::KeyKind;
 use quorate_core::planted::{Fault, planted};
@@ -323,7 +326,27 @@ pub(crate) fn scoped_epoch(
     let stored_ms = own.map_or(WallMs::MAX, |e| e.stored_ms);
     let next = number.checked_add(1).map_or(Ok(Vec::new()), |next| keys_from(kv, chat, next))?;
     let next = next.iter().map(|e| (e.stored_ms, e.key)).min();
-    Ok(in_scope(&StoredEpoch { epoch, stored_ms, key }, first, next, dates))
+    scoped_key(kv, &StoredEpoch { epoch, stored_ms, key }, first, next, dates)
+}
+
+/// Looks up the dates that are sealed with these keys, and compares them with an order's.
+fn scoped_key(
+    kv: &dyn KvRead,
+    own: &StoredEpoch,
+    first: FirstStore,
+    next: Option<FirstStore>,
+    dates: (&OrderScope, WallMs),
+) -> Result<Option<ScopedEpoch>, KvError> {
+    let date_of = |key: KeyId| {
+        share(kv, &key).map(|held| match held {
+            Held::Share(row) => row.terms.date_ms,
+            Held::Tombstone(stone) => stone.held.and_then(|share| share.date_ms),
+            Held::Nothing => None,
+        })
+    };
+    let Some(own_ms) = date_of(own.key)? else { return Ok(in_scope(own, first, next, dates)) };
+    let (first_ms, next_ms) = (date_of(first.1)?, next.map_or(Ok(None), |(_, key)| date_of(key))?);
+    Ok(dated_in_scope(own, first, next, dates, SealedDates { own_ms, first_ms, next_ms }))
 }
 
 /// The epochs of one chat that an order covers.
@@ -457,7 +480,7 @@ fn epochs_in_scope(
             let own = found.partition_point(|e| e.epoch < stored.epoch);
             let next = found.partition_point(|e| e.epoch <= stored.epoch);
             let first = first_store(own).unwrap_or((stored.stored_ms, stored.key));
-            epochs.extend(in_scope(stored, first, first_store(next), dates));
+            epochs.extend(scoped_key(kv, stored, first, first_store(next), dates)?);
         }
     }
     epochs.reverse();

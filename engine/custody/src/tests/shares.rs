@@ -199,7 +199,8 @@ fn shredding_deletes_the_bytes_and_leaves_a_tombstone() {
                 policy: policy().id(),
                 generation: 0,
                 earlier: Vec::new(),
-                dealt_into: [].into()
+                dealt_into: [].into(),
+                date_ms: None,
             })
         })
     );

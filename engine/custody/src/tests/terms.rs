@@ -55,11 +55,11 @@ fn a_share_keeps_its_first_terms_and_waits_while_it_is_over_a_day_ahead() {
 }
 
 #[test]
-fn an_order_ignores_early_dates_and_covers_the_profile_which_ends_no_epoch() {
+fn an_order_covers_the_profile_which_ends_no_epoch() {
     let mut b = Bench::ready();
     b.effect(store(1, vec![dated(1, PROFILE_EPOCH, None)]));
     b.clock += RECENT_MS;
-    b.effect(store(1, vec![dated(2, 0, Some(0)), dated(3, 1, Some(0))]));
+    b.effect(store(1, vec![dated(2, 0, Some(b.clock)), dated(3, 1, Some(b.clock))]));
     let (from_ms, to_ms) = (b.clock, b.clock + 1);
     let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms, to_ms };
     let week_later_ms = from_ms + quorate_authz::orders::EPOCH_RUN_MS_MAX;

@@ -847,9 +847,10 @@ impl Replay {
                 let after = |at: WallMs| at.saturating_add(EPOCH_RUN_MS_MAX) <= order.scope.from_ms;
                 self.unknown_stores_ms.is_none_or(after)
             };
-            let judged = signed
-                .filter(known)
-                .map(|p| dates(all.unwrap_or_default(), &key, (&p.scope, order.fate.received_ms)));
+            let date_of = |key: KeyId| self.shares.get(&key)?.terms?.date_ms;
+            let judged = signed.filter(known).map(|p| {
+                dates(all.unwrap_or_default(), &key, (&p.scope, order.fate.received_ms), &date_of)
+            });
             let terms = self.shares.get(&key).and_then(|share| share.terms);
             let is_later = signed.zip(terms).is_some_and(|(p, terms)| p.scope.ends_before(&terms));
             match if is_later { Some(DateMatch::Outside) } else { judged } {

@@ -8,7 +8,9 @@ use super::disclosed_fields::DisclosedFields;
 use crate::words::counted;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{COOL_OFF_MS_MIN, Order, OrderScope, Roster};
-use quorate_authz::orders::{self, APPROVALS_MIN, OrderStatus, StoredEpoch, in_scope};
+use quorate_authz::orders::{
+    self, APPROVALS_MIN, OrderStatus, SealedDates, StoredEpoch, dated_in_scope, in_scope,
+};
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch, KeyId, OfficerId, PROFILE_EPOCH, WallMs};
 use quorate_log::{Entry, LoggedName, OfficersStatement};
 use serde::{Deserialize, Serialize};
@@ -182,11 +184,12 @@ pub(super) enum DateMatch {
 /// Compares the epoch of `key` with an order's dates. `stored` lists the chat's shares.
 ///
 /// As at a custodian, only keys of the same home date an epoch. `order` has the order's scope, and
-/// the time of its submission.
+/// the time of its submission. `date_of` returns the date in a key's terms.
 pub(super) fn dates(
     stored: &[StoredKey],
     key: &KeyId,
     order @ (scope, _): (&OrderScope, WallMs),
+    date_of: &dyn Fn(KeyId) -> Option<WallMs>,
 ) -> DateMatch {
     let Some(&StoredKey { key, home, epoch, at_ms, .. }) = stored.iter().find(|s| s.key == *key)
     else {
@@ -202,7 +205,10 @@ pub(super) fn dates(
     let scoped = epoch.content().and_then(|number| {
         let own = StoredEpoch { epoch, stored_ms: at_ms, key };
         let next = number.checked_add(1).and_then(first_store);
-        in_scope(&own, first_store(number)?, next, order)
+        let first = first_store(number)?;
+        let Some(own_ms) = date_of(key) else { return in_scope(&own, first, next, order) };
+        let (first_ms, next_ms) = (date_of(first.1), next.and_then(|(_, key)| date_of(key)));
+        dated_in_scope(&own, first, next, order, SealedDates { own_ms, first_ms, next_ms })
     });
     scoped.map_or(DateMatch::Outside, |e| DateMatch::Overlaps {
         beyond: e.from_ms < scope.from_ms || e.to_ms > scope.to_ms,
@@ -213,6 +219,11 @@ pub(super) fn dates(
 mod tests {
     use super::*;
     use quorate_authz::officers::testkit as kit;
+
+    /// Judges keys that have no date.
+    fn dates(stored: &[StoredKey], key: &KeyId, order: (&OrderScope, WallMs)) -> DateMatch {
+        super::dates(stored, key, order, &|_| None)
+    }
 
     #[test]
     fn an_order_whose_dates_had_not_ended_is_never_in_force() {

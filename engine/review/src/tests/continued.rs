@@ -186,6 +186,26 @@ fn the_state_forgets_names_when_the_log_does() {
 }
 
 #[test]
+fn a_replacement_that_is_the_only_key_of_its_epoch_is_judged_by_its_date() {
+    // The order covers the days 11 and 12, and the replacement arrives on day 12 or 21.
+    for (date, stored, is_wider) in [(11, 21, false), (3, 12, true)] {
+        let mut w = World::honest();
+        w.orders.push(order_after(T0 + 10 * DAY));
+        let (id, log) = (quorate_authz::orders::order_id(&w.orders[1]), &mut w.logs[0]);
+        log.store(T0 + stored * DAY, CHAT, &[106]);
+        let terms = quorate_core::types::KeyTerms::first(Some(T0 + date * DAY));
+        log.last().entry.keys[0].terms = Some(terms);
+        let submitted = OfficersStatement { order: Some(id), ..Default::default() };
+        log.put(Event::Order(submitted), T0 + 22 * DAY, |l| _ = l.chat(CHAT));
+        log.release(T0 + 23 * DAY, (EntryKind::OrderRelease, "order"), 0, (CHAT, &[106]));
+        let Event::OrderRelease(release) = &mut log.last().entry.event else { unreachable!() };
+        release.authority = HexBytes(id.0);
+        let found = w.audit_of(&w.files()).unwrap().findings;
+        assert_eq!(found.iter().any(|f| f.code == Code::OrderWider), is_wider, "{found:#?}");
+    }
+}
+
+#[test]
 fn an_order_covers_a_profile_whose_store_is_forgotten_but_no_such_epoch() {
     let (profile, year_later) = (KeyId(77u128.to_be_bytes()), LATE + FIELDS_KEEP_MS);
     for (released, is_wider) in [(profile, false), (key(1), true)] {

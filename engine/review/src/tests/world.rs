@@ -132,7 +132,9 @@ impl Line {
             // Keys from 100 on replace those with the same last two digits.
             let epoch =
                 (outcome == KeyOutcome::Stored).then_some(KeyEpoch::Content(u32::from(*k) % 100));
-            let terms = epoch.map(|_| KeyTerms::first(Some(T0)));
+            // The first six epochs begin on one day each.
+            let date_ms = T0 + u64::from(*k % 100).min(5) * DAY + 1;
+            let terms = epoch.map(|_| KeyTerms::first(Some(date_ms)));
             self.entry.keys.push(KeyLine {
                 epoch,
                 terms,

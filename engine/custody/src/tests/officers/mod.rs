@@ -1,5 +1,6 @@
 //! Quorums, refusals and the scope of orders, including random orders against a model.
 
+mod dates;
 mod recovery;
 
 use super::*;
