@@ -146,14 +146,15 @@ pub(super) fn access(args: &AccessArgs, context: &Context) -> CommandResult {
     let row = |a: &Access| {
         let order = a.request.order.map(|id| names.label(&id));
         let who = order.or_else(|| a.request.account.map(|id| names.label(&id)));
+        let who = who.or_else(|| a.request.is_new_key.then(|| "the home".into()));
         let chat = a.request.chat.map(|id| names.label(&id));
         let [who, chat] = [who, chat].map(|label| label.unwrap_or_else(|| "not disclosed".into()));
         let (why, by) = (one_line(&a.request.reason), quorate_review::names(&a.released_by));
         [time(a.time_ms), who, chat, why, by, refusals(a)]
     };
     let mut limit = text::receipts_limit(&audit).unwrap_or_default();
-    if args.person.is_some() && !audit.orders.is_empty() {
-        limit += "\nOnly this person's own requests are listed. For disclosure orders, use --order or --chat.";
+    if args.person.is_some() {
+        limit += "\nOnly this person's own requests are listed. For new keys and disclosure orders, use --chat.";
     }
     let text = || {
         let header = ["when", "who", "chat", "why", "released by", "refused by"];
@@ -161,7 +162,7 @@ pub(super) fn access(args: &AccessArgs, context: &Context) -> CommandResult {
             true => "No request for keys matches.".to_owned(),
             false => table(header, found.accesses.iter().map(row)),
         };
-        list + "\nThe home keeps a key for up to 10 minutes. Other reads by members in that time are in no log."
+        list + "\nThe home keeps a key for up to 10 minutes. Other reads and writes by members in that time are in no log."
             + limit.as_str()
     };
     answer(json!(found), text, (&audit, &found.gaps), context)

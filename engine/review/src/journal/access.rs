@@ -1,4 +1,6 @@
 //! Finds out who had the keys of which chat released, when, why and by whom.
+//!
+//! A home also knows each key that it makes, without any release. So new keys are listed, too.
 
 use super::entries::{each_entry, gaps};
 use crate::checklist::Check;
@@ -14,6 +16,9 @@ use std::fmt::Display;
 
 /// Requests under one grant, mandate or order count as one access within this time.
 const ACCESS_MS_MAX: u64 = GRANT_LIFE_S_MAX * 1000;
+
+/// The reason of an access in which the home made keys.
+const NEW_KEY: &str = "new key";
 
 /// Selects accesses. Ids are prefixes in lowercase hex, and `None` selects all.
 #[derive(Clone, Debug)]
@@ -31,8 +36,10 @@ pub struct AccessRequest {
     pub account: Option<AccountId>,
     pub device: Option<DeviceId>,
     pub order: Option<OrderId>,
-    /// `read`, `write`, `deletion`, `order` or `drill`.
+    /// `read`, `write`, `deletion`, `order`, `drill` or `new key`.
     pub reason: String,
+    /// Whether the home made the keys. Nobody asked for them, and nobody released them.
+    pub is_new_key: bool,
     #[serde(skip)]
     authority: Option<[u8; 32]>,
 }
@@ -44,7 +51,7 @@ pub struct Access {
     pub time_ms: WallMs,
     #[serde(flatten)]
     pub request: AccessRequest,
-    /// The keys of which at least one share was released.
+    /// The keys of which at least one share was released, or newly stored.
     pub keys: BTreeSet<KeyId>,
     pub released_by: BTreeSet<CustodianId>,
     /// The reason of each custodian that refused a share.
@@ -71,7 +78,7 @@ struct Search<'a> {
     found: BTreeMap<AccessRequest, Vec<Access>>,
     /// The chat that each key was stored for.
     chats: BTreeMap<KeyId, ChatId>,
-    /// Releases that may match, but whose account or chat is not disclosed.
+    /// Entries that may match, but whose account or chat is not disclosed.
     undisclosed: BTreeSet<(CustodianId, u64)>,
     /// Whether any entry mentions the query's chat, account and order.
     mentioned: [bool; 3],
@@ -89,13 +96,16 @@ impl Search<'_> {
             EntryKind::Release | EntryKind::MandateRelease => {
                 selects(of_account, fields.account(0))
             }
-            EntryKind::OrderRelease => Some(of_account.is_none()),
+            EntryKind::OrderRelease | EntryKind::Store => Some(of_account.is_none()),
             _ => Some(false),
         };
         for line in &entry.keys {
             let chat = fields.chat(line.chat.into()).or_else(|| self.chats.get(&line.key).copied());
-            if line.outcome == KeyOutcome::Stored {
+            let is_new = line.outcome == KeyOutcome::Stored;
+            if is_new {
                 self.chats.extend(chat.map(|chat| (line.key, chat)));
+            } else if entry.kind() == EntryKind::Store {
+                continue;
             }
             let matches = [is_account, selects(of_chat, chat)];
             if !is_order || !period.has(entry.time_ms) || matches.contains(&Some(false)) {
@@ -104,7 +114,7 @@ impl Search<'_> {
             let place = (entry.custodian.clone(), entry.index);
             let released = line.outcome == KeyOutcome::Released;
             let anonymous = entry.event.order().is_none() && fields.account(0).is_none();
-            if released && (anonymous || chat.is_none()) {
+            if released && anonymous || (released || is_new) && chat.is_none() {
                 self.undisclosed.insert(place.clone());
             }
             if matches.contains(&None) {
@@ -112,7 +122,9 @@ impl Search<'_> {
             }
             let access = self.access(entry, fields, chat);
             access.entries.insert(place);
-            if released {
+            if is_new {
+                access.keys.insert(line.key);
+            } else if released {
                 access.keys.insert(line.key);
                 access.released_by.insert(entry.custodian.clone());
             } else {
@@ -128,12 +140,18 @@ impl Search<'_> {
         fields: &DisclosedFields,
         chat: Option<ChatId>,
     ) -> &mut Access {
+        let is_new_key = entry.kind() == EntryKind::Store;
         let request = AccessRequest {
             chat,
             account: fields.account(0),
             device: fields.device(0),
             order: entry.event.order(),
-            reason: entry.reason.clone().unwrap_or_default(),
+            reason: if is_new_key {
+                NEW_KEY.into()
+            } else {
+                entry.reason.clone().unwrap_or_default()
+            },
+            is_new_key,
             authority: entry.event.authority().map(|hash| hash.0),
         };
         let same = self.found.entry(request.clone()).or_default();
@@ -174,8 +192,10 @@ pub fn accesses(files: &dyn Files, audit: &Audit, query: &AccessQuery) -> Access
         format!("the home's receipts were not all checked: {}: {}; {}", u.whom, u.what, u.next)
     }));
     if !search.undisclosed.is_empty() {
-        let releases = crate::words::counted(search.undisclosed.len(), "release");
-        gaps.push(format!("the account or chat of {releases} was erased or not disclosed"));
+        let count = search.undisclosed.len();
+        gaps.push(format!(
+            "the account or chat in {count} of the log entries was erased or not disclosed"
+        ));
     }
     // A mistyped id must not look like a chat that nobody read.
     let asked = [("chat", &query.chat), ("account", &query.account), ("order", &query.order)];

@@ -34,7 +34,8 @@ pub(super) fn count(audit: &Audit, files: &dyn Files) -> Openings {
         read_json(files, TEST_CHATS).ok().flatten().unwrap_or_default();
     let query = AccessQuery { chat: None, account: None, order: None, period: audit.period };
     let mut out = Openings::default();
-    let all = accesses(files, audit, &query).accesses;
+    let mut all = accesses(files, audit, &query).accesses;
+    all.retain(|access| !access.request.is_new_key);
     // Only the auditor opens a test chat, so the list cannot hide a chat of several people.
     let mut first_account = BTreeMap::new();
     for (chat, account) in all.iter().filter_map(|a| a.request.chat.zip(a.request.account)) {

@@ -14,7 +14,9 @@ fn accesses_join_the_custodians_answers_and_are_selected_by_chat_person_order_an
     w.logs[2].lines.last_mut().unwrap().entry.keys[0].outcome = KeyOutcome::Frozen;
     let (mut files, audit) = (w.files(), w.audit());
     let all = accesses(&files, &audit, &ALL);
-    let read = &all.accesses[0];
+    let made = &all.accesses[0];
+    assert!(made.request.is_new_key && !made.keys.is_empty() && made.released_by.is_empty());
+    let read = all.accesses.iter().find(|a| a.request.reason == "read").unwrap();
     assert_eq!((read.request.account, read.keys.len(), read.entries.len()), (Some(ANNA), 3, 5));
     assert_eq!(names(&read.released_by), "ch, is");
     assert_eq!(read.refused_by[&custodian("sg")], "frozen");
@@ -27,7 +29,11 @@ fn accesses_join_the_custodians_answers_and_are_selected_by_chat_person_order_an
         (AccessQuery { period: Period { from_ms: 0, to_ms: T0 + 8 * DAY }, ..ALL }, "read", 0),
     ] {
         let found = accesses(&files, &audit, &query);
-        let each: Vec<_> = found.accesses.iter().map(|a| a.request.reason.as_str()).collect();
+        let (new, asked): (Vec<_>, Vec<_>) =
+            found.accesses.iter().partition(|a| a.request.is_new_key);
+        let is_for_chat = query.account.is_none() && query.order.is_none() && gaps == 0;
+        assert_eq!(!new.is_empty(), is_for_chat, "{query:?}");
+        let each: Vec<_> = asked.iter().map(|a| a.request.reason.as_str()).collect();
         assert_eq!((each.join(" ").as_str(), found.gaps.len()), (reasons, gaps), "{query:?}");
     }
     let later = Audit { period: Period { from_ms: NOW + DAY, to_ms: u64::MAX }, ..audit };
