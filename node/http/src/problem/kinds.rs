@@ -131,7 +131,7 @@ kinds! {
     REFUSED = 409, Refused, "Refused in this state",
         "check GET /v1/cluster and GET /v1/status; docs/operations/nodes.md has the order of steps";
     NO_QUORUM = 409, NoQuorum, "Too few custodians release their shares",
-        "ask the officers of these custodians, then retry; custodians log every attempt";
+        "an approved order is in force only after its cool-off of at least an hour. `quorate order show CUSTODIAN ORDER` at each of these custodians says whether to wait, and until when, or to ask its officers";
 
     // Registry plane
     NOT_AUTHORITY = 403, NotAuthority, "Not an identity authority",
