@@ -11,11 +11,11 @@ use hyper::{Method, Request, StatusCode};
 use quorate_client::api::deserialize_content;
 use quorate_client::client::transport::{SendError, Transport};
 use quorate_client::exit::{Exit, Failure};
-use quorate_core::types::DeploymentId;
+use quorate_core::types::{DeploymentId, OrderId};
 use quorate_log::inclusion_proof;
 use quorate_log::publish::{Checkpoint, Note, Tile, TileKind, TileRecorder, TileSource, tiles_of};
 use quorate_platform::join_few;
-use quorate_protocol::api::audit::{CHECKPOINT, POSSESSION};
+use quorate_protocol::api::audit::{CHECKPOINT, ORDERS, POSSESSION};
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::possession::{PossessionAnswer, PossessionRequest};
 use quorate_review::entry_tiles;
@@ -162,6 +162,12 @@ impl LogClient {
     /// Fetches a list that grows with the log, from a node that has at least `size` entries.
     pub async fn get_list(&self, path: &str, size: u64) -> Result<Bytes, Failure> {
         self.get(&format!("{path}?size={size}"), true).await
+    }
+
+    /// Like [`Self::get_list`], for the page of orders that follows `after`.
+    pub async fn get_orders(&self, size: u64, after: Option<OrderId>) -> Result<Bytes, Failure> {
+        let after = after.map(|id| format!("&after={id}")).unwrap_or_default();
+        self.get(&format!("{}?size={size}{after}", ORDERS.relative()), true).await
     }
 
     /// Tries the nodes in turn until one has the file or, for a POST, until the leader answers.

@@ -13,6 +13,7 @@ use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
 use quorate_deployment::pki::attest::{Attestation, attested_by, claimed_signer};
 use quorate_deployment::pki::trust::revisions::{Revisions, Trusted};
+use quorate_protocol::api::disclosure::gaps::Gaps;
 use quorate_protocol::api::disclosure::objects::ObjectsManifest;
 use quorate_protocol::api::disclosure::{Manifest, SignedBy, SignedPart, signed_bytes};
 use quorate_protocol::code::ErrorCode;
@@ -166,14 +167,16 @@ fn part(
     delivered: &mut BTreeSet<(OrderId, ChatId, Delivered)>,
 ) -> Option<ResultPart> {
     let one = |bytes| Volume { records: 1, bytes };
-    let (order, made_ms, is_incomplete, volumes, opened) =
+    let mut gaps = Gaps::default();
+    let (order, made_ms, volumes, opened) =
         if let Ok(m) = serde_json::from_str::<ObjectsManifest>(json) {
             let new = m
                 .objects
                 .iter()
                 .filter(|o| delivered.insert((m.order, m.chat, Delivered::File(o.object))));
             let sizes = new.map(|o| ("files", one(Some(o.length))));
-            (m.order, m.made_ms, m.is_incomplete(), Volume::totals(sizes), m.opened)
+            gaps.add_objects(&m);
+            (m.order, m.made_ms, Volume::totals(sizes), m.opened)
         } else if let Ok(m) = serde_json::from_str::<Manifest>(json) {
             // Message 0 is the chat's own description.
             let category = |message| if message == 0 { "chat profiles" } else { "messages" };
@@ -181,12 +184,14 @@ fn part(
                 delivered.insert((m.order, m.chat, Delivered::Record(r.message, r.revision)))
             });
             let sizes = new.map(|r| (category(r.message), one(r.bytes)));
-            (m.order, m.made_ms, m.is_incomplete(), Volume::totals(sizes), m.opened)
+            gaps.add_records(&m);
+            (m.order, m.made_ms, Volume::totals(sizes), m.opened)
         } else {
             return None;
         };
     let keys = opened.iter().map(|epoch| epoch.key).collect();
     let releases = opened.into_iter().flat_map(|epoch| epoch.releases).collect();
+    let is_incomplete = !gaps.is_complete();
     Some(ResultPart { home, order, made_ms, is_incomplete, volumes, keys, releases })
 }
 
@@ -235,6 +240,8 @@ mod tests {
                 held: true,
                 preserved_since_ms: None,
                 pending_until_ms: None,
+                imported_later: false,
+                restored_ms: None,
                 from_revision: 0,
                 next_revision: 0,
                 from: 0,

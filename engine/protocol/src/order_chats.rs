@@ -163,6 +163,12 @@ impl Duties {
         }
     }
 
+    /// Returns the chats that a custodian lists, but that are neither due nor `delivered`.
+    pub fn disputed(&self, delivered: &BTreeMap<HomeId, BTreeSet<ChatId>>) -> BTreeSet<ChatId> {
+        let listed = BTreeSet::from_iter(self.listed.iter().map(|(chat, _)| *chat));
+        &listed - &self.due.values().chain(delivered.values()).flatten().copied().collect()
+    }
+
     /// Returns the chats that are due from each home, and not among those that it `delivered`.
     pub fn missing(
         &self,
@@ -250,6 +256,8 @@ mod tests {
         let lie = list("sg", &[(1, "ae"), (2, "ae"), (3, "us")]);
         let moved = duties(&[list("ch", &BOTH), list("is", &BOTH), lie]).unwrap();
         assert_eq!(moved.due, chats(&BOTH));
+        assert_eq!(moved.disputed(&chats(&BOTH)), [ChatId([3; 32])].into());
+        assert_eq!(hidden.disputed(&chats(&[])), [].into());
         assert!(!moved.allows(&home("ae"), &ChatId([2; 32])));
     }
 

@@ -70,7 +70,7 @@ pub struct Audit {
     pub receipts: Option<u64>,
     /// Data disclosed under orders in the period, by category.
     pub disclosed: Option<BTreeMap<String, Volume>>,
-    /// Results of the period that withheld content, once for each order and home.
+    /// Results of the period whose manifests have a gap, once for each order and home.
     pub incomplete_results: Option<u64>,
     /// The sum over all homes. `None` if one of them is unknown.
     pub metadata: Option<Metadata>,
@@ -461,7 +461,17 @@ fn read_orders(
 ) -> Option<BTreeMap<OrderId, Order>> {
     let file = input::read_json::<SubmittedOrders>(files, &log_file(custodian, "orders"));
     let mut out = BTreeMap::new();
-    for record in &file.map_err(|e| notes.damaged(custodian.as_str(), e)).ok()??.orders {
+    let file = file.map_err(|e| notes.damaged(custodian.as_str(), e)).ok()??;
+    if file.next.is_some() {
+        let next = "ask the custodian's officers for the output of `quorate order list`";
+        notes.inconclusive(
+            Check::Entries,
+            custodian.as_str(),
+            "its list of orders was not read to the end",
+            next,
+        );
+    }
+    for record in &file.orders {
         let id = order_id(record);
         let signed = record.signers(labels::SIGN_OFFICER, deployment);
         match (Statement::read(record), signed) {

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_authz::auditor::AuditorRefusal;
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::{AccountId, AuditorId};
+use quorate_core::types::{AccountId, AuditorId, OrderId};
 use quorate_log::publish::{SUBMISSION_BYTES_MAX, Tile, TileKind, WitnessRefusal};
 use quorate_protocol::api::audit::{
     self, AUDIT_NOTE_BYTES_MAX, AccountErasure, BundleFields, CharterProgress, GetAccountErasure,
@@ -89,8 +89,8 @@ pub trait AuditApi: Send + Sync + 'static {
     ) -> BoxFuture<'_, AuditResult<Result<PossessionAnswer, AuditorRefusal>>>;
     /// Records a checkpoint of this log that an auditor has cosigned.
     fn audit_signed(&self, note: String) -> BoxFuture<'_, AuditResult<()>>;
-    /// Returns all submitted disclosure orders with their signatures.
-    fn orders(&self) -> AuditResult<SubmittedOrders>;
+    /// Returns a page of the submitted disclosure orders, with their signatures.
+    fn orders(&self, after: Option<OrderId>) -> AuditResult<SubmittedOrders>;
     /// Returns which charter is in effect.
     fn charter(&self) -> AuditResult<CharterProgress>;
     /// Attests the erasure of a closed account, if it is complete.
@@ -169,24 +169,28 @@ impl FromRequestParts<Arc<dyn AuditApi>> for Auditor {
 /// Refuses a request with `?size=N` while this node has fewer entries.
 ///
 /// Unlike a tile, a list that grows with the log does not show that it is incomplete.
-struct CaughtUp;
+struct CaughtUp {
+    /// The cursor in a list of orders.
+    after: Option<OrderId>,
+}
 
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
-struct SizeQuery {
+struct ListQuery {
     #[serde(default)]
     size: u64,
+    after: Option<OrderId>,
 }
 
 impl FromRequestParts<Arc<dyn AuditApi>> for CaughtUp {
     type Rejection = Failure;
     async fn from_request_parts(parts: &mut Parts, api: &Arc<dyn AuditApi>) -> HttpResult<Self> {
-        let (SizeQuery { size }, has) = (input::query(parts)?, api.size()?);
+        let (ListQuery { size, after }, has) = (input::query(parts)?, api.size()?);
         if has < size {
             let why = format!("this node has only {has} of {size} entries");
             return Err(problem::TILE_UNKNOWN.because(why));
         }
-        Ok(Self)
+        Ok(Self { after })
     }
 }
 
@@ -298,8 +302,8 @@ impl Handle<GetNews> for Operations {
     }
 }
 
-async fn orders(api: Api, _: Auditor, _: CaughtUp) -> HttpResult<Response> {
-    Ok(reply("application/json", "no-store", Json(api.orders()?)))
+async fn orders(api: Api, _: Auditor, CaughtUp { after }: CaughtUp) -> HttpResult<Response> {
+    Ok(reply("application/json", "no-store", Json(api.orders(after)?)))
 }
 
 async fn possession(

@@ -353,6 +353,7 @@ fn officer_commands(operator: &Operator, policy: &Policy, key: KeyRef) -> Vec<Ve
         scope: OrderScope {
             chats: [key.chat].into(),
             accounts: [].into(),
+            chat_range: None,
             from_ms: START_MS,
             to_ms: START_MS + 1_000,
         },

@@ -5,7 +5,9 @@ use crate::audit::client::{LogClient, is_lost, is_pruned};
 use crate::audit::files::{Dir, damaged, to_json};
 use crate::audit::retention::{erase_from, read_expiry};
 use crate::audit::saved::Audited;
+use bytes::Bytes;
 use quorate_client::exit::Failure;
+use quorate_core::types::OrderId;
 use quorate_log::publish::{
     BundleFields, Checkpoint, LogRange, PublishedLog, Tile, TileKind, TileReader, WIDTH,
     check_entries, check_growth, check_log_from, decode_bundle, tiles_of,
@@ -13,14 +15,16 @@ use quorate_log::publish::{
 use quorate_log::{Event, leaf_hash};
 use quorate_protocol::api::audit::{DISCLOSED_FIELDS, ORDERS, SubmittedOrders};
 use quorate_review::{
-    Expiry, Files, Refetched, entry_tiles, fields_file, log_file, read_json, refetched_file,
-    witness_file,
+    Expiry, FILE_BYTES_MAX, Files, Refetched, entry_tiles, fields_file, log_file, read_json,
+    refetched_file, witness_file,
 };
 use rand::seq::IteratorRandom;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Audited bundles whose disclosed fields each audit fetches again, to notice if they are withheld.
 const SAMPLED_BUNDLES: usize = 16;
+/// Stops a custodian whose pages of orders never end. A file is full before that.
+const ORDER_PAGES_MAX: usize = 1024;
 
 pub struct KeptLog<'a> {
     pub client: &'a LogClient,
@@ -138,16 +142,43 @@ impl KeptLog<'_> {
 
     /// Fetches the orders again, and sets the kept file aside if it has one that is gone.
     async fn orders(&self, size: u64) -> Result<(), Failure> {
-        let bytes = self.client.get_list(ORDERS.relative(), size).await?;
+        let bytes = join_orders(|after| self.client.get_orders(size, after)).await?;
         let served: SubmittedOrders = serde_json::from_slice(&bytes).unwrap_or_default();
+        let served = BTreeMap::from_iter(served.orders.iter().map(|order| (&order.payload, order)));
         let name = self.name(ORDERS.relative());
         match read_json::<SubmittedOrders>(self.dir, &name).map(Option::unwrap_or_default) {
-            Ok(kept) if kept.orders.iter().all(|order| served.orders.contains(order)) => {
+            Ok(kept)
+                if kept.orders.iter().all(|order| served.get(&order.payload) == Some(&order)) =>
+            {
                 self.dir.write(&name, &bytes)
             }
             _ => self.dir.replace(&name, &bytes),
         }
     }
+}
+
+/// Joins the pages of a custodian's orders into one file. Its `next` is set if they do not all fit.
+async fn join_orders<F: Future<Output = Result<Bytes, Failure>>>(
+    page_after: impl Fn(Option<OrderId>) -> F,
+) -> Result<Vec<u8>, Failure> {
+    let (mut all, mut bytes) = (SubmittedOrders::default(), 0);
+    for _ in 0..ORDER_PAGES_MAX {
+        let served = page_after(all.next).await?;
+        // The audit reports a page that it cannot read.
+        let Ok(page) = serde_json::from_slice::<SubmittedOrders>(&served) else {
+            return Ok(served.into());
+        };
+        bytes += to_json(&page)?.len() as u64;
+        if bytes > FILE_BYTES_MAX && all.next.is_some() {
+            break;
+        }
+        all.orders.extend(page.orders);
+        all.next = page.next;
+        if all.next.is_none() {
+            break;
+        }
+    }
+    to_json(&all)
 }
 
 /// Whether `dir` has this bundle of entries, and they differ from their hashes.

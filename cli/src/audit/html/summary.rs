@@ -157,7 +157,7 @@ const LOSSES: [Highlight; 6] = [
     ("keys_shredded", "key", "keys", "of which a custodian chose to destroy its share"),
     ("restores", "restore", "restores", "of older data, losing newer messages"),
     ("rollbacks", "finding", "findings", "of other data that servers lost"),
-    ("results_incomplete", "answer", "answers", "to orders with records withheld"),
+    ("results_incomplete", "answer", "answers", "to orders that may lack content"),
     ("fields_withheld", "finding", "findings", "of log details withheld or erased"),
 ];
 

@@ -20,6 +20,7 @@ use quorate_core::crypto::blob::{Layout, sealed_chunk_len};
 use quorate_core::crypto::seal::RecipientKey;
 use quorate_core::types::{BlobId, ChatId, HomeId, OrderId, WallMs};
 use quorate_deployment::pki::Descriptor;
+use quorate_protocol::api::disclosure::gaps::Gaps;
 use quorate_protocol::api::disclosure::objects::{
     DisclosedObject, ListedObject, ObjectsManifest, ObjectsOf, open_objects,
 };
@@ -86,6 +87,7 @@ pub(crate) async fn fetch(
     source: &Source<'_>,
     chats: &BTreeSet<ChatId>,
     dir: &Path,
+    gaps: &mut Gaps,
     context: &Context,
 ) -> Result<ObjectCounts, Failure> {
     let mut fetched = ObjectCounts::default();
@@ -104,6 +106,7 @@ pub(crate) async fn fetch(
             parts += 1;
             private_file::create(&dir.join(part_name(parts)), &text, "write the result to")?;
             fetched.withheld += manifest.withheld.iter().map(|w| w.records).sum::<usize>();
+            gaps.add_objects(&manifest);
             listed.extend(manifest.objects.into_iter().map(|object| (*chat, object)));
             after = manifest.next.map(Some);
         }

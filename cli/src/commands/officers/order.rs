@@ -18,7 +18,7 @@ use quorate_client::now_ms;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, ChatId, DeploymentId, OrderId, PROFILE_EPOCH};
 use quorate_protocol::api::officers::{
-    ChatScope, GetOrder, ListOrders, OfficersView, OrderDetail, OrderView,
+    ChatScope, GetOrder, ListOrders, OfficersView, OrderDetail, OrderView, OrdersQuery,
 };
 use std::path::{Path, PathBuf};
 
@@ -90,6 +90,9 @@ pub struct OrderArgs {
     /// An account: its messages, in every chat where it is or was a member; repeat for more
     #[arg(long = "account", value_name = "ID")]
     accounts: Vec<AccountId>,
+    /// Cover only those chats of the accounts whose ids begin with FIRST through LAST, such as 0-7 or 8-f
+    #[arg(long, value_name = "FIRST-LAST", value_parser = chat_range, requires = "accounts")]
+    chat_range: Option<(ChatId, ChatId)>,
     /// First date: 2026-11-21, 2026-11-21T02:15:00Z or Unix milliseconds
     #[arg(long, value_parser = moment)]
     from: u64,
@@ -142,6 +145,15 @@ pub async fn run(command: OrderCommand, context: &Context) -> CommandResult {
     }
 }
 
+/// Parses two beginnings of ids into the lowest id with the first, and the highest with the second.
+fn chat_range(text: &str) -> Result<(ChatId, ChatId), &'static str> {
+    let range = text.split_once('-').filter(|(first, last)| !first.is_empty() && !last.is_empty());
+    let parse = |(first, last)| {
+        format!("{first:0<64}").parse().ok().zip(format!("{last:f<64}").parse().ok())
+    };
+    range.and_then(parse).ok_or("give two beginnings of chat ids in hex, such as 0-7")
+}
+
 /// BLAKE3 of a document that was served.
 pub(crate) fn document_hash(path: &Path) -> Result<DocumentHash, Failure> {
     let failed = |e: std::io::Error| Failure::file("read", path, &e);
@@ -165,6 +177,7 @@ async fn open(args: OrderArgs, context: &Context) -> CommandResult {
         scope: OrderScope {
             chats: args.chats.into_iter().collect(),
             accounts: args.accounts.into_iter().collect(),
+            chat_range: args.chat_range,
             from_ms: args.from,
             to_ms: args.to,
         },
@@ -310,9 +323,18 @@ fn chat_scope(chat: &ChatScope) -> String {
 }
 
 async fn list(custodian: &str, pending: bool, context: &Context) -> CommandResult {
-    let view = newest(custodian, &ListOrders {}, |v| v.position, context).await?;
-    let wanted = |o: &&OrderView| !pending || matches!(o.status, OrderStatus::Open { .. });
-    let orders: Vec<&OrderView> = view.orders.iter().filter(wanted).collect();
+    let wanted = |o: &OrderView| !pending || matches!(o.status, OrderStatus::Open { .. });
+    let (mut orders, mut after) = (Vec::new(), None);
+    loop {
+        let list = ListOrders { query: OrdersQuery { after } };
+        let page = newest(custodian, &list, |v| v.position, context).await?;
+        orders.extend(page.orders.into_iter().filter(wanted));
+        match page.next {
+            None => break,
+            next if next > after => after = next,
+            _ => return Err(wrong("the custodian's list of orders does not end")),
+        }
+    }
     let mut lines = Vec::new();
     for o in &orders {
         let Order { issuer, legal_basis, scope, .. } = order_of(o)?;

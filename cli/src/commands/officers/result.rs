@@ -4,6 +4,7 @@
 //! The recipient decrypts all of
 //! them or none: a result that anybody changed is refused.
 
+use super::gaps;
 use super::objects::{self, ObjectCounts, ObjectFile, Source};
 use super::parts::{PARTS_MAX, StagingDir, altered, read_parts};
 use super::statements::{deployment_id, load, wrong};
@@ -18,22 +19,23 @@ use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
 use quorate_authz::orders::ORDER_LIFE_MS_MAX;
 use quorate_authz::periods::KeyStanding;
-use quorate_client::accounts::trust::{RECEIVED_NEXT, TRUST_NEXT, unknown_signer};
-use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
+use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic};
 use quorate_core::types::{ChatId, CustodianId, HomeId, OrderId, WallMs};
 use quorate_deployment::pki::charter::Charter;
 use quorate_deployment::pki::files::encrypted::Protection;
 use quorate_deployment::pki::trust::revisions::{Revisions, Trusted};
+use quorate_protocol::api::disclosure::gaps::{Gap, Gaps};
 use quorate_protocol::api::disclosure::objects::{DisclosedObject, ObjectsManifest};
 use quorate_protocol::api::disclosure::{
-    DisclosePart, Disclosed, ExecuteOrder, Manifest, Withheld, WithheldEpoch,
-    open_result as decrypt, read_listing, read_order,
+    DisclosePart, Disclosed, ExecuteOrder, Listing, Manifest, open_result as decrypt, read_listing,
+    read_order,
 };
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::order_chats::{Custodians, Duties, OrderRef, SealedChats};
-use quorate_review::{counted, names};
+use quorate_review::names;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -110,14 +112,14 @@ struct ResultCounts {
     parts: usize,
     records: usize,
     withheld: usize,
-    is_incomplete: bool,
+    gaps: Gaps,
     objects: ObjectCounts,
 }
 
 /// Has the home execute the order, chat by chat, and keeps the result.
 pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult {
     let envelope = load(&args.order)?;
-    let (id, ..) = read_order(&envelope, &deployment_id(context)?).map_err(wrong)?;
+    let (id, order, _) = read_order(&envelope, &deployment_id(context)?).map_err(wrong)?;
     let out = args.out.display();
     let deployment = context.deployment()?;
     let home = &deployment.home()?.name;
@@ -125,36 +127,30 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
     let others = charter.iter().flat_map(|charter| charter.homes()).map(|d| d.id.as_str());
     let others = Vec::from_iter(others.filter(|name| name != home));
     let staging = StagingDir::beside(&args.out)?;
-    let kept = fetch(&staging.dir_for(&args.out)?, &envelope, &id, context).await?;
+    let (listing, mut kept) = fetch(&staging.dir_for(&args.out)?, &envelope, &id, context).await?;
     staging.publish(&args.out)?;
+    let is_only_home = charter.is_some() && others.is_empty();
+    kept.gaps.add_scope(&order.scope, listing.made_ms, is_only_home.then_some(&listing.chats));
     let ResultCounts { parts, records, objects: ObjectCounts { objects, bytes, .. }, .. } = kept;
     let withheld = kept.withheld + kept.objects.withheld;
-    let is_complete = !kept.is_incomplete && kept.objects.withheld == 0;
     let value = serde_json::json!({
         "order": id, "home": home, "other_homes": others, "dir": args.out, "parts": parts, "records": records, "withheld": withheld,
-        "objects": objects, "object_bytes": bytes, "complete": is_complete,
+        "objects": objects, "object_bytes": bytes, "complete": kept.gaps.is_complete(), "gaps": kept.gaps.list(),
     });
     context.show(&value, || {
         let mut text = format!(
             "Executed order {id} at home {home}: {records} records in {parts} parts and {objects} files ({:.1} MB), encrypted for the recipient, in {out}",
             bytes as f64 / 1e6
         );
-        if withheld > 0 {
-            text += &format!(
-                "\nINCOMPLETE: {withheld} records and files of its dates were withheld; the manifests say why"
-            );
-        } else if !is_complete {
-            text += "\nINCOMPLETE: a pending deletion hides content; to get it, put the chat under a legal hold before the time in its manifest, and execute the order again";
-        }
         if !others.is_empty() {
             text += &format!(
                 "\n  this covers only the chats of {home}; `order open-result` tells the recipient whether {} must execute the order, too",
                 others.join(", ")
             );
         }
-        text
+        text + &gaps::lines(&kept.gaps, &order.scope)
     })?;
-    Ok(if is_complete { Exit::Ok } else { Exit::Partial })
+    Ok(gaps::exit(&kept.gaps))
 }
 
 async fn fetch(
@@ -162,7 +158,7 @@ async fn fetch(
     envelope: &Envelope,
     id: &OrderId,
     context: &Context,
-) -> Result<ResultCounts, Failure> {
+) -> Result<(Listing, ResultCounts), Failure> {
     let deployment = context.deployment()?;
     let client = deployment.home_operator()?;
     let text = serde_json::to_vec_pretty(envelope).map_err(wrong)?;
@@ -178,8 +174,8 @@ async fn fetch(
     };
     kept.parts += 1;
     let listing = ask(None, (0, 0), kept.parts).await?;
-    let chats = read_listing(id, &deployment_id(context)?, &listing).map_err(wrong)?.chats;
-    for chat in &chats {
+    let listing = read_listing(id, &deployment_id(context)?, &listing).map_err(wrong)?;
+    for chat in &listing.chats {
         let mut from = Some((0, 0));
         while let Some(at) = from {
             kept.parts += 1;
@@ -190,13 +186,13 @@ async fn fetch(
             }
             kept.records += manifest.records.len();
             kept.withheld += manifest.withheld.iter().map(|w| w.records).sum::<usize>();
-            kept.is_incomplete |= manifest.is_incomplete();
+            kept.gaps.add_records(&manifest);
             from = manifest.end();
         }
     }
     let source = Source { client: &client, order: *id, envelope };
-    kept.objects = objects::fetch(&source, &chats, dir, context).await?;
-    Ok(kept)
+    kept.objects = objects::fetch(&source, &listing.chats, dir, &mut kept.gaps, context).await?;
+    Ok((listing, kept))
 }
 
 /// Who vouches for the results, and whether they are all of them.
@@ -212,12 +208,9 @@ struct Coverage {
     /// The companies whose signatures prove nothing, because their keys are retired.
     retired: BTreeSet<String>,
     complete: bool,
+    gaps: BTreeSet<Gap>,
     /// The chats that each home has yet to deliver.
     missing: BTreeMap<HomeId, BTreeSet<ChatId>>,
-    /// The chats of which a home has withheld content.
-    withheld: BTreeSet<ChatId>,
-    /// The chats that the order names, and that no home has according to the custodians.
-    unknown_chats: BTreeSet<ChatId>,
     authorship: &'static str,
 }
 
@@ -244,6 +237,8 @@ struct Results<'a> {
     delivered: BTreeMap<HomeId, BTreeSet<ChatId>>,
     retired: BTreeSet<String>,
     lists: Vec<SealedChats>,
+    /// When the newest list of chats was made.
+    listed_ms: WallMs,
     manifests: Vec<Manifest>,
     records: Vec<Disclosed>,
     object_manifests: Vec<ObjectsManifest>,
@@ -286,6 +281,7 @@ impl<'a> Results<'a> {
             objects::verify((dir, &home), order, &listing.chats, key, &mut self.retired)
                 .map_err(in_dir)?;
         self.delivered.insert(id, listing.chats);
+        self.listed_ms = self.listed_ms.max(listing.made_ms);
         self.lists.extend(listing.lists);
         self.manifests.extend(manifests);
         self.records.extend(records);
@@ -343,55 +339,19 @@ impl<'a> Results<'a> {
         }
     }
 
-    fn incomplete_chats(&self) -> BTreeSet<ChatId> {
-        let records = self.manifests.iter().filter(|m| m.is_incomplete()).map(|m| m.chat);
-        let files = self.object_manifests.iter().filter(|m| m.is_incomplete()).map(|m| m.chat);
-        let changed = self.holds().into_iter().filter(|(_, since)| since.len() > 1);
-        records.chain(files).chain(changed.map(|(chat, _)| chat)).collect()
-    }
-
-    /// Returns what each chat's parts say about its legal hold. They differ if that began or ended.
-    fn holds(&self) -> BTreeMap<ChatId, BTreeSet<Option<WallMs>>> {
-        let mut holds = BTreeMap::<_, BTreeSet<_>>::new();
-        let records = self.manifests.iter().map(|m| (m.chat, m.preserved_since_ms));
-        let files = self.object_manifests.iter().map(|m| (m.chat, m.preserved_since_ms));
-        for (chat, since_ms) in records.chain(files) {
-            holds.entry(chat).or_default().insert(since_ms);
-        }
-        holds
-    }
-
-    /// Says what the homes did not give out, and why.
-    fn remarks(&self) -> String {
-        let mut text = String::new();
-        for (chat, since) in self.holds() {
-            text += &match Vec::from_iter(since)[..] {
-                [None] => continue,
-                [Some(since_ms)] => format!(
-                    "\n  chat {chat}: under a legal hold; what was deleted, edited or expired since {} is included, and marked `preserved`",
-                    time(since_ms)
-                ),
-                _ => format!(
-                    "\n  chat {chat}: a legal hold began or ended during the execution; execute the order again"
-                ),
-            };
-        }
-        for m in &self.manifests {
-            if !m.held {
-                text +=
-                    &format!("\n  chat {}: home {} says that it does not have it", m.chat, m.home);
-            }
-            if let Some(until_ms) = m.pending_until_ms {
-                let (chat, until) = (m.chat, time(until_ms));
-                text += &format!(
-                    "\n  chat {chat}: a pending deletion hides content; to get it, ask the custodians for a legal hold before {until}, and have the order executed again"
-                );
-            }
-            text += &withheld((&m.chat, m.made_ms), &m.withheld, "records");
-        }
-        let files = self.object_manifests.iter();
-        text.extend(files.map(|m| withheld((&m.chat, m.made_ms), &m.withheld, "files")));
-        text
+    fn gaps(&self, order: &Order, duties: &Duties) -> Gaps {
+        let mut gaps = Gaps::default();
+        self.manifests.iter().for_each(|m| gaps.add_records(m));
+        self.object_manifests.iter().for_each(|m| gaps.add_objects(m));
+        let known = duties.due.values().flatten().copied().collect();
+        gaps.add_scope(&order.scope, self.listed_ms, Some(&known));
+        let missing = duties.missing(&self.delivered).into_iter();
+        gaps.add(missing.map(|(home, chats)| Gap::Undelivered { home, chats }));
+        gaps.add(
+            duties.disputed(&self.delivered).into_iter().map(|chat| Gap::DisputedChat { chat }),
+        );
+        gaps.add(self.retired.iter().cloned().map(|company| Gap::RetiredKey { company }));
+        gaps
     }
 }
 
@@ -431,18 +391,16 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
     results.check_homes(&duties)?;
 
     let missing = duties.missing(&results.delivered);
-    let withheld = results.incomplete_chats();
-    let known = duties.due.values().flatten().copied().collect();
+    let gaps = results.gaps(&order, &duties);
     let coverage = Coverage {
         order: id,
         charter: charter.hash().to_string(),
         homes: results.fingerprints.clone(),
         custodians: duties.custodians,
         retired: results.retired.clone(),
-        complete: missing.is_empty() && withheld.is_empty() && results.retired.is_empty(),
+        complete: gaps.is_complete(),
+        gaps: gaps.list().clone(),
         missing,
-        withheld,
-        unknown_chats: &order.scope.chats - &known,
         authorship: AUTHORSHIP,
     };
     let out = args.out.clone().unwrap_or_else(|| first.join("records.json"));
@@ -473,9 +431,20 @@ pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult
             text +=
                 &format!("\n  {} files in {}", objects.len(), objects::files_of(&out).display());
         }
-        format!("{text}{}{}\n{AUTHORSHIP}", results.remarks(), coverage.verdict())
+        for (chat, since_ms) in gaps.holds() {
+            text += &format!(
+                "\n  chat {chat}: under a legal hold; what was deleted, edited or expired since {} is included, and marked `preserved`",
+                time(since_ms)
+            );
+        }
+        text += "\n  The order's dates are those at which a home stored a message. An imported message counts under the day of its import.";
+        text += &gaps::lines(&gaps, &order.scope);
+        if gaps.is_complete() {
+            text += "\ncomplete: each home has answered for all its chats under this order, and reports nothing as withheld";
+        }
+        format!("{text}\n{AUTHORSHIP}")
     })?;
-    Ok(if coverage.complete { Exit::Ok } else { Exit::Partial })
+    Ok(gaps::exit(&gaps))
 }
 
 impl Coverage {
@@ -488,54 +457,4 @@ impl Coverage {
             "{homes}\n  its chats are listed by the custodians {by}\n  charter {charter}: compare this hash with a custodian"
         )
     }
-
-    fn verdict(&self) -> String {
-        let unknown = |chat| format!("\n  chat {chat}: the custodians know no such chat");
-        let mut text: String = self.unknown_chats.iter().map(unknown).collect();
-        for (home, chats) in &self.missing {
-            text += &format!(
-                "\nINCOMPLETE: home {home} has yet to deliver {}",
-                counted(chats.len(), "chat")
-            );
-            text.extend(chats.iter().map(|chat| format!("\n  {chat}")));
-            text += &format!(
-                "\n  next: ask its operator to run `quorate order execute --home {home}`, and open all results together"
-            );
-        }
-        if !self.withheld.is_empty() {
-            let chats = counted(self.withheld.len(), "chat");
-            text += &format!("\nINCOMPLETE: content of {chats} is withheld, for the reasons above");
-        }
-        for name in &self.retired {
-            text += &format!(
-                "\nUNPROVEN: {name} signed with a key that is retired, so its thief could have forged this result\n  next: {RECEIVED_NEXT}; otherwise have the order executed again"
-            );
-        }
-        if self.complete {
-            text += "\ncomplete: each home has answered for all its chats, and reports nothing as withheld\n  Messages that were deleted or hidden are not included, unless a legal hold has preserved them.";
-            text += "\n  The order's dates are those at which a home stored a message. An imported message counts under the day of its import.";
-        }
-        text
-    }
-}
-
-fn withheld((chat, made_ms): (&ChatId, WallMs), epochs: &[WithheldEpoch], what: &str) -> String {
-    let at = time(made_ms);
-    let one = |w: &WithheldEpoch| {
-        let why = match w.why {
-            Withheld::Destroyed => "too many custodians destroyed their share",
-            Withheld::EditedLater => {
-                "edited after the order's dates; an order with a later end gets the present version"
-            }
-            Withheld::Lost => "the home was restored from a backup in which they are damaged",
-            Withheld::NotReleasedByHolders => {
-                "a legal hold has preserved them; the custodians with that hold must approve the order, and be neither down nor frozen"
-            }
-            Withheld::OutsideThere => {
-                "the custodians' records place it outside the order's dates or accounts; if a custodian got its share late, an order with a later end gets them"
-            }
-        };
-        format!("\n  chat {chat}, epoch {}: {} {what} withheld at {at}: {why}", w.epoch, w.records)
-    };
-    epochs.iter().map(one).collect()
 }

@@ -4,8 +4,8 @@ use super::statements::wrong;
 use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
-    Action, Bootstrap, CharterRevision, ErasureScope, Floor, Order, Statement, Subject, ThawScope,
-    Verdict, Waits,
+    Action, Bootstrap, CharterRevision, ErasureScope, Floor, Order, OrderScope, Statement, Subject,
+    ThawScope, Verdict, Waits,
 };
 use quorate_client::exit::Failure;
 use quorate_core::policy::Policy;
@@ -112,10 +112,21 @@ pub(crate) fn order(order: &Order) -> String {
             "\n  account {account}: its messages, in every chat where it is or was a member"
         );
     }
+    out += &chat_range(&order.scope);
     let (by, expires) = (order.submitted_by.id(), time(order.expires_ms));
     out + &format!(
         "\n  submitted by {by}\n  expires {expires}\n  results encrypted for {recipient}"
     )
+}
+
+/// Returns a line about the order's range of chats, if it has one.
+pub(super) fn chat_range(scope: &OrderScope) -> String {
+    let line = |(first, last)| {
+        format!(
+            "\n  of the accounts' chats, the order covers ONLY those with ids from {first} through {last}"
+        )
+    };
+    scope.chat_range.map(line).unwrap_or_default()
 }
 
 fn floor(floor: &Floor) -> String {

@@ -67,6 +67,9 @@ pub struct OrderScope {
     pub chats: BTreeSet<ChatId>,
     /// Messages by these accounts, in their current and former chats; at most [`SCOPE_MAX`](crate::orders::SCOPE_MAX).
     pub accounts: BTreeSet<AccountId>,
+    /// If set, the accounts lead only to chats from the first id through the second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chat_range: Option<(ChatId, ChatId)>,
     pub from_ms: WallMs,
     /// Exclusive.
     pub to_ms: WallMs,

@@ -34,6 +34,8 @@ pub const RECIPIENT_BYTES_MAX: usize = 2048;
 pub const EPOCH_RUN_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 /// The longest delay after which a share still counts from the date in its key's id.
 pub const SHARE_LATE_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
+/// How long custodians certainly remember a membership that has ended.
+pub const MEMBERSHIP_KNOWN_MS: u64 = 360 * 24 * 60 * 60 * 1000;
 
 pub fn order_id(envelope: &Envelope) -> OrderId {
     OrderId(blake3::derive_key(labels::ORDER_ID, envelope.payload.as_bytes()))
@@ -137,6 +139,9 @@ fn check(order: &Order) -> Result<(), OfficerRefusal> {
     }
     if scope.chats.len() > SCOPE_MAX || scope.accounts.len() > SCOPE_MAX {
         return bad("scope", "names more than 64 chats or accounts; make several orders");
+    }
+    if scope.chat_range.is_some_and(|(first, last)| first > last || scope.accounts.is_empty()) {
+        return bad("scope", "has a range of chats that is empty, or no account for it");
     }
     if scope.from_ms >= scope.to_ms {
         return bad("scope", "ends before it begins");

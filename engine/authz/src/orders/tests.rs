@@ -19,6 +19,7 @@ fn order() -> Order {
         scope: OrderScope {
             chats: BTreeSet::from([ChatId([1; 32])]),
             accounts: BTreeSet::new(),
+            chat_range: None,
             from_ms: T0 - DAY,
             to_ms: T0,
         },
@@ -181,7 +182,13 @@ fn malformed_orders_are_refused() {
 
 /// Returns the epochs that a date range covers, given when each was stored.
 fn hits(times: &[u64], from_ms: u64, to_ms: u64) -> Vec<u8> {
-    let scope = OrderScope { chats: BTreeSet::new(), accounts: BTreeSet::new(), from_ms, to_ms };
+    let scope = OrderScope {
+        chats: BTreeSet::new(),
+        accounts: BTreeSet::new(),
+        chat_range: None,
+        from_ms,
+        to_ms,
+    };
     let one = |(n, at): (usize, &u64)| {
         let epoch = StoredEpoch {
             epoch: KeyEpoch::Content(n as u32),
@@ -230,7 +237,13 @@ const END_MS: u64 = 10 * EPOCH_RUN_MS_MAX;
 /// Each key is given as the date in its id, and the time of its store.
 fn covers(first: (u64, u64), own: (u64, u64), submitted_ms: u64) -> bool {
     let (from_ms, to_ms) = (END_MS - 100, END_MS);
-    let scope = OrderScope { chats: BTreeSet::new(), accounts: BTreeSet::new(), from_ms, to_ms };
+    let scope = OrderScope {
+        chats: BTreeSet::new(),
+        accounts: BTreeSet::new(),
+        chat_range: None,
+        from_ms,
+        to_ms,
+    };
     let key = |made_ms: u64| KeyId((u128::from(made_ms) << 80).to_be_bytes());
     let epoch = StoredEpoch { epoch: KeyEpoch::Content(1), stored_ms: own.1, key: key(own.0) };
     in_scope(&epoch, (first.1, key(first.0)), None, (&scope, submitted_ms)).is_some()
@@ -249,7 +262,13 @@ fn a_share_that_arrived_between_the_dates_and_the_order_counts_from_its_keys_dat
 #[test]
 fn a_late_epoch_ends_when_its_successor_was_made() {
     let (from_ms, to_ms) = (END_MS - 100, END_MS);
-    let scope = OrderScope { chats: BTreeSet::new(), accounts: BTreeSet::new(), from_ms, to_ms };
+    let scope = OrderScope {
+        chats: BTreeSet::new(),
+        accounts: BTreeSet::new(),
+        chat_range: None,
+        from_ms,
+        to_ms,
+    };
     let key = |made_ms: u64| KeyId((u128::from(made_ms) << 80).to_be_bytes());
     let late = StoredEpoch { epoch: KeyEpoch::Content(1), stored_ms: to_ms, key: key(to_ms - 500) };
     let is_covered = |next_ms| {

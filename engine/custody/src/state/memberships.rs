@@ -169,11 +169,11 @@ pub(crate) fn retain_former_roles(
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ScopeTooWide {
     #[error(
-        "its accounts are or were in more than {MEMBERSHIPS_READ_MAX} chats here; name fewer accounts, or chats"
+        "its accounts are or were in more than {MEMBERSHIPS_READ_MAX} chats here; split it by accounts, or with `order open --chat-range`"
     )]
     Memberships,
     #[error(
-        "its accounts were in more than {ORDER_CHATS_MAX} chats during its dates; split it by dates or accounts, or name chats"
+        "its accounts were in more than {ORDER_CHATS_MAX} chats during its dates; split it by dates, by accounts, or with `order open --chat-range`"
     )]
     Chats,
 }
@@ -185,8 +185,10 @@ pub(crate) fn chats_of(
 ) -> Result<Result<BTreeSet<ChatId>, ScopeTooWide>, KvError> {
     let mut left = MEMBERSHIPS_READ_MAX;
     let mut chats = BTreeSet::new();
+    let (first, last) = scope.chat_range.unwrap_or((ChatId([0; 32]), ChatId([0xff; 32])));
     for account in &scope.accounts {
-        let found = tables::MEMBERSHIP.under(account).rows(kv, left + 1)?;
+        let in_range = tables::MEMBERSHIP.all().from((account, first)).through((account, last));
+        let found = in_range.rows(kv, left + 1)?;
         if found.len() > left {
             return Ok(Err(ScopeTooWide::Memberships));
         }

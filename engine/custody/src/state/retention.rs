@@ -13,6 +13,7 @@ use std::marker::PhantomData;
 
 /// A row's time can be this much later than the entry that wrote it.
 const ROW_LEAD_MS: u64 = 2 * 24 * 60 * 60 * 1000;
+const _: () = assert!(quorate_authz::orders::MEMBERSHIP_KNOWN_MS < FIELDS_KEEP_MS - ROW_LEAD_MS);
 /// Expired rows removed for each new row. More than one, so that the table shrinks again.
 const PRUNED_PER_INSERT: usize = 2;
 /// Limit for the rows that one table with [`Retention::Year`] has about one subject.

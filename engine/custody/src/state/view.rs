@@ -39,9 +39,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Limit for lists of policies and key versions.
 pub(crate) const LIST_MAX: usize = 4096;
-const ORDERS_LISTED_MAX: usize = 1024;
+/// A page of the largest orders must fit into a reply.
+pub const ORDERS_PER_PAGE: usize = 256;
 /// Per chat, when computing an order's scope.
-const EPOCHS_READ_MAX: usize = 65_536;
+pub(crate) const EPOCHS_READ_MAX: usize = 65_536;
 /// Per chat, in an order's scope.
 pub const EPOCHS_LISTED_MAX: usize = 4096;
 
@@ -286,12 +287,17 @@ pub fn order(kv: &dyn KvRead, id: &OrderId) -> Result<Option<OrderState>, KvErro
     tables::ORDER.get(kv, id)
 }
 
-/// Returns up to 1,024 submitted orders.
-pub fn orders(kv: &dyn KvRead) -> Result<Vec<OrderState>, KvError> {
-    tables::ORDER.all().values(kv, ORDERS_LISTED_MAX)
+/// A page of orders, and the cursor of the next page if there is one.
+pub type OrderPage = (Vec<OrderState>, Option<OrderId>);
+
+/// Returns the submitted orders that follow `after`, in order of id.
+pub fn orders(kv: &dyn KvRead, after: Option<OrderId>) -> Result<OrderPage, KvError> {
+    let found = tables::ORDER.all().resume(after).rows(kv, ORDERS_PER_PAGE)?;
+    let next = found.get(ORDERS_PER_PAGE - 1).map(|(id, _)| *id);
+    Ok((found.into_iter().map(|(_, state)| state).collect(), next))
 }
 
-/// Returns the keys of `epoch`, or else of the next known epoch.
+/// Returns all keys of `epoch`, or else of the next known one. `None` if too many.
 ///
 /// Every deletion adds a key to an epoch, and the rows of destroyed keys stay. Only one home's keys
 /// count, because any approved home can store keys under any chat's id.
@@ -299,11 +305,12 @@ fn keys_from(
     kv: &dyn KvRead,
     chat: HomeChat<'_>,
     epoch: EpochNo,
-) -> Result<Vec<StoredEpoch>, KvError> {
+) -> Result<Option<Vec<StoredEpoch>>, KvError> {
     let Some(first) = epochs::scan(kv, chat, epochs::in_time_from(epoch), 1, false)?.pop() else {
-        return Ok(Vec::new());
+        return Ok(Some(Vec::new()));
     };
-    epochs::scan(kv, chat, first.epoch..=first.epoch, EPOCHS_READ_MAX, false)
+    let keys = epochs::scan(kv, chat, first.epoch..=first.epoch, EPOCHS_READ_MAX, false)?;
+    Ok((keys.len() < EPOCHS_READ_MAX).then_some(keys))
 }
 
 /// Returns the period of a key's epoch, if it overlaps the dates of an order.
@@ -316,12 +323,20 @@ pub(crate) fn scoped_epoch(
     dates: (&OrderScope, WallMs),
 ) -> Result<Option<ScopedEpoch>, KvError> {
     let Some(number) = epoch.content() else { return Ok(None) };
-    let keys = keys_from(kv, chat, number)?;
+    if number == PROFILE_EPOCH {
+        // No other key dates the profile's, and each edit adds one.
+        let own = StoredEpoch { epoch, stored_ms: WallMs::MAX, key };
+        return Ok(in_scope(&own, (WallMs::MAX, key), None, dates));
+    }
+    // A home chooses key ids, so it could push the keys that date the epoch out of a partial list.
+    let Some(keys) = keys_from(kv, chat, number)? else { return Ok(None) };
+    let Some(next) =
+        number.checked_add(1).map_or(Ok(Some(Vec::new())), |next| keys_from(kv, chat, next))?
+    else {
+        return Ok(None);
+    };
     let Some(first) = keys.iter().map(|e| (e.stored_ms, e.key)).min() else { return Ok(None) };
-    // A list that was cut off may lack the first key, so no id in it may date the epoch.
-    let own = keys.iter().find(|e| e.key == key).filter(|_| keys.len() < EPOCHS_READ_MAX);
-    let stored_ms = own.map_or(WallMs::MAX, |e| e.stored_ms);
-    let next = number.checked_add(1).map_or(Ok(Vec::new()), |next| keys_from(kv, chat, next))?;
+    let stored_ms = keys.iter().find(|e| e.key == key).map_or(WallMs::MAX, |e| e.stored_ms);
     let next = next.iter().map(|e| (e.stored_ms, e.key)).min();
     Ok(in_scope(&StoredEpoch { epoch, stored_ms, key }, first, next, dates))
 }

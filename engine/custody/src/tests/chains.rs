@@ -108,6 +108,10 @@ impl World {
     }
     /// A chat of the account with device `by`.
     pub(super) fn chat_by(&mut self, by: u8, kind: ChatKind) -> ChatId {
+        self.chat_from(by, kind, None)
+    }
+    /// Like `chat_by`. With an archive, the chat is an imported one.
+    pub(super) fn chat_from(&mut self, by: u8, kind: ChatKind, archive: Option<ChatId>) -> ChatId {
         let g = ChatGenesis {
             deployment: DEPLOYMENT,
             home: "ae".parse().unwrap(),
@@ -118,7 +122,7 @@ impl World {
             created_ms: self.b.clock,
             nonce: Nonce([8; 16]),
             requires: [].into(),
-            archive: None,
+            archive,
         };
         let e = signed(SIGN_MEMBERSHIP, &ChatPayload::Genesis(g), &[by]);
         let effect = self.b.effect(of_chat(e.clone(), Source::Client));

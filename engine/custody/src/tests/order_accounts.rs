@@ -6,7 +6,7 @@ use super::*;
 use crate::state::memberships::{self, chats_of};
 use quorate_authz::chain::Source;
 use quorate_authz::envelope::Envelope;
-use quorate_authz::membership::ChatChange;
+use quorate_authz::membership::{ChatChange, ChatKind};
 use quorate_authz::officers::testkit as kit;
 use quorate_authz::officers::*;
 use quorate_authz::officers::{COOL_OFF_MS_MIN, Order, OrderScope};
@@ -18,6 +18,7 @@ fn scope(accounts: &[AccountId], from_ms: u64, to_ms: u64) -> OrderScope {
     OrderScope {
         chats: BTreeSet::new(),
         accounts: accounts.iter().copied().collect(),
+        chat_range: None,
         from_ms,
         to_ms,
     }
@@ -208,6 +209,30 @@ fn accounts_of_too_many_chats_are_refused_and_named() {
         T0 + 3 * DAY,
     )))));
     assert!(why.contains("more than 16384 chats"), "{why}");
+
+    // A range of chats gets below both limits, and includes both of its ends.
+    let ranged = |first, last| {
+        let chat_range = Some((other(first), other(last)));
+        signed_statement(OrderScope { chat_range, ..scope(&[who], T0, T0 + 3) })
+    };
+    let last = MEMBERSHIPS_READ_MAX - 1;
+    let first = last + 1 - ORDER_CHATS_MAX;
+    w.b.effect(submit_signed(ranged(first, last)));
+    let found = order_chats(&w.b.kv, &order_id(&ranged(first, last))).unwrap();
+    assert_eq!(found, (first..=last).map(other).collect());
+    assert!(refused(&w.b.effect(submit_signed(ranged(first - 1, last)))).contains("--chat-range"));
+    assert!(refused(&w.b.effect(submit_signed(ranged(last, first)))).contains("empty"));
+}
+
+#[test]
+fn an_account_leads_to_the_chats_that_it_imported_after_the_dates() {
+    let mut w = World::new();
+    w.chat();
+    let imported = w.chat_from(1, ChatKind::Group, Some(chat(9)));
+    let add = w.add(imported);
+    w.b.effect(of_chat(add, Source::Client));
+    let found = |who: usize| chats_of(&w.b.kv, &scope(&[w.accounts[who]], 1, 2)).unwrap().unwrap();
+    assert_eq!([found(0), found(1)], [[imported].into(), [].into()]);
 }
 
 /// Pins the on-disk encoding of membership rows.

@@ -61,7 +61,8 @@ fn an_order_ignores_early_dates_and_covers_the_profile_which_ends_no_epoch() {
     b.clock += RECENT_MS;
     b.effect(store(1, vec![dated(2, 0, Some(0)), dated(3, 1, Some(0))]));
     let (from_ms, to_ms) = (b.clock, b.clock + 1);
-    let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms, to_ms };
+    let scope =
+        OrderScope { chats: [].into(), accounts: [].into(), chat_range: None, from_ms, to_ms };
     let week_later_ms = from_ms + quorate_authz::orders::EPOCH_RUN_MS_MAX;
     for (epoch, k, end_ms) in [(PROFILE_EPOCH, 1, to_ms), (0, 2, to_ms), (1, 3, week_later_ms)] {
         let scoped =

@@ -6,7 +6,7 @@ use super::registry::{AccountTip, Statement};
 use super::{TrustNews, TrustQuery};
 use crate::erasure::AccountAttestation;
 use quorate_authz::envelope::Envelope;
-use quorate_core::types::AccountId;
+use quorate_core::types::{AccountId, OrderId};
 use quorate_log::publish::CHECKPOINT_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -41,12 +41,15 @@ impl AuditRoute {
     }
 }
 
-/// Every disclosure order that was submitted to a custodian, as it was signed.
+/// Disclosure orders that were submitted to a custodian, as they were signed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SubmittedOrders {
     /// In order of id.
     pub orders: Vec<Envelope>,
+    /// If set, more orders may follow this id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<OrderId>,
 }
 
 operation! {

@@ -6,6 +6,7 @@
 //! so none can be omitted or added, and each record is bound to its position. Large objects have
 //! their own parts ([`objects`]).
 
+pub mod gaps;
 pub mod objects;
 
 use super::Content;
@@ -148,6 +149,14 @@ pub struct Manifest {
     /// If set, a deletion hides some of the chat, and an admin can still cancel it until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_until_ms: Option<WallMs>,
+    /// Whether this is an imported chat in which the importer stored records after the dates.
+    ///
+    /// Their own dates may be within the order's, but only their keys would show that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub imported_later: bool,
+    /// When the home was last restored or taken over, if that can have lost content of the dates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_ms: Option<WallMs>,
     /// The first message that was scanned.
     pub from: MessageId,
     /// The first revision of that message that was scanned.
@@ -180,11 +189,6 @@ impl Manifest {
     pub fn end(&self) -> Option<(MessageId, Revision)> {
         self.next.map(|message| (message, self.next_revision))
     }
-
-    /// Whether the home has records of the chat that the order may cover, and does not deliver them.
-    pub fn is_incomplete(&self) -> bool {
-        !self.withheld.is_empty() || self.pending_until_ms.is_some()
-    }
 }
 
 /// A key epoch that was opened.
@@ -209,19 +213,21 @@ pub struct WithheldEpoch {
 }
 
 /// Why an epoch is not disclosed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Withheld {
     /// Too many custodians have destroyed their shares.
     Destroyed,
     /// Too many custodians consider it outside the order's dates or accounts.
     OutsideThere,
-    /// The records were sent within the order's dates, and edited after them.
+    /// An edit after the order's dates has replaced a revision that may be within them.
     EditedLater,
     /// Only custodians with a legal hold still have the key, and too few of them have released it.
     NotReleasedByHolders,
     /// A legal hold had preserved the objects, but the restored backup lacked a part of each.
     Lost,
+    /// An account of the order wrote them, but not with a device that a quorum confirms as its own.
+    UnconfirmedDevice,
 }
 
 /// One record of a part.

@@ -10,7 +10,7 @@ use quorate_authz::officers::{Floor, ProposalId, ProposalOutcome};
 use quorate_authz::orders::OrderStatus;
 use quorate_core::types::OrderId;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 pub const STATEMENT_BODY_BYTES_MAX: usize = 40 << 10;
 
@@ -136,13 +136,25 @@ pub struct ProposalView {
     pub rejections: Vec<String>,
 }
 
-/// The disclosure orders at one custodian.
+/// A page of the disclosure orders at one custodian.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OrdersView {
     /// The size of the custodian's log that this reply reflects.
     pub position: u64,
-    /// Every order submitted here, up to 1,024, by id.
+    /// In order of id.
     pub orders: Vec<OrderView>,
+    /// The `after` of the next page. Absent on the last one.
+    #[schema(value_type = Option<String>)]
+    pub next: Option<OrderId>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct OrdersQuery {
+    /// Start after this order id. Use `next` from the previous page.
+    #[param(value_type = Option<String>, pattern = "^[0-9a-f]{64}$")]
+    pub after: Option<OrderId>,
 }
 
 /// The state of an order at one custodian.
@@ -235,7 +247,8 @@ operation! {
     /// List the disclosure orders that were submitted here.
     ListOrders "orders" GET "/v1/orders" {}
     tag: "custodian",
-    reply: 200 OrdersView, "The orders",
+    query: OrdersQuery,
+    reply: 200 OrdersView, "A page of the orders",
 }
 
 operation! {

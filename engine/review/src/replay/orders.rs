@@ -223,7 +223,13 @@ mod tests {
             country: None,
             basis_kind: None,
             document_hash: quorate_authz::officers::DocumentHash([1; 32]),
-            scope: OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: end_ms },
+            scope: OrderScope {
+                chats: [].into(),
+                accounts: [].into(),
+                chat_range: None,
+                from_ms: 0,
+                to_ms: end_ms,
+            },
             reason: "served".into(),
             submitted_by: quorate_authz::officers::OfficerKey(kit::key(3).public()),
             expires_ms: WallMs::MAX,
@@ -248,7 +254,13 @@ mod tests {
         let key = KeyId((5u128 << 80).to_be_bytes());
         let epoch = KeyEpoch::Content(1);
         let stored = [StoredKey { key, entry: 0, home: 0, epoch, at_ms: 20, abandoned: false }];
-        let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: 9 };
+        let scope = OrderScope {
+            chats: [].into(),
+            accounts: [].into(),
+            chat_range: None,
+            from_ms: 0,
+            to_ms: 9,
+        };
         assert_eq!(dates(&stored, &key, (&scope, 21)), DateMatch::Overlaps { beyond: true });
         assert_eq!(dates(&stored, &key, (&scope, 20)), DateMatch::Outside);
     }
@@ -263,7 +275,13 @@ mod tests {
             at_ms: number.into(),
             abandoned: false,
         };
-        let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: 9 };
+        let scope = OrderScope {
+            chats: [].into(),
+            accounts: [].into(),
+            chat_range: None,
+            from_ms: 0,
+            to_ms: 9,
+        };
         let with_next =
             |home| dates(&[stored(1, 0), stored(2, home)], &KeyId([1; 16]), (&scope, 9));
         assert_eq!(with_next(0), DateMatch::Overlaps { beyond: false });

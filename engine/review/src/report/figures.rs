@@ -129,7 +129,7 @@ impl Figures<'_> {
         self.orders("orders_refused", "… rejected by at least one officer", |o| o.refused_ms);
         self.orders("orders_withdrawn", "… withdrawn", |o| o.withdrawn_ms);
         self.orders("orders_executed", "… carried out", |o| o.executed_ms);
-        let what = "results of orders that withheld content";
+        let what = "results of orders that may lack content";
         self.given("results_incomplete", what, Attested, audit.incomplete_results);
         let chats = openings.ordered.len() as u64;
         self.logged("chats_disclosed", "chats opened under orders", Proven, chats);

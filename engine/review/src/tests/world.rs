@@ -451,6 +451,7 @@ pub(super) fn order_after(start_ms: u64) -> Envelope {
         scope: OrderScope {
             chats: BTreeSet::from([CHAT]),
             accounts: BTreeSet::new(),
+            chat_range: None,
             from_ms: start_ms + DAY,
             to_ms: start_ms + 3 * DAY,
         },
@@ -599,7 +600,7 @@ impl World {
             }
             let orders = self.orders.clone();
             let id = custodian(log.name);
-            out.insert(log_file(&id, "orders"), json(&SubmittedOrders { orders }));
+            out.insert(log_file(&id, "orders"), json(&SubmittedOrders { orders, next: None }));
             if let Some(note) = self.former.get(log.name) {
                 out.insert(log_file(&id, "former"), note.to_string().into());
             }

@@ -8,7 +8,7 @@ use quorate_authz::auditor::{AuditorContext, AuditorRefusal, AuditorToken, decid
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Action;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{AccountId, AuditorId};
+use quorate_core::types::{AccountId, AuditorId, OrderId};
 use quorate_http::audit::{AuditApi, AuditError, AuditResult};
 use quorate_http::registry::RegistryResult;
 use quorate_log::Log;
@@ -129,8 +129,9 @@ impl AuditApi for Custodian {
         Ok(AccountErasure { attestation: Some(attestation) })
     }
 
-    fn orders(&self) -> AuditResult<SubmittedOrders> {
-        let orders = self.replica.view(quorate_custody::orders).map_err(unavailable)?;
-        Ok(SubmittedOrders { orders: orders.into_iter().map(|o| o.envelope).collect() })
+    fn orders(&self, after: Option<OrderId>) -> AuditResult<SubmittedOrders> {
+        let page = self.replica.view(|kv| quorate_custody::orders(kv, after));
+        let (orders, next) = page.map_err(unavailable)?;
+        Ok(SubmittedOrders { orders: orders.into_iter().map(|o| o.envelope).collect(), next })
     }
 }

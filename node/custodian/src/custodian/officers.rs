@@ -17,7 +17,9 @@ use quorate_authz::orders::{OrderState, OrderStatus};
 use quorate_core::crypto::seal::Place;
 use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::{CustodianId, OrderId, WallMs};
-use quorate_custody::{ChatEpochs, Command, Effect, Officers, RecoverOfficers, ShredOutcome};
+use quorate_custody::{
+    ChatEpochs, Command, Effect, Officers, OrderPage, RecoverOfficers, ShredOutcome,
+};
 use quorate_log::{Log, Operator};
 use quorate_platform::join_few;
 use quorate_protocol::api::erasures::{ErasureState, PendingErasure};
@@ -265,8 +267,11 @@ impl Custodian {
         Ok(seen.value)
     }
 
-    pub fn orders(&self) -> Result<AtPosition<(Option<Roster>, Vec<OrderState>)>, KvError> {
-        self.seen(|kv, _| Ok((quorate_custody::roster(kv)?, quorate_custody::orders(kv)?)))
+    pub fn orders(
+        &self,
+        after: Option<OrderId>,
+    ) -> Result<AtPosition<(Option<Roster>, OrderPage)>, KvError> {
+        self.seen(|kv, _| Ok((quorate_custody::roster(kv)?, quorate_custody::orders(kv, after)?)))
     }
 
     pub fn order_status(

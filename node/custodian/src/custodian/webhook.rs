@@ -135,7 +135,7 @@ impl Worker for Notifier {
     async fn work(&mut self, step: &Step) -> WorkResult {
         let Self { custodian, webhook, deliveries } = self;
         let orders =
-            if custodian.readiness.serves() { custodian.open_orders()? } else { Vec::new() };
+            if custodian.readiness.serves() { custodian.open_orders().await? } else { Vec::new() };
         deliveries.retain(|id, _| orders.iter().any(|o| o.id() == *id));
         for order in &orders {
             let new = Delivery { tries: 0, next_try: Some(Instant::now()), error: None };
@@ -185,16 +185,22 @@ async fn deliver(
 
 impl Custodian {
     /// Returns the orders that still need approvals.
-    fn open_orders(&self) -> Result<Vec<OrderState>, KvError> {
-        let seen = self.orders()?;
-        let (Some(roster), orders) = seen.value else {
-            return Ok(Vec::new());
-        };
-        let waits = |o: &OrderState| {
-            let status = o.status(&roster, Self::cool_off_ms(), seen.now_ms);
-            matches!(status, OrderStatus::Open { .. })
-        };
-        Ok(orders.into_iter().filter(waits).collect())
+    async fn open_orders(&self) -> Result<Vec<OrderState>, KvError> {
+        let (mut open, mut after) = (Vec::new(), None);
+        loop {
+            let seen = self.orders(after)?;
+            let (Some(roster), (orders, next)) = seen.value else { return Ok(open) };
+            let waits = |o: &OrderState| {
+                let status = o.status(&roster, Self::cool_off_ms(), seen.now_ms);
+                matches!(status, OrderStatus::Open { .. })
+            };
+            open.extend(orders.into_iter().filter(waits));
+            if next.is_none() {
+                return Ok(open);
+            }
+            after = next;
+            tokio::task::yield_now().await;
+        }
     }
 }
 

@@ -130,6 +130,7 @@ async fn an_order_shows_what_it_would_open_before_anybody_signs() {
         scope: OrderScope {
             chats: BTreeSet::from([chat()]),
             accounts: BTreeSet::new(),
+            chat_range: None,
             from_ms: T0 - DAY,
             to_ms: T0 + 60_000,
         },
@@ -149,8 +150,8 @@ async fn an_order_shows_what_it_would_open_before_anybody_signs() {
     for n in [1, 2] {
         c.submit_officer_statement(operator(), decision(Subject::Order(id), n)).await.unwrap();
     }
-    let seen = c.orders().unwrap();
-    let (roster, orders) = &seen.value;
+    let seen = c.orders(None).unwrap();
+    let (roster, (orders, _)) = &seen.value;
     let status = orders[0].status(roster.as_ref().unwrap(), Custodian::cool_off_ms(), seen.now_ms);
     let until_ms = T0 + Custodian::cool_off_ms();
     assert_eq!(status, OrderStatus::CoolingOff { until_ms });

@@ -22,6 +22,7 @@ use quorate_home::objects::ObjectRef;
 use quorate_home::rows::{RecordRow, table};
 use quorate_home::{Command, read};
 use quorate_http::home_api::{HomeApi, HomeError};
+use quorate_protocol::api::disclosure::gaps::{Gap, Gaps};
 use quorate_protocol::api::disclosure::objects::{ObjectsOf, open_objects};
 use quorate_protocol::api::disclosure::{
     Disclosed, ExecuteOrder, Manifest, Part, Withheld, open_result, read_listing, read_order,
@@ -38,6 +39,11 @@ fn recipient() -> RecipientKey {
 }
 
 fn signed_order(chats: &[ChatId], from_ms: u64, to_ms: u64) -> Envelope {
+    let (chats, accounts) = (chats.iter().copied().collect(), BTreeSet::new());
+    order_for(OrderScope { chats, accounts, chat_range: None, from_ms, to_ms })
+}
+
+fn order_for(scope: OrderScope) -> Envelope {
     let clerk = SigningKey::from_seed(&Secret::take(&mut [9; 32]));
     let order = Order {
         issuer: "a court".into(),
@@ -45,12 +51,7 @@ fn signed_order(chats: &[ChatId], from_ms: u64, to_ms: u64) -> Envelope {
         country: None,
         basis_kind: None,
         document_hash: DocumentHash([1; 32]),
-        scope: OrderScope {
-            chats: chats.iter().copied().collect(),
-            accounts: BTreeSet::new(),
-            from_ms,
-            to_ms,
-        },
+        scope,
         reason: "served".into(),
         submitted_by: OfficerKey(clerk.public()),
         expires_ms: wall() + 24 * COOL_OFF_MS_MIN,
@@ -100,6 +101,12 @@ async fn ask(
     };
     // Through the node that does not lead.
     Ok(w.homes[1].disclose(request).await?.value)
+}
+
+fn gaps_of(manifest: &Manifest) -> Vec<Gap> {
+    let mut gaps = Gaps::default();
+    gaps.add_records(manifest);
+    gaps.list().iter().cloned().collect()
 }
 
 /// The whole result, opened by its recipient.
@@ -221,12 +228,12 @@ async fn what_is_not_disclosed_is_named() {
         let all = m.withheld.iter();
         all.map(|e| (e.epoch, e.why, e.records)).collect()
     };
-    assert!(!of(chat).is_incomplete(), "{manifests:?}");
+    assert!(gaps_of(of(chat)).is_empty(), "{manifests:?}");
 
     // By the clocks that are ahead, the shares arrived after these dates, but before the order.
     let until_now = self::signed_order(&[chat], 0, wall());
     approve(&w, &until_now, &ALL).await;
-    assert!(!result(&w, &until_now).await.0[0].is_incomplete());
+    assert!(gaps_of(&result(&w, &until_now).await.0[0]).is_empty());
 
     // By those clocks, they arrived after the dates of this order, and after its submission.
     approve_submitted(&w, &early, &ALL).await;
@@ -240,7 +247,51 @@ async fn what_is_not_disclosed_is_named() {
     }
     let (manifests, _) = result(&w, &signed_order).await;
     assert!(named(&manifests[0]).contains(&(0, Withheld::Destroyed, 2)), "{manifests:?}");
-    assert!(manifests[0].is_incomplete());
+    assert!(!gaps_of(&manifests[0]).is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn content_that_the_home_cannot_rule_out_is_a_gap() {
+    let w = World::new().await;
+    let (chat, sent) = written(&w).await;
+    let shard = w.home().parts.cx.shard(&chat);
+    let real = shard.view(|kv| read::record(kv, &chat, 2)).unwrap().unwrap();
+    let (from_ms, to_ms) = (sent[1], sent[1] + 1);
+    let (chats, accounts) = (BTreeSet::new(), [real.account].into());
+    let of_account = order_for(OrderScope { chats, accounts, chat_range: None, from_ms, to_ms });
+    let until_now = signed_order(&[chat], 0, wall() + 1);
+    approve(&w, &of_account, &ALL).await;
+    approve(&w, &until_now, &ALL).await;
+    let gaps = async |order| {
+        gaps_of(&serde_json::from_str(&ask(&w, order, chat).await.unwrap().manifest).unwrap())
+    };
+    let store = || w.groups[shard.number as usize].kv.lock().unwrap();
+    let put =
+        |id: u64, row: &RecordRow| table::RECORD.put(&mut store().0, (chat, id), row).unwrap();
+    assert_eq!(gaps(&of_account).await, []);
+
+    put(2, &RecordRow { device: quorate_core::types::DeviceId([9; 32]), ..real.clone() });
+    assert_eq!(gaps(&of_account).await, [Gap::Withheld { chat, why: Withheld::UnconfirmedDevice }]);
+    // The first and the last revision are outside the dates. Only a third can be within them.
+    let edited = RecordRow { sent_ms: sent[0], edited_ms: Some(sent[2]), ..real.clone() };
+    put(2, &RecordRow { revision: 1, ..edited.clone() });
+    assert_eq!(gaps(&of_account).await, []);
+    put(2, &RecordRow { revision: 2, ..edited });
+    assert_eq!(gaps(&of_account).await, [Gap::Withheld { chat, why: Withheld::EditedLater }]);
+    put(2, &real);
+
+    let mut row = shard.chat(&chat).unwrap();
+    row.summary.import_floor_ms = Some(0);
+    table::CHAT.put(&mut store().0, chat, &row).unwrap();
+    assert_eq!(gaps(&of_account).await, [Gap::ImportedLater { chat }]);
+    assert_eq!(gaps(&until_now).await, []);
+
+    let mut meta = shard.view(read::meta).unwrap();
+    meta.backup.restored_ms = from_ms;
+    table::META.put(&mut store().0, (), &meta).unwrap();
+    let home = HomeId::new("ae").unwrap();
+    assert_eq!(gaps(&until_now).await, [Gap::Restored { home, at_ms: from_ms }]);
+    assert_eq!(gaps(&of_account).await, [Gap::ImportedLater { chat }]);
 }
 
 fn open_epoch(w: &World, chat: ChatId) -> Option<EpochNo> {
@@ -250,7 +301,7 @@ fn open_epoch(w: &World, chat: ChatId) -> Option<EpochNo> {
 /// Returns the messages of a result, which must be complete.
 async fn messages_under(w: &World, signed_order: &Envelope) -> Vec<u64> {
     let (manifests, records) = result(w, signed_order).await;
-    assert!(!manifests[0].is_incomplete(), "{manifests:?}");
+    assert!(gaps_of(&manifests[0]).is_empty(), "{manifests:?}");
     records.iter().map(|record| record.message).collect()
 }
 

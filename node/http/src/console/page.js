@@ -105,8 +105,19 @@ const cluster = (view, status) => {
     behind > 100 ? el("p", {class: "warn"}, "this node still has to apply " + many(behind, "entry", "entries")) : null);
 };
 
+const allOrders = async (read) => {
+  const orders = [];
+  for (let query = "";;) {
+    const page = await read("/v1/orders" + query);
+    if (!page) return null;
+    orders.push(...page.orders);
+    if (!page.next) return orders;
+    query = "?after=" + page.next;
+  }
+};
+
 const custodian = async (read, status) => {
-  const [view, officers, orders] = await Promise.all([read("/v1/cluster"), read("/v1/officers"), read("/v1/orders")]);
+  const [view, officers, orders] = await Promise.all([read("/v1/cluster"), read("/v1/officers"), allOrders(read)]);
   const common = [certificates(status, []), workers(status, []), view && cluster(view, status)];
   if (!status.log) return {outages: ["the custodian's state cannot be read"], panels: common};
   if (!officers || !orders) return {panels: common};
@@ -115,7 +126,7 @@ const custodian = async (read, status) => {
   const names = new Map((officers.roster ? officers.roster.officers : []).map((o) => [o.id, o.name]));
   const who = (ids) => ids.map((id) => names.get(id) || id.slice(0, 8) + "…").join(", ") || "nobody yet";
   const stateOf = (o) => typeof o.status === "string" ? o.status : Object.keys(o.status)[0];
-  const open = orders.orders.filter((o) => ["open", "uncosigned", "cooling_off", "releasable", "executed"].includes(stateOf(o)));
+  const open = orders.filter((o) => ["open", "uncosigned", "cooling_off", "releasable", "executed"].includes(stateOf(o)));
   const waiting = open.filter((o) => stateOf(o) === "open").length + officers.proposals.length;
   const shares = status.versions ? status.versions.shares : null;
   const warnings = [

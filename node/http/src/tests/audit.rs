@@ -63,7 +63,7 @@ impl AuditApi for FakeLog {
     fn account_erasure(&self, _: AccountId) -> AuditResult<AccountErasure> {
         unreachable!()
     }
-    fn orders(&self) -> AuditResult<SubmittedOrders> {
+    fn orders(&self, _: Option<quorate_core::types::OrderId>) -> AuditResult<SubmittedOrders> {
         unreachable!()
     }
 }

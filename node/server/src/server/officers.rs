@@ -121,9 +121,9 @@ pub(super) fn proposal(c: &Custodian, id: &ProposalId) -> OperatorResult<Option<
     Ok(found.as_ref().map(proposal_view))
 }
 
-pub(super) fn orders(c: &Custodian) -> OperatorResult<OrdersView> {
-    let seen = c.orders().map_err(unreadable)?;
-    let (roster, orders) = &seen.value;
+pub(super) fn orders(c: &Custodian, after: Option<OrderId>) -> OperatorResult<OrdersView> {
+    let seen = c.orders(after).map_err(unreadable)?;
+    let (roster, (orders, next)) = &seen.value;
     // There is no order without a roster.
     let shown = roster.iter().flat_map(|roster| {
         orders.iter().map(|o| {
@@ -131,7 +131,8 @@ pub(super) fn orders(c: &Custodian) -> OperatorResult<OrdersView> {
             Ok(order_view(o, status.map_err(unreadable)?))
         })
     });
-    Ok(OrdersView { position: seen.position, orders: shown.collect::<OperatorResult<_>>()? })
+    let orders = shown.collect::<OperatorResult<_>>()?;
+    Ok(OrdersView { position: seen.position, orders, next: *next })
 }
 
 pub(super) fn order(c: &Custodian, id: &OrderId) -> OperatorResult<Option<OrderDetail>> {

@@ -193,7 +193,10 @@ pub fn execute_order(w: &mut World) -> Option<()> {
         }
         result?;
         check_court_has_all(w, &order, home, &disclosed);
-        let withholds = ["\"why\":", "\"pending_until_ms\":"].iter().any(|f| disclosed.contains(f));
+        let withholds =
+            ["\"why\":", "\"pending_until_ms\":", "\"restored_ms\":", "\"held\": false"]
+                .iter()
+                .any(|f| disclosed.contains(f));
         if withholds && (opened.is_whole || opened.json()["complete"] == true) {
             w.violate(Invariant::Disclosure, None, "a result that withholds content is complete");
         }
@@ -226,7 +229,10 @@ fn check_preserved(w: &mut World, order: &Order, home: &str, disclosed: &str) ->
         let since_ms =
             manifests.find_map(|m| m["preserved_since_ms"].as_u64().filter(|_| m["chat"] == id));
         let is_honest = w.model.hostile.is_none() && !w.model.is_rolled_back(home);
-        let is_claimed = is_honest && w.home_of(chat) == home && result["complete"] == true;
+        // A restore moves the hold's date, so it does not excuse the loss of later content.
+        let is_whole =
+            result["gaps"].as_array().unwrap().iter().all(|gap| gap["kind"] == "restored");
+        let is_claimed = is_honest && w.home_of(chat) == home && is_whole;
         if is_claimed
             && since_ms.is_some_and(|since_ms| since_ms < at_ms && at_ms < order.to_ms)
             && let Some(text) = texts.iter().find(|text| !disclosed.contains(*text))

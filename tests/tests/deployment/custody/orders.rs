@@ -178,6 +178,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
         "is (the order is not in force there)",
         "sg (the order is not in force there)",
         "{is} or {sg}",
+        "only after its cool-off",
     ] {
         assert!(alone.err.contains(said), "{said} is not in {alone:?}");
     }
@@ -333,6 +334,59 @@ fn an_order_gets_the_last_words_of_a_quiet_chat_and_nothing_that_follows() {
     assert_eq!(execute("second", 0), whole);
     world.quorate_ok(&["message", "edit", &chat, "1", "other words"]);
     assert_eq!(execute("third", 6), serde_json::json!([false, []]));
+}
+
+#[test]
+fn an_order_for_the_old_dates_of_an_imported_chat_is_incomplete_among_many_orders() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let scratch = world.scratch().to_owned();
+    let run = |world: &World, line: &str, code| {
+        let line = format!("--json {}", line.replace('@', text(&scratch)));
+        let ran = world.quorate(&Vec::from_iter(line.split_whitespace()));
+        assert_eq!(ran.code, Some(code), "{ran:?}");
+        serde_json::from_str::<Value>(&ran.out).unwrap()
+    };
+    let export = r#"{"name": "old", "type": "private_group", "id": 1, "messages": [{"id": 1, "type": "message",
+        "date": "2015-06-01T00:00:00", "date_unixtime": "1433116800", "from": "A", "from_id": "user1", "text": "hi"}]}"#;
+    std::fs::write(scratch.join("export.json"), export).unwrap();
+    let account = world.person().account();
+    run(&world, "import telegram @/export.json", 0);
+    run(&world, "order recipient-key --out @/court.key", 0);
+    run(&world, "officer init-key --no-passphrase --out @/clerk.key", 0);
+    ruling_of(&scratch);
+    let open = |world: &World, more: &str| {
+        let line = format!(
+            "order open ch --key @/clerk.key --issuer court --legal-basis law --document @/ruling.pdf \
+             --recipient @/court.key.pub --account {account} --from 2015-01-01 --to 2016-01-01 {more}"
+        );
+        run(world, &line, 0)["order"].as_str().unwrap().to_owned()
+    };
+    let unknown = "ab".repeat(32);
+    let id = open(
+        &world,
+        &format!("is --reason served --chat {unknown} --chat-range 0-f --out @/order"),
+    );
+    ["ch", "is"].into_iter().for_each(|custodian| approve(&mut world, custodian, &id));
+    for line in ["execute @/order --out @/result", "open-result @/result --key @/court.key"] {
+        let said = run(&world, &format!("order {line}"), 6);
+        let kinds = Vec::from_iter(said["gaps"].as_array().unwrap().iter().map(|gap| &gap["kind"]));
+        assert_eq!(kinds, ["imported_later", "unknown_chat", "forgotten_memberships"], "{said}");
+        assert!(said["complete"] == false && said["records"] == 0, "{said}");
+    }
+
+    // Officers and auditors get the orders beyond the first page.
+    for n in 0..256 {
+        if n % 60 == 0 {
+            simulated::skip(Duration::from_secs(3_600));
+        }
+        open(&world, &format!("--reason {n}"));
+    }
+    assert_eq!(run(&world, "order list ch", 0).as_array().unwrap().len(), 257);
+    let (key, keep) = (crate::audits::audit::auditor(&world), scratch.join("audit"));
+    world.quorate(&["audit", "run", "--read-only", "--key", text(&key), "--keep", text(&keep)]);
+    let kept = std::fs::read(keep.join("logs/ch/orders")).unwrap();
+    let kept: Value = serde_json::from_slice(&kept).unwrap();
+    assert_eq!((kept["orders"].as_array().unwrap().len(), kept.get("next")), (257, None));
 }
 
 /// Audits an executed order while all custodians' clocks are two hours ahead.

@@ -42,7 +42,9 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
         let mut open = vec!["order", "open", "ch", "is", "--key", o.file("clerk")];
         open.extend(["--issuer", "a court", "--legal-basis", "file 7", "--reason", "served"]);
         open.extend(["--document", text(&ruling), "--recipient", &recipient]);
-        open.extend(["--account", &account, "--from", "2020-01-01", "--to", &to]);
+        // Custodians forget memberships after a year, so earlier dates would be a gap.
+        let from = (quorate_client::now_ms() - 30 * 86_400_000).to_string();
+        open.extend(["--account", &account, "--from", &from, "--to", &to]);
         let opened = o.json(&[&open[..], &["--out", text(&order)]].concat());
         let id = opened["order"].as_str().unwrap().to_owned();
         let shown = o.json(&["order", "show", "ch", &id]);

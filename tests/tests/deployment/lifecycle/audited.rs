@@ -62,7 +62,7 @@ pub(super) fn replace(world: &mut World, new: &str, working: &[&str], change: &[
 }
 
 /// Has `ch` and `other` approve an order for `chat`, and executes it. Returns the audit's options.
-pub(super) fn execute_order(world: &mut World, chat: &str, other: &str) -> [String; 4] {
+pub(super) fn execute_order(world: &mut World, chat: &str, other: &str, code: i32) -> [String; 4] {
     let [key, order, result, served] =
         ["court.key", "order.json", "result", "served"].map(|name| world.scratch().join(name));
     let (ruling, recipient) = (served.join("ruling.pdf"), format!("{}.pub", text(&key)));
@@ -87,7 +87,12 @@ pub(super) fn execute_order(world: &mut World, chat: &str, other: &str) -> [Stri
     simulated::skip(Duration::from_secs(2 * 3_600));
     start(world);
     let execute = ["order", "execute", text(&order), "--out", text(&result)];
-    succeeds(|| world.quorate(&execute));
+    let executed = eventually(WAIT, || {
+        let ran = world.quorate(&execute);
+        ensure!(ran.code == Some(code), "{ran:?}");
+        Ok(())
+    });
+    executed.unwrap();
     ["--result", text(&result), "--documents", text(&served)].map(String::from)
 }
 
@@ -144,7 +149,8 @@ fn an_honest_deployment_audits_as_clean_after_each_event_of_its_life() {
     assert_clean(&world, "a restore", &[]);
     assert_eq!(texts(&world, &chat), ["stays"]);
 
-    let inputs = execute_order(&mut world, &chat, "nz");
+    // The restore is a gap in the result.
+    let inputs = execute_order(&mut world, &chat, "nz", 6);
     let audit = assert_clean(&world, "an order", &inputs.each_ref().map(String::as_str));
     assert_eq!(state_of(&audit, "order_results"), "done");
 }

@@ -51,7 +51,7 @@ fn save_evidence(world: &mut World) {
     let delete = format!("--json message delete {other} 1 --now --wait unreadable");
     let id = value(run(world, &delete), 0)["id"].as_str().unwrap().to_owned();
     succeeds(|| run(world, &format!("deletion show {other} {id} --proof @/proof")));
-    let inputs = execute_order(world, &chat, "sg");
+    let inputs = execute_order(world, &chat, "sg", 0);
     assert_clean(world, "an order", &inputs.each_ref().map(String::as_str));
     let report = "audit report --bundle @/bundle --from 2020-01-01 --to 2100-01-01 --html @/page";
     for line in [

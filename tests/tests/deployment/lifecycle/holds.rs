@@ -61,12 +61,14 @@ fn order_until(world: &World, name: &str, (scope, to_ms): (&str, u64), approvers
     }
     std::fs::write(served.join(name), name).unwrap();
     let key = world.officer_key("ch", "anna");
+    // Custodians forget memberships after a year, so earlier dates would be a gap.
+    let from_ms = to_ms - 30 * 86_400_000;
     let opened = ok(
         world,
         &format!(
             "--json order open ch is sg --key {key} --issuer court --legal-basis law --reason served \
              --document @/served/{name} --recipient @/court.key.pub --out @/{name}.json {scope} \
-             --from 2020-01-01 --to {to_ms}"
+             --from {from_ms} --to {to_ms}"
         ),
     );
     let opened: Value = serde_json::from_str(&opened).unwrap();
@@ -259,7 +261,9 @@ fn a_restore_keeps_preserved_content_and_obeys_a_hold_that_is_newer_than_its_bac
     let expected = [json!(["deleted*", "stays", "a file*"]), json!(["deleted*", "stays"])];
     for ((name, chat), expected) in ["first", "second"].into_iter().zip(&chats).zip(expected) {
         order(&world, name, &format!("--chat {chat}"), &["ch", "is"]);
-        assert_eq!(result(&world, (name, name), 0).1, expected);
+        let (said, got) = result(&world, (name, name), 6);
+        assert_eq!((got, said.matches("INCOMPLETE").count()), (expected, 1), "{said}");
+        assert!(said.contains("INCOMPLETE: home ae was restored"), "{said}");
     }
 }
 

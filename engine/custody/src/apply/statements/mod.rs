@@ -236,7 +236,11 @@ impl Run<'_> {
             let loses_role =
                 memberships::keep_former_role(self.kv, (who, &chat), member.as_ref(), now_ms)?;
             tables::CLOSURES.set_member(self.kv, (&chat, who), member.as_ref())?;
-            let times = (delta.summary.tip.at_ms, now_ms);
+            // Imported messages can be of any date, so orders must find the chat for all dates.
+            let is_import =
+                delta.summary.tip.number == 0 && delta.summary.import_floor_ms.is_some();
+            let is_importer = is_import && *who == delta.summary.founder;
+            let times = (if is_importer { 0 } else { delta.summary.tip.at_ms }, now_ms);
             let restricted_by = (loses_role && !is_leave).then_some(draft.entry.index);
             memberships::moved(self.kv, (who, &chat), member.is_some(), times, restricted_by)?;
         }

@@ -203,7 +203,13 @@ fn an_order_covers_the_same_dates_after_any_number_of_new_keys() {
     b.effects((0..40).map(|k| of_epoch(Content(EPOCH + u32::from(k % 2)), k)).collect());
     b.effect(of_epoch(Admin(EPOCH), 50));
     assert_eq!(kept(&mut b, erase(&good(), 200, Some(0))), None);
-    let scope = OrderScope { chats: [].into(), accounts: [].into(), from_ms: 0, to_ms: u64::MAX };
+    let scope = OrderScope {
+        chats: [].into(),
+        accounts: [].into(),
+        chat_range: None,
+        from_ms: 0,
+        to_ms: u64::MAX,
+    };
     let dates = |epoch, k| {
         let scoped =
             scoped_epoch(&b.kv, (&home("ae"), &chat(1)), (epoch, key(k)), (&scope, 0)).unwrap();

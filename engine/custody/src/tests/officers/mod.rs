@@ -254,6 +254,7 @@ pub(super) fn order(from_ms: u64, to_ms: u64, chats: &[u8]) -> Envelope {
         scope: OrderScope {
             chats: chats.iter().map(|c| chat(*c)).collect(),
             accounts: BTreeSet::new(),
+            chat_range: None,
             from_ms,
             to_ms,
         },
@@ -441,6 +442,62 @@ fn junk_under_future_epoch_numbers_brings_no_later_key_into_an_order() {
     });
     assert_eq!(b.effect(store(1, later.into())), Effect::Stored(vec![StoreOutcome::Stored; 2]));
     assert_eq!(opened(&mut b, 1, id, &[1, 12, 15]), [1]);
+}
+
+#[test]
+fn an_order_refuses_an_epoch_unless_all_keys_that_date_it_were_read() {
+    // Epoch 1 ends before the dates. Junk with lower ids can hide its first key, or its successor's.
+    let opens = |junk: usize, flooded: &[u32], from_ms| {
+        let mut b = Bench::ready();
+        for k in [1, 2] {
+            b.effect(store(1, vec![epoch(1, k)]));
+            b.clock += HOUR;
+        }
+        b.clock = T0 + 3 * DAY;
+        let stored_ms = b.clock;
+        for epoch in flooded.iter().copied().map(KeyEpoch::Content) {
+            let key = |n: usize| KeyId((n as u128).to_be_bytes());
+            let keys = (0..junk).map(|n| (chat(1), StoredEpoch { epoch, stored_ms, key: key(n) }));
+            crate::state::epochs::insert(&mut b.kv, &home("ae"), &Vec::from_iter(keys)).unwrap();
+        }
+        b.clock += HOUR;
+        let signed_statement = order(from_ms, b.clock, &[1]);
+        let id = order_id(&signed_statement);
+        b.effect(submit_signed(signed_statement));
+        for n in [1, 2] {
+            b.effect(say(Subject::Order(id), Verdict::Approve, n));
+        }
+        b.clock += COOL_OFF_MS_MIN;
+        results(&b.effect(order_release(1, id, vec![key_ref(1, 1)]))) == [Ok(1)]
+    };
+    let most = crate::state::view::EPOCHS_READ_MAX;
+    assert!(opens(most - 2, &[1, 2], T0), "the control");
+    assert!(!opens(most - 2, &[1, 2], T0 + 3 * DAY));
+    assert!(!opens(most, &[1, 2], T0 + 3 * DAY));
+    assert!(!opens(most, &[2], T0 + 3 * DAY));
+    assert!(!opens(most, &[1], T0 - DAY));
+}
+
+#[test]
+fn the_pages_of_orders_have_each_order_once() {
+    let mut b = Bench::ready();
+    let first = order(T0 - 1, T0, &[1]);
+    b.effect(submit_signed(first.clone()));
+    let state = super::order(&b.kv, &order_id(&first)).unwrap().unwrap();
+    let mut want = BTreeSet::from([state.id()]);
+    for n in 0..1_100 {
+        let mut state = state.clone();
+        state.envelope.payload = n.to_string();
+        crate::state::tables::ORDER.put(&mut b.kv, state.id(), &state).unwrap();
+        want.insert(state.id());
+    }
+    let (mut found, mut after) = (Vec::new(), Some(None));
+    while let Some(cursor) = after {
+        let (page, next) = crate::state::view::orders(&b.kv, cursor).unwrap();
+        found.extend(page.iter().map(OrderState::id));
+        after = next.map(Some);
+    }
+    assert_eq!(found, Vec::from_iter(want));
 }
 
 #[test]

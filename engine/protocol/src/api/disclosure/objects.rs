@@ -72,13 +72,6 @@ pub struct ObjectsManifest {
     pub objects: Vec<ListedObject>,
 }
 
-impl ObjectsManifest {
-    /// Whether the home has objects in the order's scope that it does not deliver.
-    pub fn is_incomplete(&self) -> bool {
-        !self.withheld.is_empty()
-    }
-}
-
 /// One object of a part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -1,7 +1,9 @@
 //! Tampers with a result of two chats in every possible way.
 
+use super::gaps::Gaps;
 use super::*;
 use quorate_authz::officers::{DocumentHash, OfficerKey, OrderScope};
+use quorate_authz::orders::MEMBERSHIP_KNOWN_MS;
 use quorate_core::crypto::disclosure::PartSender;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::Secret;
@@ -30,6 +32,7 @@ fn signed_order(recipient: &RecipientPublic) -> Envelope {
         scope: OrderScope {
             chats: [ChatId([1; 32]), ChatId([2; 32])].into(),
             accounts: BTreeSet::new(),
+            chat_range: None,
             from_ms: FROM,
             to_ms: TO,
         },
@@ -93,6 +96,8 @@ fn part(
         held: true,
         preserved_since_ms: None,
         pending_until_ms: None,
+        imported_later: false,
+        restored_ms: None,
         from_revision: 0,
         next_revision: 0,
         from,
@@ -179,6 +184,36 @@ fn a_result_opens_whole_and_in_its_order_or_not_at_all() {
     refused(&|p| p[2] = part(&other, 2, (0, None), &[]), "belongs to order");
     let e = open(&whole(&id), 2).unwrap_err().to_string();
     assert!(e.contains("cannot be decrypted"), "{e}");
+}
+
+#[test]
+fn each_reason_for_missing_content_is_a_gap() {
+    let (id, order, _) = read_order(&signed_order(&recipient(1).public()), &D).unwrap();
+    let whole: Manifest = serde_json::from_str(&whole(&id)[0].manifest).unwrap();
+    let kinds = |change: fn(&mut Manifest, &mut OrderScope)| {
+        let (mut manifest, mut scope) = (whole.clone(), order.scope.clone());
+        change(&mut manifest, &mut scope);
+        let mut gaps = Gaps::default();
+        [&whole, &manifest].into_iter().for_each(|m| gaps.add_records(m));
+        gaps.add_scope(&scope, FROM + MEMBERSHIP_KNOWN_MS, Some(&order.scope.chats));
+        assert_eq!(gaps.is_complete(), gaps.list().is_empty());
+        Vec::from_iter(gaps.list().iter().map(|gap| serde_json::json!(gap)["kind"].take()))
+    };
+    const ACCOUNT: AccountId = AccountId([1; 32]);
+    const LOST: WithheldEpoch =
+        WithheldEpoch { epoch: 3, key: KeyId([7; 16]), why: Withheld::Lost, records: 1 };
+    assert!(kinds(|_, _| ()).is_empty());
+    assert_eq!(kinds(|m, _| m.withheld.push(LOST)), ["withheld"]);
+    assert_eq!(kinds(|m, _| m.pending_until_ms = Some(1)), ["pending_deletion"]);
+    assert_eq!(kinds(|m, _| m.preserved_since_ms = Some(1)), ["hold_changed"]);
+    assert_eq!(kinds(|m, _| m.held = false), ["not_at_home"]);
+    assert_eq!(kinds(|m, _| m.imported_later = true), ["imported_later"]);
+    assert_eq!(kinds(|m, _| m.restored_ms = Some(TO)), ["restored"]);
+    assert_eq!(kinds(|_, s| s.chats.extend([ChatId([3; 32])])), ["unknown_chat"]);
+    assert_eq!(kinds(|_, s| s.accounts.extend([ACCOUNT])), ["no_chat_of_accounts"]);
+    assert!(kinds(|_, s| (s.accounts, s.chats) = ([ACCOUNT].into(), [].into())).is_empty());
+    let old = kinds(|_, s| (s.accounts, s.chats, s.from_ms) = ([ACCOUNT].into(), [].into(), 0));
+    assert_eq!(old, ["forgotten_memberships"]);
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::shard::{Shard, blocking};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keys::{NeededKey, Openers, OrderKeys, list_opened, obtain_keys};
+use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_core::crypto::disclosure::{PartBinding, PartSender, hash};
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::kv::KvRead;
@@ -58,10 +59,12 @@ struct ScannedRecords {
     held: bool,
     preserved_since_ms: Option<WallMs>,
     pending_until_ms: Option<WallMs>,
+    imported_later: bool,
+    restored_ms: Option<WallMs>,
     next: Option<Place>,
     records: Vec<RecordInScope>,
-    /// The records whose version of the order's dates was replaced, and not preserved.
-    edited_later: Vec<WithheldEpoch>,
+    /// The records that are withheld whatever the custodians release.
+    withheld: Vec<WithheldEpoch>,
 }
 
 /// Returns when the record's current content was written.
@@ -103,7 +106,7 @@ async fn part(
     let scanned = scan(shard, &chat, (from, from_revision), &scope)?;
     let needed = scanned.records.iter().map(|(.., key)| *key);
     let (opened, mut withheld) = obtain_keys(cx, scope.id, chat, needed.collect()).await?;
-    withheld.extend(scanned.edited_later);
+    withheld.extend(scanned.withheld);
     let place = scope.binding(cx, chat, from);
     let manifest = Manifest {
         deployment: place.deployment,
@@ -113,6 +116,8 @@ async fn part(
         records_of: scope.records_of(),
         held: scanned.held,
         pending_until_ms: scanned.pending_until_ms,
+        imported_later: scanned.imported_later,
+        restored_ms: scanned.restored_ms,
         preserved_since_ms: scanned.preserved_since_ms,
         from,
         from_revision,
@@ -204,15 +209,22 @@ impl Records<'_> {
 /// The records in scope from `from` on, as many as one part holds.
 fn scan(shard: &Shard, chat: &ChatId, from: Place, scope: &OrderScope) -> Result<ScannedRecords> {
     view_with_hold(shard, chat, |kv, hold| {
-        let exists = read::chat(kv, chat)?.is_some();
+        let summary = read::chat(kv, chat)?.map(|row| row.summary);
+        let (exists, dates) = (summary.is_some(), &scope.order.scope);
+        let began_ms =
+            summary.as_ref().map_or(0, |s| s.created_ms.saturating_sub(STATEMENT_AHEAD_MS_MAX));
+        let importer = summary.filter(|s| s.import_floor_ms.is_some()).map(|s| s.founder);
+        let restored_ms = read::meta(kv)?.backup.restored_ms;
         let mut out = ScannedRecords {
             // A chat that ends during a hold leaves at least its profile.
             held: exists || hold.map_or(Ok(None), |hold| hold.record_from(kv, (0, 0)))?.is_some(),
             preserved_since_ms: hold.map(|hold| hold.since_ms(kv)).transpose()?,
             pending_until_ms: next_due_ms(kv, chat)?.filter(|_| hold.is_none()),
+            imported_later: false,
+            restored_ms: (restored_ms > dates.from_ms.max(began_ms)).then_some(restored_ms),
             next: None,
             records: Vec::new(),
-            edited_later: Vec::new(),
+            withheld: Vec::new(),
         };
         let live = exists.then(Vec::new);
         let mut all =
@@ -225,22 +237,34 @@ fn scan(shard: &Shard, chat: &ChatId, from: Place, scope: &OrderScope) -> Result
                 break;
             }
             looked_at += 1;
-            if hold.is_none() && !is_target_shown(kv, chat, None, row.kind)? {
+            if !scope.names(&row.account, &row.device)
+                || hold.is_none() && !is_target_shown(kv, chat, None, row.kind)?
+            {
                 continue;
             }
+            out.imported_later |=
+                id > 0 && importer == Some(row.account) && row.sent_ms >= dates.to_ms;
             let key = || match hold.zip(era) {
                 Some(of) => NeededKey::of_preserved(kv, of, row.epoch, row.key_id),
                 None => NeededKey::of_live(kv, chat, row.epoch, row.key_id),
             };
-            if scope.contains(&row.device, written_ms(&row)) {
+            // A row has the times of only its first and its last revision.
+            let may_have_lost_revision = scope.has_date(row.sent_ms)
+                || row.revision > 1 && row.sent_ms < dates.to_ms && written_ms(&row) >= dates.to_ms;
+            if !scope.has_date(written_ms(&row)) {
+                let former = hold.zip(row.revision.checked_sub(1));
+                if may_have_lost_revision
+                    && !former
+                        .map_or(Ok(false), |(hold, former)| hold.has_record(kv, id, former))?
+                {
+                    key()?.withhold(Withheld::EditedLater, &mut out.withheld);
+                }
+            } else if scope.confirms(&row.device) {
                 let key = key()?;
                 bytes += row.sealed.len();
                 out.records.push((id, row, key));
-            } else if scope.contains(&row.device, row.sent_ms) {
-                let former = hold.zip(row.revision.checked_sub(1));
-                if !former.map_or(Ok(false), |(hold, former)| hold.has_record(kv, id, former))? {
-                    key()?.withhold(Withheld::EditedLater, &mut out.edited_later);
-                }
+            } else {
+                key()?.withhold(Withheld::UnconfirmedDevice, &mut out.withheld);
             }
         }
         Ok(out)

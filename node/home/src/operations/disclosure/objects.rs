@@ -63,8 +63,13 @@ async fn part(
 ) -> Result<Part> {
     let cx = &objects.cx;
     let (found, next, preserved_since_ms) = scan(shard, &scope, &chat, after)?;
+    let (found, unconfirmed): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(|(_, row, ..)| scope.confirms(&row.header.device));
     let needed = found.iter().filter(|(_, _, chunks, _)| !chunks.is_empty()).map(|(.., key)| *key);
-    let (opened, withheld) = obtain_keys(cx, scope.id, chat, needed.collect()).await?;
+    let (opened, mut withheld) = obtain_keys(cx, scope.id, chat, needed.collect()).await?;
+    for (.., key) in unconfirmed {
+        key.withhold(Withheld::UnconfirmedDevice, &mut withheld);
+    }
     let place = scope.binding(cx, chat, 0);
     let manifest = ObjectsManifest {
         deployment: place.deployment,
@@ -111,7 +116,9 @@ fn scan(
         all.sort_by_key(|(blob, ..)| *blob);
         let (mut found, mut bytes) = (Vec::new(), 0);
         for (blob, row, era) in all {
-            if !scope.contains(&row.header.device, row.header.at_ms) {
+            if !scope.names(&row.header.account, &row.header.device)
+                || !scope.has_date(row.header.at_ms)
+            {
                 continue;
             }
             let (epoch, own) = (row.header.epoch, row.header.key_id);

@@ -13,7 +13,7 @@ use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
-use quorate_core::types::{ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};
+use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId, MessageId, OrderId, WallMs};
 use quorate_home::deletion::holds::Hold;
 use quorate_home::quorum::{NoQuorum, join_names};
 use quorate_home::rows::KvResult;
@@ -139,10 +139,19 @@ impl OrderScope {
         PartBinding { deployment, home, order: self.id, chat, from }
     }
 
-    pub fn contains(&self, device: &DeviceId, written_ms: WallMs) -> bool {
+    /// Whether the order covers this writer, or may do so. See [`Self::confirms`].
+    pub fn names(&self, account: &AccountId, device: &DeviceId) -> bool {
+        self.confirms(device) || self.order.scope.accounts.contains(account)
+    }
+
+    /// Whether this device's records are disclosed. The account in a row is only the home's word.
+    pub fn confirms(&self, device: &DeviceId) -> bool {
+        self.devices.as_ref().is_none_or(|devices| devices.contains(device))
+    }
+
+    pub fn has_date(&self, written_ms: WallMs) -> bool {
         quorate_net::failpoint!("home::order_scope", |_| false);
-        let theirs = self.devices.as_ref().is_none_or(|d| d.contains(device));
-        theirs && (self.order.scope.from_ms..self.order.scope.to_ms).contains(&written_ms)
+        (self.order.scope.from_ms..self.order.scope.to_ms).contains(&written_ms)
     }
 }
 

@@ -132,8 +132,8 @@ async fn list_erasures(custodian: Custodian, after: Option<KeyId>) -> Reply<Eras
 }
 
 impl Handle<ListOrders> for NodeState {
-    async fn handle(&self, _: Caller, _: ListOrders) -> Reply<OrdersView> {
-        Ok(officers::orders(custodian(self)?)?)
+    async fn handle(&self, _: Caller, list: ListOrders) -> Reply<OrdersView> {
+        Ok(officers::orders(custodian(self)?, list.query.after)?)
     }
 }
 

@@ -29,6 +29,7 @@ fn order() -> Order {
         scope: OrderScope {
             chats: [CHAT].into(),
             accounts: BTreeSet::new(),
+            chat_range: None,
             from_ms: 1_000,
             to_ms: 2_000,
         },
