@@ -7,6 +7,7 @@ use crate::audits::verdicts::{could_not_tell, state_of, with_clock};
 use crate::custody::officers::{Officers, done, refused};
 use crate::simulated;
 use crate::world::{World, eventually, message, node, offline, sleep, topology};
+use quorate_client::client::NewChat;
 use quorate_home::EPOCH_RECORDS_MAX;
 use quorate_log::{Entry, EntryKind};
 use serde_json::Value;
@@ -346,11 +347,12 @@ fn an_order_for_the_old_dates_of_an_imported_chat_is_incomplete_among_many_order
         assert_eq!(ran.code, Some(code), "{ran:?}");
         serde_json::from_str::<Value>(&ran.out).unwrap()
     };
-    let export = r#"{"name": "old", "type": "private_group", "id": 1, "messages": [{"id": 1, "type": "message",
-        "date": "2015-06-01T00:00:00", "date_unixtime": "1433116800", "from": "A", "from_id": "user1", "text": "hi"}]}"#;
-    std::fs::write(scratch.join("export.json"), export).unwrap();
+    // The importer does not run on simulated machines, so this creates a chat as it would.
+    let archive = Some(world.chat("archive").parse().unwrap());
+    let new = NewChat { archive, ..NewChat::new("imported".into(), crate::world::content("old")) };
+    let chat = world.wait(world.client().create_chat(&new)).unwrap().id;
+    world.send(&chat, &["of 2015".into()]);
     let account = world.person().account();
-    run(&world, "import telegram @/export.json", 0);
     run(&world, "order recipient-key --out @/court.key", 0);
     run(&world, "officer init-key --no-passphrase --out @/clerk.key", 0);
     ruling_of(&scratch);
