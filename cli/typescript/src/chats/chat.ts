@@ -27,7 +27,14 @@ import { upload } from "./files.ts";
 import { isHidden } from "./genesis.ts";
 import { keyHolders } from "./holders.ts";
 import type { Homes } from "./homes.ts";
-import { type ChatChange, changeChat, createInvite, firstEpoch, listMembers } from "./members.ts";
+import {
+  type ChatChange,
+  changeChat,
+  createChat,
+  createInvite,
+  firstEpoch,
+  listMembers,
+} from "./members.ts";
 import { append, messageOf, readPage, readStored, replace, textFields } from "./messages.ts";
 import type { Settings } from "./settings.ts";
 import { listStatements, setTimer } from "./statements.ts";
@@ -171,8 +178,10 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
         return messageOf(cx, id, await append(cx, id, [message], options.signal));
       }),
     // Few sessions report, so a bundler may load that code later.
-    report: async (message, options) =>
-      (await import("./report.ts")).report(homes, id, message, options),
+    async report(message, options) {
+      const writers = { append, createChat, setTimer, textFields };
+      return (await import("./report.ts")).report(writers, homes, id, message, options);
+    },
     async markRead(last) {
       const cx = await focused();
       await mark(cx, s.givenCount(last ?? (await rowOf(cx)).last, "a message's id"));

@@ -9,9 +9,9 @@ import { hasCode, hasKind } from "../core/tasks.ts";
 import { type Context, pathOf, read } from "./context.ts";
 import { type FileRef, describeObject, readRange, upload } from "./files.ts";
 import type { Homes } from "./homes.ts";
-import { createChat } from "./members.ts";
-import { append, textFields } from "./messages.ts";
-import { setTimer } from "./statements.ts";
+import type { createChat } from "./members.ts";
+import type { append, textFields } from "./messages.ts";
+import type { setTimer } from "./statements.ts";
 
 const FILES_MAX = 64;
 /** Most bytes of files that are copied. The sender chose them, but the reporter's quota pays. */
@@ -28,10 +28,23 @@ const NOT_FORWARDED =
 
 const chatShape = s.object({ ttl_s: s.optional(s.count), pending_until_ms: s.optional(s.count) });
 
+/** The caller passes these. Importing them would split the main bundle, which then compresses worse. */
+interface Writers {
+  append: typeof append;
+  createChat: typeof createChat;
+  setTimer: typeof setTimer;
+  textFields: typeof textFields;
+}
+
 const keyFor = (what: string) => hex(blake3(utf8(what))).slice(0, 32);
 
 /** Returns a dialogue with `moderators` at this home that has a timer, or else creates one. */
-async function dialogueWithTimer(homes: Homes, cx: Context, moderators: string): Promise<string> {
+async function dialogueWithTimer(
+  { createChat, setTimer }: Writers,
+  homes: Homes,
+  cx: Context,
+  moderators: string,
+): Promise<string> {
   const rows = [...(await cx.inbox.current()).values()];
   const open = rows.filter((row) => row.partner === moderators && !row.partner_left);
   // A repetition must choose the same one, whatever was written since.
@@ -87,6 +100,7 @@ async function copyFile(
 }
 
 export async function report(
+  writers: Writers,
   homes: Homes,
   chat: string,
   reported: Message,
@@ -96,9 +110,9 @@ export async function report(
   if (reported.chat !== chat) throw s.invalid("the message is not of this chat");
   const { id, account } = reported;
   const cx = await homes.of(chat);
-  const dialogue = await dialogueWithTimer(homes, cx, moderators);
+  const dialogue = await dialogueWithTimer(writers, homes, cx, moderators);
 
-  let [content, named] = [reported.content, objectsOf(reported.content, Infinity)];
+  let [content, named] = [reported.content, objectsOf(reported.content)];
   const byField = new Map(named);
   const shown = ["photo", "file"].flatMap((field) => byField.get(field) ?? []);
   let attachment: Content = {};
@@ -107,7 +121,7 @@ export async function report(
     attachment = await upload(cx, dialogue, whole, { key: keyFor(`${key} ${chat} ${id}`) });
     const text = summary(readContent({ content, sentMs: 0 }));
     const start = [...text.slice(0, 2 * EXCERPT_CHARS)].slice(0, EXCERPT_CHARS);
-    content = { type: "message", ...textFields(start.join("")) };
+    content = { type: "message", ...writers.textFields(start.join("")) };
     named = named.map(([, file]) => [file, file]);
   }
 
@@ -147,6 +161,6 @@ export async function report(
     [FILES]: allFiles.length > 0 ? Object.fromEntries(allFiles) : undefined,
     "quorate:report": { chat, message: id, account, reason, omitted, files_left_out },
   };
-  const written = await append(cx, dialogue, [{ idempotency_key: key, content: message }]);
+  const written = await writers.append(cx, dialogue, [{ idempotency_key: key, content: message }]);
   return { chat: dialogue, id: written.id, leftOut };
 }
