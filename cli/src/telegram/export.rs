@@ -336,20 +336,22 @@ impl Exporter<'_> {
 
     async fn messages(&mut self, chat: &str, from: u64, imported: bool) -> Result<(), Failure> {
         self.json.key("messages").open(b'[');
-        // One for each account, so that nobody can add a part to another's message.
-        let mut joiners = BTreeMap::<_, Joiner>::new();
+        let mut joiner = Joiner::default();
         let reader = self.reader(chat);
         let mut numbering = Numbering::new(&reader, chat, imported, self.alone.is_none());
         let mut pages = pages(&reader, chat, from).await?;
         while let Some(page) = self.next_page(&mut pages).await? {
             let before = self.summary.messages;
             for mut m in page {
-                let is_own_import = imported && senders::is_own(self.client, &m);
-                let joiner = joiners.entry(m.account).or_default();
+                let is_own = senders::is_own(self.client, &m);
+                let is_own_import = imported && is_own;
                 let ids = m.content.shift_remove(FILES);
-                let Some(mut message) = self.join(chat, joiner, m.id, m.content) else {
-                    continue;
+                // Another account's parts stay as they are, or an invalid one would spoil the export.
+                let joined = match is_own || !m.content.contains_key(PART) {
+                    true => self.join(chat, &mut joiner, m.id, m.content),
+                    false => Some(m.content.into()),
                 };
+                let Some(mut message) = joined else { continue };
                 let is_lossless = is_own_import && self.alone.is_none();
                 let content = (!is_lossless).then(|| message.clone());
                 self.write_files(chat, &mut message, ids).await?;
@@ -374,14 +376,14 @@ impl Exporter<'_> {
             }
             (self.progress)(self.summary.messages - before);
         }
-        if joiners.values().any(Joiner::is_open) {
+        if joiner.is_open() {
             self.skip(chat, "the end of a long message is missing");
         }
         self.json.close(b']');
         Ok(())
     }
 
-    /// Returns the message that a record completes. Any member can send an invalid part.
+    /// Returns the message that a record completes.
     fn join(&mut self, chat: &str, joiner: &mut Joiner, id: u64, record: Content) -> Option<Value> {
         let Some(part) = record.get(PART).filter(|_| record.len() == 1) else {
             // The account's other devices can write between the parts of a long message.

@@ -176,6 +176,8 @@ describe("an account's export", { timeout: 5 * WAIT_MS }, () => {
       ...{ file: "../../.bashrc", photo: "/etc/passwd" },
       "quorate:files": { file: first.files[0]!.id, photo: "00".repeat(16) },
     });
+    await send(bo, group, { "quorate:part": { part: 0, parts: 2, json: "half" } });
+    await send(bo, group, { "quorate:part": 1 });
     // No client writes annotations yet.
     const annotating: typeof fetch = (url, init) => {
       const isAppend = String(url).endsWith("/messages") && init?.method === "POST";
@@ -204,6 +206,7 @@ describe("an account's export", { timeout: 5 * WAIT_MS }, () => {
         [resultOf(archive), "Dora"],
         // `JSON.parse` would hide a difference in these.
         [resultOf(imported), `"n": ${LONG_NUMBER},\n   "text": "one",\n   "text": "two"`],
+        [resultOf(group), "half"],
         [`chats/${group}/annotations.jsonl`, "vote"],
         [`chats/${group}/deletions.jsonl`, "unreadable"],
       ] as const)

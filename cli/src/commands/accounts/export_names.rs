@@ -21,9 +21,12 @@ const SENDER: &[u8] = b"   \"from_id\": \"account";
 /// It reads the written files, because a continued export does not fetch all chats again.
 pub(super) fn senders(dir: &Directory, own: AccountId) -> io::Result<BTreeSet<AccountId>> {
     let mut found = BTreeSet::from([own]);
-    for (folder, _) in dir.list("chats".as_ref()).unwrap_or_default() {
+    let folders = if_present(dir.list("chats".as_ref()))?.unwrap_or_default();
+    for (folder, _) in folders.into_iter().filter(|(_, is_dir)| *is_dir) {
         // A skipped chat has none.
-        let Ok(file) = dir.open(&folder.join("telegram/result.json")) else { continue };
+        let Some(file) = if_present(dir.open(&folder.join("telegram/result.json")))? else {
+            continue;
+        };
         for line in io::BufReader::new(file).split(b'\n') {
             found.extend(sender_in(&line?));
             if found.len() > ACCOUNTS_MAX + 1 {
@@ -32,6 +35,13 @@ pub(super) fn senders(dir: &Directory, own: AccountId) -> io::Result<BTreeSet<Ac
         }
     }
     Ok(found)
+}
+
+fn if_present<T>(opened: io::Result<T>) -> io::Result<Option<T>> {
+    match opened {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some),
+    }
 }
 
 fn sender_in(line: &[u8]) -> Option<AccountId> {
@@ -71,4 +81,20 @@ pub(super) async fn look_up(
         entries.push(entry);
     }
     json!({"complete": usernames.len() == senders.len(), "accounts": entries})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_that_cannot_be_opened_is_an_error_and_a_missing_one_is_not() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = Directory::containing(&root.path().join("x")).unwrap().0;
+        let result = root.path().join("chats/1/telegram/result.json");
+        std::fs::create_dir_all(result.parent().unwrap()).unwrap();
+        assert_eq!(senders(&dir, AccountId([1; 32])).unwrap().len(), 1);
+        std::fs::create_dir(result).unwrap();
+        assert!(senders(&dir, AccountId([1; 32])).is_err());
+    }
 }

@@ -80,7 +80,7 @@ export class ResultFile {
   async #overflow(mark: unknown): Promise<{ fields: Fields; records: number } | undefined> {
     const records = s.isRecord(mark) && mark.profile_records;
     if (!s.isCount(records)) return undefined;
-    const joiner = new Joiner(() => {});
+    const joiner = new Joiner(this.#chat.account, () => {});
     for (let id = 1; id <= Math.min(records, this.#chat.last); id++) {
       const stored = await this.#unlessRefused(this.#chat.record(id));
       if (stored?.account !== this.#chat.account) break;
@@ -94,7 +94,7 @@ export class ResultFile {
   /** Yields the JSON of each page's messages. */
   async *#messages(from: number, isImported: boolean): AsyncGenerator<string[]> {
     const skip = (id: number) => this.#chat.skip(`message ${id}`, "corrupt");
-    const joiner = new Joiner(skip);
+    const joiner = new Joiner(this.#chat.account, skip);
     const read = (id: number) => this.#unlessRefused(this.#chat.record(id));
     const numbering = new Numbering(this.#chat.account, isImported, read);
     for await (const page of this.#chat.pages(from)) {
@@ -106,7 +106,7 @@ export class ResultFile {
         try {
           content = structuredClone(joined);
         } catch {
-          // Any member can hide deep nesting in the parts of a long message.
+          // The home cannot limit the nesting in the parts of a long message.
           skip(stored.id);
           continue;
         }

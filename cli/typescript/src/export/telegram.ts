@@ -103,32 +103,35 @@ export function withOriginal(message: Fields, content: unknown): Fields {
   return { ...fields, [ORIGINAL]: Object.fromEntries(escaped) };
 }
 
-/** Puts the parts of long messages together. No account can add a part to another's message. */
+/** Puts the parts of one account's long messages together. */
 export class Joiner {
-  readonly #open = new Map<string, { parts: unknown; next: number; text: string }>();
+  #open: { parts: unknown; next: number; text: string } | undefined;
+  readonly #account: string;
   readonly #onInvalid: (id: number) => void;
 
-  constructor(onInvalid: (id: number) => void) {
+  constructor(account: string, onInvalid: (id: number) => void) {
+    this.#account = account;
     this.#onInvalid = onInvalid;
   }
 
   get isOpen(): boolean {
-    return this.#open.size > 0;
+    return !!this.#open;
   }
 
   /** Returns the message that a record completes, if any. */
   push({ id, account, content }: Stored): unknown {
     const fields = keeping(content, (key) => key !== FILES);
-    if (!hasOnly(fields, PART)) return unwrap(fields);
+    // Another account's parts stay as they are, or an invalid one would spoil the export.
+    if (account !== this.#account || !hasOnly(fields, PART)) return unwrap(fields);
     const { part, parts, json } = s.isRecord(fields[PART]) ? fields[PART] : ({} as Fields);
-    const before = this.#open.get(account);
-    this.#open.delete(account);
+    const before = this.#open;
+    this.#open = undefined;
     if (before && part === 0) this.#onInvalid(id);
     const open = part === 0 ? { parts, next: 0, text: "" } : before;
     const fits = open && part === open.next++ && parts === open.parts && s.isCount(parts);
     if (!fits || !isText(json) || (open.text += json).length > JOINED_CHARS_MAX)
       return this.#onInvalid(id);
-    if (open.next < parts) return void this.#open.set(account, open);
+    if (open.next < parts) return void (this.#open = open);
     try {
       return unwrap(parseExactly(open.text, s.record));
     } catch {
