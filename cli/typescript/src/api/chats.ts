@@ -77,6 +77,8 @@ export interface ChatState {
   kind: ChatKind;
   /** The chat needs a later version, and may have another kind. Its calls fail with `update_needed`. */
   needsUpdate: boolean;
+  /** An import made the chat. Without `history`, its new members read no earlier message. */
+  imported: boolean;
   role: Role;
   /** The other account of a dialogue, checked against the chat's genesis. */
   partner: string | undefined;
@@ -194,7 +196,11 @@ export interface Message {
    * A new `text` also replaces the formatting in `text_entities`, and removes a forward's origin.
    */
   edit(fields: NewMessage, options?: KeyOptions): Promise<Message>;
-  /** Stores exactly this content, and deletes the former one. Fails with `conflict` if that has changed. */
+  /**
+   * Stores exactly this content. Deletes the former one, and the files that only it named.
+   *
+   * Fails with `conflict` if the message has changed.
+   */
   replace(content: Content, options?: KeyOptions): Promise<Message>;
   /** Deletes the message, and the files that its sender uploaded for it. */
   delete(options?: DeleteOptions): Promise<Deletion>;
@@ -242,7 +248,7 @@ export interface DeletionWaitOptions extends Abortable {
 export interface DeleteOptions extends DeletionWaitOptions, KeyOptions {
   /** Hide an own message for everybody, without any key. The next deletion in its epoch destroys it. */
   hideOnly?: boolean;
-  /** Remove it only from this account's view. */
+  /** Remove it only from this account's view. Once nobody else sees it, it is deleted with its files. */
   forMe?: boolean;
   /** Leave the message's files in the chat. */
   keepFiles?: boolean;
@@ -449,7 +455,7 @@ export interface Chat {
   ): Promise<{ statements: ChatStatement[]; hasOlder: boolean }>;
   /** Gets up to 256 members. Pass `next` as `after` for more. */
   members(options?: { after?: string }): Promise<{ members: Member[]; next: string | undefined }>;
-  /** Adds an account or `@username`. It can read messages sent up to a week ago, or all with `history`. */
+  /** Adds an account or `@username`. It reads back a week, not at all if `imported`, or fully with `history`. */
   add(who: string, options?: { admin?: boolean; history?: boolean }): Promise<void>;
   remove(account: string): Promise<Outcome>;
   setRole(account: string, role: "admin" | "member"): Promise<Outcome>;

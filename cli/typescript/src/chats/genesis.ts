@@ -12,7 +12,13 @@ const KINDS = ["own", "dialogue", "group", "channel", "settings", "archive"];
 export const isHidden = (kind: string) => kind === "settings" || kind === "archive";
 
 const genesisShape = s.object({
-  genesis: s.object({ home: s.name, creator: s.id, kind: variant, requires: requiresShape }),
+  genesis: s.object({
+    home: s.name,
+    creator: s.id,
+    kind: variant,
+    requires: requiresShape,
+    archive: s.optional(s.id),
+  }),
 });
 const dialogueShape = s.object({ with: s.id });
 
@@ -43,8 +49,9 @@ export function readGenesis(reader: Reader, chat: string, payload: string) {
   if (kind === "settings" && !(isCreator && reader.isOwn))
     throw wrong("is not this account's chat for settings");
   if (kind === "archive" && !isCreator) throw wrong("is another account's archive");
-  if (kind !== "dialogue") return { kind, partner: undefined, needsUpdate };
+  const imported = genesis.archive !== undefined;
+  if (kind !== "dialogue") return { kind, partner: undefined, needsUpdate, imported };
   const other = dialogueShape(content, kind).with;
   if (!isCreator && other !== reader.account) throw wrong("is a dialogue of other accounts");
-  return { kind, partner: isCreator ? other : genesis.creator, needsUpdate };
+  return { kind, partner: isCreator ? other : genesis.creator, needsUpdate, imported };
 }

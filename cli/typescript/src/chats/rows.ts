@@ -29,19 +29,24 @@ const fields = s.object({
 const ROW_CHARS_MAX = 8 << 10;
 
 /** A row of the sync stream. `json` is the text that the cursor covers. */
-export type Row = s.Of<typeof fields> & { home: string; json: string; needsUpdate: boolean };
+export type Row = s.Of<typeof fields> & {
+  home: string;
+  json: string;
+  needsUpdate: boolean;
+  imported: boolean;
+};
 
 /** The device chooses homes, dialogues and settings chats by rows, so a home must not forge those. */
 export const rowShape =
   (reader: Reader): s.Shape<Row> =>
   (value, path) => {
     const [row, json] = [fields(value, path), JSON.stringify(value)];
-    const { kind, partner, needsUpdate } = readGenesis(reader, row.chat, row.genesis);
+    const { kind, partner, needsUpdate, imported } = readGenesis(reader, row.chat, row.genesis);
     const isChosen = [kind, row.kind].some((each) => each === "dialogue" || isHidden(each));
     if (json.length > ROW_CHARS_MAX || row.partner !== partner || (isChosen && row.kind !== kind)) {
       throw s.malformed(`the row of chat ${row.chat} is too long, or does not fit its genesis`);
     }
-    return { ...row, home: reader.name, json, needsUpdate };
+    return { ...row, home: reader.name, json, needsUpdate, imported };
   };
 
 export function stateOf(row: Row): ChatState {
@@ -52,6 +57,7 @@ export function stateOf(row: Row): ChatState {
     home: row.home,
     kind: row.kind as ChatKind,
     needsUpdate: row.needsUpdate,
+    imported: row.imported,
     role: row.role as Role,
     partner: row.partner,
     partnerLeft: row.partner_left,

@@ -14,10 +14,13 @@ const TIMERS_S = [10, 60, 3_600, 86_400, 7 * 86_400, 30 * 86_400, 365 * 86_400];
 /** The app gives nobody the history, so a new member's first key is at most a week old. */
 export const LAST_WEEK = "messages that were sent up to a week";
 export const NEW_MEMBERS = `New members can read ${LAST_WEEK} before they join, and all later ones.`;
+const IMPORTED =
+  "This chat was imported, so new members can read only messages that are sent after they join.";
 const PUBLIC = "This chat is public: anybody can join it and read it, earlier messages, too.";
 
 /** Says who can read a chat besides its present members. */
-export const readersText = (chat: ChatState): string => (chat.public ? PUBLIC : NEW_MEMBERS);
+export const readersText = (chat: ChatState): string =>
+  chat.public ? PUBLIC : chat.imported ? IMPORTED : NEW_MEMBERS;
 
 function span(seconds: number): string {
   const [unit, size] = Object.entries(UNITS_S).find(([, size]) => seconds % size === 0)!;

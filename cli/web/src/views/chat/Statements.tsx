@@ -50,7 +50,10 @@ export function useStatementLines(chat: ChatState, page: HistoryPage | undefined
     );
   }
   for (const run of runsOf(shown))
-    add(run[0]!.after, <Line key={`statement ${run[0]!.number}`} run={run} />);
+    add(
+      run[0]!.after,
+      <Line key={`statement ${run[0]!.number}`} run={run} imported={chat.imported} />,
+    );
   if (statements.hasFailed.value) {
     add(
       Infinity,
@@ -76,23 +79,27 @@ function runsOf(statements: ChatStatement[]): ChatStatement[][] {
 }
 
 /** A line. It is drawn again only if its statements have changed. */
-const Line = ({ run }: { run: ChatStatement[] }) =>
+const Line = ({ run, imported }: { run: ChatStatement[]; imported: boolean }) =>
   useMemo(() => {
     const first = run[0]!;
     const { atMs } = run.at(-1)!;
     return (
       <p class={`statement ${first.change === "timer" ? "timer" : ""}`} role="note">
         <Icon name={first.change === "timer" ? "clock" : "info"} />{" "}
-        <Names accounts={[...new Set(run.map(({ by }) => by))]} you="You" /> {deed(first)}{" "}
+        <Names accounts={[...new Set(run.map(({ by }) => by))]} you="You" /> {deed(first, imported)}{" "}
         <small>{sameDay(atMs, Date.now()) ? time(atMs) : dateTime(atMs)}</small>
       </p>
     );
   }, [run[0], run.length]);
 
 /** Says what the signer did. */
-function deed({ change, accounts, history, timerS }: ChatStatement): ComponentChildren {
+function deed(
+  { change, accounts, history, timerS }: ChatStatement,
+  imported: boolean,
+): ComponentChildren {
   const them = <Names accounts={accounts} you="you" />;
-  const reach = history ? "the earlier messages" : `${LAST_WEEK} before that`;
+  const limited = imported ? "only later messages" : `${LAST_WEEK} before that`;
+  const reach = history ? "the earlier messages" : limited;
   const right = `${accounts.includes(me().account) ? "You" : "They"} can read ${reach}.`;
   switch (change) {
     case "timer":
