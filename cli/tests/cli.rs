@@ -276,6 +276,17 @@ fn a_missing_quorum_names_who_and_what_would_suffice() {
 }
 
 #[test]
+fn an_error_of_a_proxy_leaves_only_the_outcome_of_a_write_unknown() {
+    let s = Shell::new();
+    let chat = s.ok(&["chat", "create", "tea"]);
+    s.home.shared.faults.bad_gateway.store(true, Ordering::SeqCst);
+    for (verb, said) in [("get", "no node answered"), ("send", "the outcome is unknown")] {
+        let (code, _, err) = s.run(&["message", verb, &chat, "1"]);
+        assert!(code == 3 && err.contains(said), "{err}");
+    }
+}
+
+#[test]
 fn deployments_that_are_not_there() {
     let dir = tempfile::tempdir().unwrap();
     let (code, _, err) = quorate(dir.path(), &["chat", "list", "--by-id"]);

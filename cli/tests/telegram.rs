@@ -166,7 +166,7 @@ fn media_files_beside_the_export_come_back_beside_it() {
         String::from_utf8(b.run(&["import", "telegram", from.to_str().unwrap()]).stdout).unwrap();
     assert!(said.contains("not be stored (2):\n  ../secret.txt: "), "{said}");
     assert!(said.contains("files/gone.pdf: the file is missing"), "{said}");
-    assert_eq!(b.home.shared.objects.lock().unwrap().items.len(), 3, "one for each file");
+    assert_eq!(b.home.shared.objects.lock().unwrap().items.len(), 4, "one for each use");
 
     let mut archive = summary["archive"].as_str().unwrap().to_owned();
     for (copy, name) in ["0", "1"].into_iter().zip(["to", "again"]) {

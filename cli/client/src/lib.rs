@@ -53,7 +53,7 @@ pub mod small_file;
 pub use accounts::location::{self, KeystoreChoice};
 pub use accounts::{Keystore, Signer, now_ms};
 pub use client::{Client, ClientError, ClientOptions, EventStream, NewChat, Replacement};
-pub use client::{Contact, Draft, Inbox, InboxChange, InboxStream, Settings};
+pub use client::{Contact, Draft, Inbox, InboxChange, InboxStream, MessageFiles, Settings};
 pub use client::{Search, SearchEnd, SearchGap, SearchOptions};
 pub use dates::{EPOCH_S, dates_between, options_for};
 pub use deployment::Deployment;

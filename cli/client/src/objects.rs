@@ -76,6 +76,15 @@ impl Source {
         }
     }
 
+    /// Makes it an object of its own for the message with this idempotency key.
+    ///
+    /// Deleting a message deletes its files, so two messages must not name the same object.
+    #[must_use]
+    pub fn for_message(self, idempotency_key: &str) -> Self {
+        let hash = blake3::hash(format!("{} {idempotency_key}", self.key).as_bytes());
+        Self { key: hash.to_hex()[..KEY_CHARS].to_owned(), is_key_derived: false, ..self }
+    }
+
     pub(crate) fn open(&self) -> Result<OpenFile, Failure> {
         let file = File::open(&self.path).and_then(OpenFile::new);
         file.map_err(|e| Failure::file("read", &self.path, &e))
@@ -302,6 +311,8 @@ pub(crate) async fn put_json(
 }
 
 /// Makes the fields with which a new message refers to an uploaded object.
+///
+/// Only one message may name an object. Upload it with [`Source::for_message`].
 pub fn describe(object: &Object) -> Content {
     let (id, size, name) = (&object.id, object.length, object.name.as_deref().unwrap_or("file"));
     // The id in the path keeps two files with the same name apart.

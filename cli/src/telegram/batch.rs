@@ -47,6 +47,11 @@ impl Batcher {
         batch
     }
 
+    /// Returns the number of the last one of the coming `records`. An earlier run must lack it.
+    pub fn last_of(&self, records: usize) -> u64 {
+        self.next + records as u64 - self.skip - 1
+    }
+
     pub fn flush(&mut self) -> Option<Batch> {
         let mut batch = (self.open.records > 0).then(|| std::mem::take(&mut self.open))?;
         batch.body += "]}";

@@ -295,6 +295,11 @@ impl Importer {
         format!("imp-{}-{}", self.id, index.map_or("archive".into(), |index| format!("c{index}")))
     }
 
+    /// Names a record in the keys of its uploads, so that each message gets objects of its own.
+    fn file_owner(&self, index: usize, record: u64) -> String {
+        format!("{}-{record}", self.prefix(Some(index)))
+    }
+
     fn batcher(&self, index: Option<usize>) -> Batcher {
         Batcher::new(self.prefix(index), self.journal.lock().chat(index).map_or(0, |c| c.records))
     }
@@ -667,8 +672,9 @@ impl Importer {
                 return Ok(true);
             }
             // Ids are added after splitting, so that files never change the number of records.
+            let owner = self.file_owner(index, batcher.last_of(records.len()));
             let last = records.last_mut().expect("a message has at least one record");
-            self.media.attach(chat, &files, last).map_err(|e| self.stopped(e))?;
+            self.media.attach(chat, &owner, &files, last).map_err(|e| self.stopped(e))?;
             records.iter().filter_map(|record| batcher.push(record)).try_for_each(send)?;
             batcher.open.messages += 1;
             batcher.open.bytes += item.bytes;
@@ -687,7 +693,7 @@ impl Importer {
     /// Stores the files that are named outside of messages, such as stories. Blocks the thread.
     fn update_profile(&self, chat: &str, fields: &Content) -> Result<(), Failure> {
         let files = files::named(&fields.clone().into());
-        self.media.update(chat, 0, &files).map_err(|e| self.stopped(e))
+        self.media.update(chat, 0, "profile", &files).map_err(|e| self.stopped(e))
     }
 
     /// Updates the files of a chat's profile, and of the records of `earlier` runs. Blocks the thread.
@@ -707,7 +713,8 @@ impl Importer {
             next += records(item.message).len() as u64;
             let id = self.journal.lock().state.chats[index].message_id(next - 1);
             if next <= earlier.end {
-                self.media.update(chat, id, &files).map_err(|e| self.stopped(e))?;
+                let owner = self.file_owner(index, next - 1);
+                self.media.update(chat, id, &owner, &files).map_err(|e| self.stopped(e))?;
             }
             Ok(next < earlier.end)
         };

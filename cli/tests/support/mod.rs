@@ -54,6 +54,8 @@ pub struct Faults {
     pub expire_every: AtomicU64,
     /// Everything is answered with a missing quorum.
     pub no_quorum: AtomicBool,
+    /// Requests for messages get a proxy's 502.
+    pub bad_gateway: AtomicBool,
     /// Requests for a chat's genesis fail.
     pub hide_genesis: AtomicBool,
     /// At most so many messages in a page. 0: as asked.
@@ -286,7 +288,10 @@ async fn handle(
     shared: Arc<Shared>,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, std::io::Error> {
+    let is_cut_off = shared.faults.bad_gateway.load(Ordering::SeqCst)
+        && request.uri().path().contains("/messages");
     let (status, body) = match route(&shared, request).await? {
+        _ if is_cut_off => (502, b"Bad Gateway".to_vec()),
         Ok(value) => match value.get(RAW).and_then(Value::as_str) {
             Some(raw) => (206, hex::decode(raw).unwrap()),
             None => (200, value.to_string().into_bytes()),

@@ -79,8 +79,9 @@ impl Client {
         signer.deletion(chat, &request.body, plan.epochs, self.old_for(&[chat])).map_err(malformed)
     }
 
-    /// Deletes `target`, which is hidden when this returns.
+    /// Deletes exactly `target`, which is hidden when this returns.
     ///
+    /// For messages that can have files, use [`Self::delete_messages`].
     /// With `now`, the home does not wait for further deletions before it replaces the keys.
     pub async fn delete(
         &self,
@@ -162,6 +163,7 @@ impl Client {
     /// Edits a message. Also returns the id of the deletion of its former content.
     ///
     /// If an earlier call with this idempotency key made the edit, the home does not know that id.
+    /// It deletes no file; [`Self::edit_message`] does.
     pub async fn replace(
         &self,
         chat: ChatId,

@@ -25,6 +25,12 @@ pub enum ClientError {
         /// What happened at the last attempt.
         detail: String,
     },
+    /// A read got no reply, or only a proxy's error. It changed nothing.
+    #[error("no node answered: {detail}")]
+    NoAnswer {
+        /// What happened at the last attempt.
+        detail: String,
+    },
     /// The operation needs a grant, and the client has no device that could sign one.
     #[error("this operation needs a grant, and nobody is logged in")]
     NoKeystore,
@@ -69,6 +75,7 @@ impl ClientError {
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::NotSent { .. }
+            | Self::NoAnswer { .. }
             | Self::NoKeystore
             | Self::Grant(_)
             | Self::Statement(_)
@@ -127,6 +134,10 @@ impl From<ClientError> for Failure {
             ClientError::NotSent { .. } => unavailable(
                 "unreachable",
                 "check that the nodes run, and that their addresses are right",
+            ),
+            ClientError::NoAnswer { .. } => unavailable(
+                "unreachable",
+                "try again; check that the nodes run, also behind a proxy",
             ),
             ClientError::Unknown { .. } => {
                 unavailable("outcome_unknown", "look at `quorate status`; it may have been done")
@@ -196,6 +207,9 @@ fn problem_failure(p: &Problem) -> Failure {
         }
         ErrorCode::Statement(code) if *code == StatementCode::from("too_early") => {
             "run the command again after the wait"
+        }
+        ErrorCode::Statement(code) if *code == StatementCode::from("last_admin") => {
+            "make another member an admin with `quorate chat role CHAT ACCOUNT admin`, and try again once they have accepted the chat"
         }
         _ => p.next_step.as_str(),
     };

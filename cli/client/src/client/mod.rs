@@ -14,6 +14,7 @@ mod genesis;
 mod inbox;
 mod members;
 mod memory;
+mod message_files;
 mod moderation;
 mod operations;
 mod planted;
@@ -28,6 +29,7 @@ pub use events::EventStream;
 pub use genesis::needs_update;
 pub use inbox::{Inbox, InboxChange, InboxStream};
 pub use members::{AddedMembers, MemberBatches, Races};
+pub use message_files::MessageFiles;
 pub use operations::NewChat;
 pub use search::{Search, SearchEnd, SearchGap, SearchOptions};
 pub use settings::{Contact, Draft, Settings};
@@ -131,6 +133,11 @@ impl Request {
             Some(body) => request.with_json(body),
             None => Ok(request),
         }
+    }
+
+    /// Plans and searches are posted, but change nothing either.
+    fn only_reads(&self) -> bool {
+        self.method.is_safe() || self.uri.ends_with("/plan") || self.uri.ends_with("/search")
     }
 
     fn with_json(mut self, body: &impl Serialize) -> Result<Self, ClientError> {
@@ -369,7 +376,12 @@ impl Client {
         if let (Err(ClientError::Problem(p)), Some(_)) = (&result, &self.old) {
             self.unless_closed(p.date_ms.as_slice())?;
         }
-        result.map_err(|error| self.labelled(error))
+        result.map_err(|error| match self.labelled(error) {
+            ClientError::Unknown { detail } if request.only_reads() => {
+                ClientError::NoAnswer { detail }
+            }
+            error => error,
+        })
     }
 
     async fn send_with_retries(&self, request: &Request) -> Result<Bytes, ClientError> {

@@ -219,7 +219,13 @@ pub(super) async fn veto(
         let what = format!("the veto came too late: {statement} was completed");
         return Err(Failure::new(Exit::Conflict, "veto_too_late", what, next));
     }
-    let doubt = "the wait may have ended before the veto";
+    let (doubt, next) = match end_ms.is_some() || all.iter().any(|(hash, _)| *hash == statement) {
+        true => ("the wait may have ended before the veto", next),
+        false => (
+            "this device found no recovery or announcement with this hash, so the veto may stop nothing",
+            "compare the hash with the notice or with `quorate account waiting`, and veto again if it differs",
+        ),
+    };
     if confirm.confirmed {
         return Err(Failure::new(Exit::Unavailable, "not_confirmed", doubt, next));
     }

@@ -3,7 +3,7 @@
 use super::chat::with_key;
 use super::content;
 use super::deletion::messages::{self, DeleteMessagesArgs};
-use super::deletion::{DeleteArgs, Tracker, explain_missing};
+use super::deletion::{DeleteArgs, Tracker, delete, explain_missing};
 use super::forward::{self, ForwardArgs, ReportArgs};
 use super::history::{self, HistoryArgs};
 use super::watch::watch;
@@ -44,6 +44,16 @@ impl Body {
     }
 }
 
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct FormerArgs {
+    /// Edit only this revision [default: the current one]
+    #[arg(long)]
+    revision: Option<u32>,
+    /// Do not delete the files that the new content no longer names
+    #[arg(long)]
+    keep_files: bool,
+}
+
 #[derive(Debug, clap::Subcommand)]
 pub enum MessageCommand {
     /// Send a message
@@ -67,9 +77,8 @@ pub enum MessageCommand {
         id: u64,
         #[command(flatten)]
         body: Body,
-        /// Edit only this revision [default: the current one]
-        #[arg(long)]
-        revision: Option<u32>,
+        #[command(flatten)]
+        replaces: FormerArgs,
         #[command(flatten)]
         former: DeleteArgs,
         #[command(flatten)]
@@ -86,7 +95,7 @@ pub enum MessageCommand {
         /// The chat
         chat: ChatArg,
     },
-    /// Delete messages for everyone, or only for yourself
+    /// Delete messages and their files for everyone, or only for yourself
     ///
     /// Admins, and both people in a dialogue, can delete any message. Other members can delete their own, which admins can
     /// then read for another 48 hours.
@@ -108,9 +117,9 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
             let chat = context.chat_to_send(&chat).await?;
             send(chat, body, reply_to, file, context).await
         }
-        MessageCommand::Edit { chat, id, body, revision, former, dates } => {
+        MessageCommand::Edit { chat, id, body, replaces, former, dates } => {
             let chat = context.verified_chat(&chat).await?;
-            edit(chat, id, body, revision, former, dates, context).await
+            edit(chat, id, body, replaces, former, dates, context).await
         }
         MessageCommand::History(args) => history::run(args, context).await,
         MessageCommand::Watch { chat } => watch(context.chat(&chat).await?, context).await,
@@ -150,14 +159,14 @@ async fn send(
     };
     message.extend(reply_to.map(|id| (REPLY_TO.to_owned(), id.into())));
     body.add_text_to(&mut message);
-    let mut uploaded = None;
+    let (key, mut uploaded) = (body.key.unwrap_or_else(idempotency_key), None);
     if let Some(file) = &file {
-        let source = Source::of(file, &context.deployment()?.secret()?)?;
-        let stored = object::put(chat, &source, None, false, context).await?;
+        let source = Source::of(file, &context.deployment()?.secret()?)?.for_message(&key);
+        let stored = object::put(chat, &source, None, false, context).await;
+        let stored = stored.map_err(|e| with_key(e, &key))?;
         message.extend(objects::describe(&stored));
         uploaded = Some(stored.id);
     }
-    let key = body.key.unwrap_or_else(idempotency_key);
     let new = NewMessage { idempotency_key: key.clone(), content: message };
     let client = context.homes()?.for_writing(chat).await?;
     let written = client.append(&chat.to_string(), vec![new]).await;
@@ -178,16 +187,17 @@ async fn edit(
     chat: ChatId,
     id: u64,
     body: Body,
-    revision: Option<u32>,
+    FormerArgs { revision, keep_files }: FormerArgs,
     former: DeleteArgs,
     dates: DatesArgs,
     context: &Context,
 ) -> CommandResult {
     let client = context.homes()?.for_writing(chat).await?.with_old(&[chat], dates.old()?);
+    let stored = client.message(&chat.to_string(), id).await;
     let (mut message, at) = match (&body.content, revision) {
         (Some(given), Some(revision)) => (content(given)?, revision),
         (given, revision) => {
-            let mut now = client.message(&chat.to_string(), id).await?;
+            let mut now = stored.clone()?;
             // The origin of a forward did not write the new text.
             now.content.retain(|field, _| !field.starts_with("forwarded_"));
             let at = revision.unwrap_or(now.revision);
@@ -200,6 +210,18 @@ async fn edit(
     }
     if let (0, Some(signer)) = (id, client.signer()) {
         signer.sign_name(&mut message, ChainId::Chat(chat));
+    }
+    let mut dropped = Vec::new();
+    match stored {
+        _ if keep_files => {}
+        Ok(stored) if stored.revision == at => {
+            dropped = client.dropped_files(chat, &stored, &message).await?;
+        }
+        // With another revision, the home refuses the edit, or has made it already.
+        read => {
+            messages::require_known_files(read.map(drop).map_err(Failure::from), &client, chat)
+                .await?
+        }
     }
     let key = body.key.unwrap_or_else(idempotency_key);
     let tracker = Tracker::new(&client, chat, former.until, context)?;
@@ -217,6 +239,17 @@ async fn edit(
         remember_profile(&client, chat, &new.content);
     }
     show("Edited", &written, context)?;
+    if !dropped.is_empty() {
+        delete(&client, chat, &dropped, former, context).await.map_err(|mut e| {
+            let ids =
+                Vec::from_iter(dropped.iter().flat_map(|t| &t.objects).map(|id| id.to_string()));
+            e.next += &format!(
+                "; if the former files are still there, run `quorate object delete {chat} {}`",
+                ids.join(" ")
+            );
+            e
+        })?;
+    }
     if former.until.wait == DeletionLevel::Hidden {
         return Ok(Exit::Ok);
     }

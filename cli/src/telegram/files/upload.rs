@@ -48,7 +48,7 @@ pub enum MediaMode {
 
 #[derive(Default)]
 struct Outcomes {
-    /// The object's id or the reason why there is none, by path and chat.
+    /// The object's id or the reason why there is none, by path, and by chat with owner.
     uploads: BTreeMap<(String, String), Result<String, String>>,
     /// Why a message could not refer to its file, by path.
     unattached: BTreeMap<String, String>,
@@ -84,13 +84,16 @@ impl MediaUploader {
     }
 
     /// Uploads `files`, and adds their ids to the JSON text of a new record.
+    ///
+    /// `owner` must be unique for the record in its chat, and the same in each run.
     pub fn attach(
         &self,
         chat: &str,
+        owner: &str,
         files: &NamedFiles,
         record: &mut String,
     ) -> Result<(), Failure> {
-        let ids = self.upload_all(chat, files)?;
+        let ids = self.upload_all(chat, owner, files)?;
         if ids.is_empty() {
             return Ok(());
         }
@@ -104,9 +107,15 @@ impl MediaUploader {
     }
 
     /// Makes the stored record `id` refer to the present content of `files`. Record 0 is the profile.
-    pub fn update(&self, chat: &str, id: u64, files: &NamedFiles) -> Result<(), Failure> {
+    pub fn update(
+        &self,
+        chat: &str,
+        id: u64,
+        owner: &str,
+        files: &NamedFiles,
+    ) -> Result<(), Failure> {
         if self.mode != MediaMode::Upload || files.is_empty() {
-            return self.upload_all(chat, files).map(drop);
+            return self.upload_all(chat, owner, files).map(drop);
         }
         // Unlike `Client::message`, this keeps the signature of a title.
         let get = GetMessage { chat: chat.parse::<ChatId>().map_err(Failure::bad_answer)?, id };
@@ -116,9 +125,9 @@ impl MediaUploader {
         if stored.as_ref().is_err_and(|e| e.code == ErrorCode::NotFound) {
             return Ok(());
         }
-        let ids = self.upload_all(chat, files)?;
+        let ids = self.upload_all(chat, owner, files)?;
         if let Err(e) =
-            stored.and_then(|m| Handle::current().block_on(self.edit(chat, m, files, ids)))
+            stored.and_then(|m| Handle::current().block_on(self.edit(chat, owner, m, files, ids)))
         {
             if matches!(e.exit, Exit::Unavailable | Exit::NoQuorum)
                 || e.code == ErrorCode::GrantDate
@@ -133,12 +142,13 @@ impl MediaUploader {
     async fn edit(
         &self,
         chat: &str,
+        owner: &str,
         stored: Message,
         files: &NamedFiles,
         mut ids: Content,
     ) -> Result<(), Failure> {
-        let (id, revision) = (stored.id, stored.revision);
-        let mut content = trusted_fields(&self.client, stored);
+        let id = stored.id;
+        let mut content = trusted_fields(&self.client, stored.clone());
         let old = content.shift_remove(FILES).unwrap_or_default();
         if id != 0 && !content.contains_key(PART) && named(&content.clone().into()) != *files {
             return Err(Failure::usage("it was edited and names other files now", ""));
@@ -155,7 +165,8 @@ impl MediaUploader {
                         object => object?,
                     };
                     let mut outcomes = self.outcomes.lock();
-                    let outcome = outcomes.uploads.get_mut(&(path.clone(), chat.to_owned()));
+                    let outcome =
+                        outcomes.uploads.get_mut(&(path.clone(), format!("{chat} {owner}")));
                     if let Some(outcome) = outcome.filter(|o| **o == Err(MISSING.to_owned())) {
                         *outcome = Ok(old.to_owned());
                     }
@@ -165,7 +176,9 @@ impl MediaUploader {
         }
         if !changed.is_empty() {
             content.insert(FILES.into(), ids.into());
-            self.client_for(chat).edit(chat, id, revision, idempotency_key(), content).await?;
+            let (client, chat) =
+                (self.client_for(chat), chat.parse().map_err(Failure::bad_answer)?);
+            client.edit_message(chat, &stored, idempotency_key(), content).await?;
             // A profile gets its files by an edit in the first run, too.
             let repaired = changed.into_iter().filter(|(_, replaced)| id != 0 || *replaced);
             self.outcomes.lock().repaired.extend(repaired.map(|(path, _)| path.clone()));
@@ -182,13 +195,13 @@ impl MediaUploader {
         self.outcomes.lock().unattached.extend(reasons);
     }
 
-    /// Returns object ids by field. A file that many messages of a chat name is uploaded once.
-    fn upload_all(&self, chat: &str, files: &NamedFiles) -> Result<Content, Failure> {
+    /// Returns object ids by field. A file that two fields of the record name is uploaded once.
+    fn upload_all(&self, chat: &str, owner: &str, files: &NamedFiles) -> Result<Content, Failure> {
         let mut ids = Content::new();
         for (field, path) in files.iter().filter(|_| self.mode != MediaMode::Ignore) {
-            let key = (path.clone(), chat.to_owned());
+            let key = (path.clone(), format!("{chat} {owner}"));
             let known = self.outcomes.lock().uploads.get(&key).cloned();
-            let outcome = known.map_or_else(|| self.upload(chat, path), Ok)?;
+            let outcome = known.map_or_else(|| self.upload(chat, owner, path), Ok)?;
             ids.extend(outcome.iter().map(|id| (field.clone(), id.as_str().into())));
             self.outcomes.lock().uploads.insert(key, outcome);
         }
@@ -196,7 +209,12 @@ impl MediaUploader {
     }
 
     /// Uploads a file, or finds the object of an earlier run. The inner error affects only this file.
-    fn upload(&self, chat: &str, path: &str) -> Result<Result<String, String>, Failure> {
+    fn upload(
+        &self,
+        chat: &str,
+        owner: &str,
+        path: &str,
+    ) -> Result<Result<String, String>, Failure> {
         if self.mode == MediaMode::Service {
             return Ok(Err(
                 "a service cannot upload; run the import again without --service".into()
@@ -209,7 +227,7 @@ impl MediaUploader {
             Err(e) => return Ok(Err(e.to_string())),
         };
         let key = objects::key(&self.secret, &format!("{chat} {hash} {path}"));
-        let source = Source::with_key(path.as_ref(), key);
+        let source = Source::with_key(path.as_ref(), key).for_message(owner);
         let put = objects::put_open(&self.client, chat, &source, file, &|_| {});
         match Handle::current().block_on(put) {
             Ok(object) => Ok(Ok(object.id)),

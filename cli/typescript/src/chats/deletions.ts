@@ -58,7 +58,7 @@ const planShape = s.object({
 const NO_KEYS = { epochs: [], needs_ms: [], is_admin: false, pending: false };
 const NO_CONTENT = { messages: [], objects: [] };
 
-function readPlan(cx: Context, chat: string, json: object, { old, signal }: KeyOptions) {
+export function readPlan(cx: Context, chat: string, json: object, { old, signal }: KeyOptions) {
   const call = { path: pathOf(chat, "/deletions/plan"), json, access: write(chat, old), signal };
   return cx.home.call(call, planShape);
 }

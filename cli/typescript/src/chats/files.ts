@@ -5,7 +5,7 @@ import { QuorateError } from "../api/errors.ts";
 import type { Bytes } from "../core/bytes.ts";
 import { FILES, objectsOf } from "../core/content.ts";
 import * as s from "../core/shape.ts";
-import { mapLimited, onAbort } from "../core/tasks.ts";
+import { hasCode, mapLimited, onAbort } from "../core/tasks.ts";
 import { clean } from "../core/text.ts";
 import { readBytes } from "../net/nodes.ts";
 import { type Context, pathOf, read, write } from "./context.ts";
@@ -38,6 +38,11 @@ const objectShape = s.object({
   name: s.optional(s.text()),
   media_type: s.optional(s.text()),
   seen_ttl_s: s.optional(s.count),
+});
+
+const listShape = s.object({
+  objects: s.list(s.record),
+  next: s.optional(s.hexOf(16)),
 });
 
 /** What an upload needs of a `File`. */
@@ -110,6 +115,44 @@ export interface FileRef {
 export function describeObject(cx: Context, { chat, id, old }: FileRef, signal?: AbortSignal) {
   const call = { path: pathOf(chat, `/objects/${id}`), access: read(chat, old), signal };
   return cx.home.call(call, objectShape);
+}
+
+/**
+ * Returns those of the files `ids` that `account` uploaded, in order.
+ *
+ * A spammer can name anybody's file, and thousands that do not exist. So this uses the list of
+ * objects, which needs no key and shows the gaps.
+ */
+export async function uploadedBy(
+  cx: Context,
+  chat: string,
+  account: string,
+  ids: string[],
+  signal?: AbortSignal,
+) {
+  const own = [];
+  let reached = "";
+  for (const id of ids.sort()) {
+    if (id < reached) continue;
+    // Ids are random, so no other one begins with the same 12 bytes.
+    const query = { after: id.slice(0, 24).padEnd(32, "0"), limit: 1 };
+    const call = { path: pathOf(chat, "/objects"), query, access: read(chat), signal };
+    const { objects, next } = await cx.home.call(call, listShape);
+    const [found] = objects;
+    if (found?.id === id && found.account === account) {
+      // A file from before the caller's membership cannot be deleted, and must not block the rest.
+      const isOutOfReach =
+        !found.opened &&
+        (await describeObject(cx, { chat, id }, signal).then(
+          () => false,
+          (error) => hasCode(error, "epoch_before_membership"),
+        ));
+      if (!isOutOfReach) own.push(id);
+    }
+    if (!next) break;
+    reached = next;
+  }
+  return own;
 }
 
 /** Describes a file that is about to be read. */

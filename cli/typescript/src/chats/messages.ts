@@ -5,10 +5,13 @@ import { newKey } from "../core/bytes.ts";
 import { objectsOf, plainText, replyOf } from "../core/content.ts";
 import { exactJson } from "../core/json.ts";
 import * as s from "../core/shape.ts";
-import { ignoring, mapLimited } from "../core/tasks.ts";
+import { ignoring } from "../core/tasks.ts";
 import { type Context, pathOf, read, write } from "./context.ts";
-import { deleteTarget, withDeletion } from "./deletions.ts";
-import { attachmentsOf, describeObject } from "./files.ts";
+import { type Target, deleteTarget, readPlan, withDeletion } from "./deletions.ts";
+import { attachmentsOf, uploadedBy } from "./files.ts";
+
+/** Most files in one deletion statement. */
+const OBJECTS_MAX = 32;
 
 const storedShape = s.object({
   id: s.count,
@@ -127,27 +130,37 @@ export async function replace(
   return { ...stored, account: cx.account, content, revision, edited_ms: at_ms, key_ms: undefined };
 }
 
+const idsOf = (content: Content) => new Set(objectsOf(content).map(([, id]) => id));
+
+/** Deletes files in as many statements as they need. */
+async function deleteFiles(cx: Context, chat: string, ids: string[], options: KeyOptions) {
+  const all = [];
+  for (let objects; (objects = ids.splice(0, OBJECTS_MAX)).length > 0;)
+    all.push(await deleteTarget(cx, chat, { what: "anyone", messages: [], objects }, options));
+  return all;
+}
+
 async function deleteMessage(cx: Context, chat: string, stored: Stored, options: DeleteOptions) {
-  const named = options.forMe || options.keepFiles ? [] : objectsOf(stored.content);
-  const files = [...new Set(named.map(([, id]) => id))].sort();
-  if (options.hideOnly && !options.forMe) {
+  const { forMe, old, signal } = options;
+  const target: Target = { what: forMe ? "me" : "anyone", messages: [stored.id], objects: [] };
+  let named = options.keepFiles ? [] : [...idsOf(stored.content)];
+  if (options.hideOnly && !forMe) {
     const hide = (messages: number[], objects: string[], how: DeleteOptions) =>
       deleteTarget(cx, chat, { what: "own", messages, objects, hide_only: true }, how);
     // Describing a file needs its key, so the home refuses each that is gone or another's.
-    for (const id of files)
-      await hide([], [id], { signal: options.signal }).catch(
-        ignoring("not_found", "statement_role_missing"),
-      );
+    for (const id of named)
+      await hide([], [id], { signal }).catch(ignoring("not_found", "statement_role_missing"));
     return hide([stored.id], [], options);
   }
-  // A message can name anybody's file, so only those of its sender go with it.
-  const own = await mapLimited(files, 4, async (id) => {
-    const described = describeObject(cx, { chat, id, old: options.old }, options.signal);
-    const object = await described.catch(ignoring("not_found", "epoch_before_membership"));
-    return object?.account === stored.account ? [id] : [];
-  });
-  const what = options.forMe ? "me" : "anyone";
-  return deleteTarget(cx, chat, { what, messages: [stored.id], objects: own.flat() }, options);
+  // The plan names no epoch while somebody else still sees the message.
+  if (forMe && named[0] && !(await readPlan(cx, chat, target, options)).epochs[0]) named = [];
+  const files = await uploadedBy(cx, chat, stored.account, named, signal);
+  if (!forMe) target.objects = files.splice(0, OBJECTS_MAX);
+  // The message goes last, so that a repeated call still finds its files.
+  const earlier = await deleteFiles(cx, chat, files, { old, signal });
+  const deletion = await deleteTarget(cx, chat, target, options);
+  for (const each of earlier) await each.refresh(options);
+  return deletion;
 }
 
 /** An edited text is no longer that of its origin. */
@@ -176,10 +189,15 @@ export function messageOf(
 ): Message {
   const { content } = stored;
   const reply = replyOf(content);
-  const rewrite: Message["replace"] = async (given, options) => {
+  const rewrite: Message["replace"] = async (given, options = {}) => {
     const exact = exactJson(given);
     await verify?.();
-    return messageOf(cx, chat, await replace(cx, chat, stored, exact, options));
+    const kept = idsOf(exact);
+    const named = [...idsOf(content)].filter((id) => !kept.has(id));
+    const dropped = await uploadedBy(cx, chat, stored.account, named, options.signal);
+    const replaced = await replace(cx, chat, stored, exact, options);
+    await deleteFiles(cx, chat, dropped, options);
+    return messageOf(cx, chat, replaced);
   };
   return {
     chat,

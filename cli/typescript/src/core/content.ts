@@ -75,10 +75,10 @@ export function replyOf(content: Content): Reply | undefined {
 }
 
 /** Lists the objects that a message names, with the field that names each. */
-export function objectsOf(content: Content, max = 32): [field: string, id: string][] {
+export function objectsOf(content: Content): [field: string, id: string][] {
   const named = Object.entries(record(content[FILES]));
   const isId = (id: unknown) => typeof id === "string" && /^[0-9a-f]{32}$/.test(id);
-  return named.filter((entry): entry is [string, string] => isId(entry[1])).slice(0, max);
+  return named.filter((entry): entry is [string, string] => isId(entry[1]));
 }
 
 export function importedOf(content: Content, sentMs: number): Imported | undefined {

@@ -103,7 +103,7 @@ test("endless answers end", async () => {
 
 test("a deletion names only what the user chose", async () => {
   const files = { "quorate:files": { file: "f1".repeat(16), photo: "f2".repeat(16) } };
-  const { me, asked } = await sessionAt(({ path }) => {
+  const { me, asked } = await sessionAt(({ path, query }) => {
     if (path.endsWith("/plan"))
       return {
         epochs: [[2, 1]],
@@ -112,8 +112,13 @@ test("a deletion names only what the user chose", async () => {
         what: "chat",
         messages: [1, 2, 3],
       };
-    if (path.includes("/objects/"))
-      return { length: 1, epoch: 0, account: path.endsWith("f1") ? ACCOUNT : OTHER };
+    if (path.endsWith("/objects")) {
+      const id = query.get("after")!.slice(0, 2).repeat(16);
+      return {
+        objects: [{ id, opened: true, account: id.endsWith("f1") ? ACCOUNT : OTHER }],
+        next: id,
+      };
+    }
     if (path.endsWith("/deletions"))
       return {
         id: OTHER,

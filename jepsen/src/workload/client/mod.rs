@@ -60,6 +60,10 @@ impl Failure {
 
 impl From<ClientError> for Failure {
     fn from(e: ClientError) -> Self {
+        // A read without an answer is no refusal, so no fault has to explain it.
+        if let ClientError::NoAnswer { detail } = e {
+            return ClientError::Unknown { detail }.into();
+        }
         // Checkers cannot use an error with the outcome "done", so it counts as unknown.
         let certain = e.outcome() == Outcome::NotDone;
         let outcome = if certain { Outcome::NotDone } else { Outcome::Unknown };

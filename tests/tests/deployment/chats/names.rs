@@ -320,7 +320,7 @@ fn a_forwarded_or_reported_message_is_a_copy_with_files_of_its_own() {
     ok(w, "anna", "message edit Home 2 other");
     assert!(!ok(w, "anna", "message get Home 2").contains("forwarded"));
 
-    ok(w, "anna", "message delete Work 1 --with-files --now --wait unreadable");
+    ok(w, "anna", "message delete Work 1 --now --wait unreadable");
     run(w, "anna", 5, &format!("object get Work {} --out -", files["file"].as_str().unwrap()));
     let object = copy["content"][content::FILES]["file"].as_str().unwrap();
     assert!(download(w, "anna", &format!("Home {object}")) == bytes);

@@ -54,6 +54,30 @@ impl User<'_> {
         }
     }
 
+    /// Sends a file that holds its own name. Returns the id of its object.
+    fn send_file(&self, name: &str) -> String {
+        let file = self.world.scratch().join(name);
+        if !file.exists() {
+            std::fs::write(&file, name).unwrap();
+        }
+        let sent = self.json(&format!("message send CHAT {name} --file {}", file.display()));
+        self.file_of(&sent["id"])
+    }
+
+    fn file_of(&self, message: impl std::fmt::Display) -> String {
+        let message = self.json(&format!("message get CHAT {message}"));
+        message["content"]["quorate:files"]["file"].as_str().unwrap().to_owned()
+    }
+
+    #[track_caller]
+    fn assert_files(&self, expected: &[String]) {
+        let list = self.json("object list CHAT");
+        let ids = list["objects"].as_array().unwrap().iter().map(|o| o["id"].as_str().unwrap());
+        let mut expected = expected.to_vec();
+        expected.sort();
+        assert_eq!(Vec::from_iter(ids), expected);
+    }
+
     /// Returns the texts of the newest messages.
     pub(super) fn history(&self, limit: usize) -> String {
         let out = self.exits(0, &format!("--json message history CHAT --limit {limit}")).out;
@@ -97,7 +121,6 @@ fn in_a_dialogue(anna: User<'_>, boris: User<'_>) {
 
     let kept = anna.exits(3, &format!("message delete CHAT 1-2 --for-me {UNREADABLE}"));
     assert!(kept.err.contains("their copy") && kept.err.contains("without --for-me"), "{kept:?}");
-    anna.exits(5, "message delete CHAT 2 --with-files");
     assert_eq!([anna.history(9), boris.history(9)], ["c", "a b c"]);
     boris.destroy("message delete CHAT 1 --for-me");
     anna.destroy("message edit CHAT 3 new --key edit --revision 0");
@@ -105,15 +128,11 @@ fn in_a_dialogue(anna: User<'_>, boris: User<'_>) {
     assert_eq!([anna.history(9), boris.history(9)], ["new", "b new"]);
     assert_eq!(boris.json("deletion list CHAT")["deletions"].as_array().unwrap().len(), 2);
 
-    let [first, second, third] = ["x", "y", "z"].map(|name| {
-        let file = anna.world.scratch().join(name);
-        std::fs::write(&file, name).unwrap();
-        anna.exits(0, &format!("message send CHAT {name} --file {}", file.display()));
-        anna.id(&format!("object put CHAT {} --quiet", file.display()))
-    });
+    let [first, second, third] = ["x", "y", "z"].map(|name| anna.send_file(name));
+    anna.exits(5, "message delete CHAT 2");
     boris.destroy(&format!("object delete CHAT {first}"));
-    anna.destroy("message delete CHAT 7 8 --with-files");
-    assert!(anna.exits(0, "message delete CHAT 9-10").err.contains(&third));
+    anna.destroy("message delete CHAT 7 8");
+    anna.exits(0, "message delete CHAT 9-10 --keep-files");
     for gone in [first, second] {
         anna.exits(5, &format!("object get CHAT {gone} --out -"));
     }
@@ -149,7 +168,7 @@ fn in_a_group(admin: User<'_>, member: User<'_>) {
         0,
         &format!("message send CHAT --content {}", json!({"quorate:files": {"file": file}})),
     );
-    assert!(admin.exits(0, "message delete CHAT 4 --with-files").err.contains(&file));
+    assert!(admin.exits(0, "message delete CHAT 4").err.contains(&file));
     assert_eq!(admin.exits(0, &format!("object get CHAT {file} --out -")).out, "x");
 
     // A repeated upload brings nothing back, but the same file can be sent again.
@@ -157,6 +176,97 @@ fn in_a_group(admin: User<'_>, member: User<'_>) {
     admin.exits(0, &format!("object delete CHAT {file} {keyed}"));
     assert!(admin.exits(5, &format!("{put} --key once")).err.contains("then deleted"));
     assert_ne!(admin.id(&put), file);
+}
+
+fn with_one_file_in_many_messages(anna: User<'_>, boris: User<'_>) {
+    let files = [(); 7].map(|()| anna.send_file("x"));
+    anna.assert_files(&files);
+    let deleted = anna.json(&format!("message delete CHAT 1 {UNREADABLE}"));
+    assert_eq!(deleted["target"]["objects"], json!([files[0]]), "one proof covers both");
+    boris.exits(0, "message delete CHAT 1-2");
+    anna.assert_files(&files[2..]);
+
+    anna.exits(0, "message edit CHAT 3 caption");
+    anna.assert_files(&files[2..]);
+    anna.exits(0, r#"message edit CHAT 3 --content {"text":"none"}"#);
+    anna.assert_files(&files[3..]);
+
+    anna.exits(0, "message delete CHAT 4 --for-me");
+    anna.assert_files(&files[3..]);
+    boris.exits(0, "message delete CHAT 4-5 --for-me");
+    anna.assert_files(&files[4..]);
+    // Boris cannot read the message any more, so he cannot know its file.
+    assert!(boris.exits(5, "message delete CHAT 5").err.contains("--keep-files"));
+    anna.exits(0, "message delete CHAT 5");
+    anna.assert_files(&files[5..]);
+
+    anna.exits(0, "message delete CHAT 6 --keep-files");
+    anna.assert_files(&files[5..]);
+
+    anna.exits(0, "chat ttl CHAT 1m");
+    anna.send_file("x");
+    let is_gone = || anna.json("chat show CHAT")["deleted"] == 6;
+    eventually(WAIT, || is_gone().then_some(()).ok_or(anyhow::anyhow!("it has not expired")))
+        .unwrap();
+    anna.assert_files(&files[5..]);
+}
+
+#[test]
+fn a_file_belongs_to_one_message_and_is_deleted_with_it() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    in_new_chat(world, "chat create two --with boris", with_one_file_in_many_messages);
+}
+
+#[test]
+fn each_imported_message_has_files_of_its_own() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let (dir, client) = (world.scratch().join("import"), world.client());
+    std::fs::create_dir(&dir).unwrap();
+    let messages = Vec::from_iter((1..=3).map(|id| json!({"id": id, "file": "sticker"})));
+    let export = json!({"name": "old", "messages": messages});
+    std::fs::write(dir.join("result.json"), export.to_string()).unwrap();
+    let mut user = User { world: &world, name: "tester", chat: "" };
+    // The second import repairs the file.
+    for content in ["damaged", "whole"] {
+        std::fs::write(dir.join("sticker"), content).unwrap();
+        user.exits(0, &format!("import telegram {}/result.json --quiet", dir.display()));
+    }
+    let inbox = world.wait(client.inbox()).unwrap();
+    let id = inbox.rows().find(|row| row.kind == "group").unwrap().chat;
+    let chat = id.to_string();
+    user.chat = &chat;
+    let files = [1, 2, 3].map(|message| user.file_of(message));
+    user.assert_files(&files);
+    let first = world.wait(client.message(&chat, 1)).unwrap();
+    world.wait(client.delete_messages(id, &[first], false)).unwrap();
+    user.assert_files(&files[1..]);
+}
+
+#[test]
+fn the_parts_that_a_member_sends_leave_an_export_complete() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    in_new_chat(world, "chat create two --with boris", |anna, boris| {
+        for part in [json!(1), json!({"part": 0, "parts": 2, "json": "half"})] {
+            boris.exits(
+                0,
+                &format!("message send CHAT --content {}", json!({"quorate:part": part})),
+            );
+        }
+        let export = "export telegram CHAT --out -";
+        assert!(anna.exits(0, export).out.contains("half"));
+        boris.exits(6, export);
+    });
+}
+
+#[test]
+fn a_wrong_veto_and_a_last_admins_departure_get_advice_that_helps() {
+    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    in_new_chat(world, "chat create many", |anna, _| {
+        let vetoed = anna.exits(0, &format!("recover veto {}", "1".repeat(64)));
+        assert!(vetoed.out.contains("compare the hash"), "{vetoed:?}");
+        anna.exits(0, "chat add CHAT boris");
+        assert!(anna.exits(2, "chat leave CHAT").err.contains("quorate chat role"));
+    });
 }
 
 /// Runs `scenario` for Anna and Boris, in a chat that Anna makes with the command `create`.

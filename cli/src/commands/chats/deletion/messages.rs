@@ -5,14 +5,13 @@ use crate::commands::Context;
 use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
 use crate::output::{list, remark};
-use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};
+use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DeletionScope};
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::{Client, ClientError};
-use quorate_core::types::content::ContentView;
-use quorate_core::types::{AccountId, BlobId, ChatId};
+use quorate_client::{Client, ClientError, MessageFiles};
+use quorate_core::types::ChatId;
 use quorate_protocol::api::{DeletionTarget, Message, PlanDeletion};
 use quorate_protocol::code::ErrorCode;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Longest search for content that stays. Hiding a message must work while its key is unavailable.
@@ -31,11 +30,11 @@ pub struct DeleteMessagesArgs {
     /// Remove them only from your own view
     #[arg(long)]
     for_me: bool,
-    /// Also delete the files that their senders uploaded, even if other messages show them
-    #[arg(long, conflicts_with = "for_me")]
-    with_files: bool,
+    /// Leave their files in the chat; this also works for messages that you cannot read now
+    #[arg(long)]
+    keep_files: bool,
     /// Hide your own messages for everyone, but open no key; the next deletion in their epoch destroys them
-    #[arg(long, conflicts_with_all = ["for_me", "with_files"])]
+    #[arg(long, conflicts_with = "for_me")]
     hide_only: bool,
     #[command(flatten)]
     dates: DatesArgs,
@@ -67,6 +66,9 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
     if args.for_me {
         let mut targets = found.targets(DeletionScope::Me);
         targets.extend(ranges.iter().map(for_me));
+        if !args.keep_files {
+            targets = [destroyed_files(&client, chat, &targets).await?, targets].concat();
+        }
         return delete(&client, chat, &targets, args.how, context).await;
     }
     if args.hide_only {
@@ -79,24 +81,18 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
             let what = format!("you have no messages in these ranges of chat {chat}");
             return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, "check the ids"));
         }
-        if !context.global.json {
+        if !args.keep_files {
             remark(
                 "Any files of these messages stay. `quorate chat hide-own` hides all your messages and files.",
             );
         }
         return delete(&client, chat, &targets, args.how, context).await;
     }
-    let needs_messages = args.with_files || !ranges.is_empty();
-    run_search(found.add(&client, chat, &args.ids), needs_messages).await?;
-    run_search(found.find_files(&client, chat), args.with_files).await?;
-    if args.with_files
-        && let Some(id) = found.messages.difference(&found.visible).next()
-    {
-        let what =
-            format!("message {id} not found in your view of chat {chat}, so its files are unknown");
-        let next = "check the id; if you deleted it --for-me, leave out --with-files and use `quorate object delete`";
-        return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
-    }
+    found.add(&client, chat, &ranges).await?;
+    let files = match args.keep_files {
+        true => MessageFiles::default(),
+        false => found.find_files(&client, chat, &singles).await?,
+    };
     if !ranges.is_empty() {
         let _ =
             tokio::time::timeout(REMARK_SEARCH_MAX, warn_of_hidden(&client, chat, &ranges)).await;
@@ -106,18 +102,52 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         let next = "check the ids with `quorate message history`";
         return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
     }
-    let (mut targets, files) = (found.targets(DeletionScope::Anyone), Vec::from_iter(found.files));
-    let mut kept = found.foreign_files;
-    if args.with_files {
-        let target = |ids| DeletionTarget::new(DeletionScope::Anyone, &[]).with_objects(ids);
-        targets.extend(files.chunks(DELETION_OBJECTS_MAX).map(target));
-    } else {
-        kept.extend(files);
+    if !files.kept.is_empty() {
+        let heading = "These files stay, because another account uploaded them, or they are older than your membership";
+        remark(list(heading, files.kept.iter()).trim());
     }
-    if !kept.is_empty() && (args.with_files || !context.global.json) {
-        remark(list("These files stay until you run `quorate object delete`", kept.iter()).trim());
+    let targets = files.targets(&found.messages);
+    delete(&client, chat, &targets, args.how, context).await.map_err(|mut e| {
+        // A spammer can name old files of their own, to make an admin open those dates.
+        if e.exit == Exit::Denied && targets.iter().any(|target| !target.objects.is_empty()) {
+            e.next += "; if only the files cause this, add --keep-files";
+        }
+        e
+    })
+}
+
+/// Returns the targets for the files of those messages that deletions for oneself destroy.
+async fn destroyed_files(
+    client: &Client,
+    chat: ChatId,
+    targets: &[DeletionTarget],
+) -> Result<Vec<DeletionTarget>, Failure> {
+    let mut ranges = Vec::new();
+    for target in targets {
+        if client.destroys(chat, target).await? {
+            ranges.extend(target.messages.iter().map(|id| (*id, *id)).chain(target.range));
+        }
     }
-    delete(&client, chat, &targets, args.how, context).await
+    let mut found = Selection::default();
+    let read = found.add(client, chat, &ranges).await;
+    require_known_files(read.map_err(Failure::from), client, chat).await?;
+    found.files.look_up(client, chat).await?;
+    found.files.retain_destroyed(client, chat).await?;
+    Ok(found.files.targets(&BTreeSet::new()))
+}
+
+/// Fails if a message could not be `read`, unless the chat has no files that it could name.
+pub(crate) async fn require_known_files(
+    read: Result<(), Failure>,
+    client: &Client,
+    chat: ChatId,
+) -> Result<(), Failure> {
+    let Err(mut failure) = read else { return Ok(()) };
+    if !client.has_objects(chat).await.unwrap_or(true) {
+        return Ok(());
+    }
+    failure.next += "; or add --keep-files, and delete any files with `quorate object delete`";
+    Err(failure)
 }
 
 fn hiding(ids: &[u64]) -> DeletionTarget {
@@ -142,18 +172,6 @@ async fn own_in(
     Ok(targets)
 }
 
-/// Runs a search. Unless it `is_needed`, only a remark depends on it, so it may fail or time out.
-async fn run_search(
-    search: impl Future<Output = Result<(), ClientError>>,
-    is_needed: bool,
-) -> Result<(), ClientError> {
-    if is_needed {
-        return search.await;
-    }
-    let _ = tokio::time::timeout(REMARK_SEARCH_MAX, search).await;
-    Ok(())
-}
-
 /// Warns if `ranges` overlap a deletion for this account alone, whose messages they skip.
 async fn warn_of_hidden(client: &Client, chat: ChatId, ranges: &[IdRange]) {
     let earlier = client.deletions(chat).await.unwrap_or_default();
@@ -173,11 +191,7 @@ struct Selection {
     messages: BTreeSet<u64>,
     /// The messages that the search could read.
     visible: BTreeSet<u64>,
-    /// The files that those messages name, each with the senders.
-    named: BTreeMap<BlobId, Vec<AccountId>>,
-    files: BTreeSet<BlobId>,
-    /// Files of other accounts. A spammer could name them, to have an admin destroy them.
-    foreign_files: BTreeSet<BlobId>,
+    files: MessageFiles,
 }
 
 impl Selection {
@@ -193,13 +207,7 @@ impl Selection {
             let visit = |message: Message| {
                 self.messages.insert(message.id);
                 self.visible.insert(message.id);
-                for (_, id) in ContentView::new(&message.content).files() {
-                    collector.count_kept(size_of::<(BlobId, AccountId)>())?;
-                    self.named
-                        .entry(id)
-                        .or_insert_with(|| Vec::with_capacity(1))
-                        .push(message.account);
-                }
+                self.files.add(&collector, &message)?;
                 collector.count_kept(0)
             };
             let mut read = client.each_message(&chat, first..=last, visit).await;
@@ -215,20 +223,23 @@ impl Selection {
         Ok(())
     }
 
-    /// Looks up who uploaded the files that the messages name.
-    async fn find_files(&mut self, client: &Client, chat: ChatId) -> Result<(), ClientError> {
-        let chat = chat.to_string();
-        for (id, senders) in std::mem::take(&mut self.named) {
-            let is_sender =
-                |account: &str| account.parse::<AccountId>().is_ok_and(|a| senders.contains(&a));
-            match client.object(&chat, &id.to_string()).await {
-                Ok(object) if is_sender(&object.account) => self.files.extend([id]),
-                Ok(_) => self.foreign_files.extend([id]),
-                Err(ClientError::Problem(p)) if p.status == 404 => {}
-                Err(e) => return Err(e),
-            }
+    /// Reads the messages that the user has named one by one, and returns the files of all.
+    async fn find_files(
+        &mut self,
+        client: &Client,
+        chat: ChatId,
+        singles: &[IdRange],
+    ) -> Result<MessageFiles, Failure> {
+        let mut read = self.add(client, chat, singles).await.map_err(Failure::from);
+        if let (Ok(()), Some(id)) = (&read, self.messages.difference(&self.visible).next()) {
+            let what = format!(
+                "message {id} not found in your view of chat {chat}, so its files are unknown"
+            );
+            read = Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, "check the id"));
         }
-        Ok(())
+        require_known_files(read, client, chat).await?;
+        self.files.look_up(client, chat).await?;
+        Ok(std::mem::take(&mut self.files))
     }
 
     fn targets(&self, what: DeletionScope) -> Vec<DeletionTarget> {

@@ -52,7 +52,7 @@ pub fn forward(w: &mut World) -> Option<()> {
     let copy = w.as_user(user, format!("message get {target} {}", reply.field("id")?)).json();
     let object = copy["content"][FILES]["file"].as_str()?;
 
-    let reply = w.as_user(user, format!("message delete {source} {id} --with-files --now"));
+    let reply = w.as_user(user, format!("message delete {source} {id} --now"));
     w.model.chats[from].deleters.insert(user);
     w.tell_result(format!("{who} deletes the original"), &reply);
     let reply = download_file(w, to, &name, object);

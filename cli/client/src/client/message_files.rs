@@ -1,0 +1,209 @@
+//! Deletes a message's files with it (`docs/decisions/0109-a-file-belongs-to-one-message.md`).
+
+use super::{Client, ClientError, Replacement};
+use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};
+use quorate_core::types::content::ContentView;
+use quorate_core::types::{AccountId, BlobId, ChatId};
+use quorate_protocol::api::objects::{ListObjects, ObjectList, ObjectsQuery};
+use quorate_protocol::api::{Content, Deletion, DeletionTarget, Message, PlanDeletion, Written};
+use quorate_protocol::code::{ErrorCode, StatementCode};
+use quorate_protocol::operation::PageLimit;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The files that some messages name.
+#[derive(Debug, Default)]
+pub struct MessageFiles {
+    /// For each object, the first message of each sender that names it.
+    named: BTreeMap<BlobId, BTreeMap<AccountId, u64>>,
+    /// By message: the files that its sender uploaded.
+    own: BTreeMap<u64, Vec<BlobId>>,
+    /// Files that stay: another account uploaded them, or they are older than the membership.
+    pub kept: Vec<BlobId>,
+}
+
+impl MessageFiles {
+    /// Notes the objects that `message` names. Pass a [`Client::collector`] to limit the memory.
+    pub fn add(&mut self, collector: &Client, message: &Message) -> Result<(), ClientError> {
+        for (_, id) in ContentView::new(&message.content).files() {
+            collector.count_kept(size_of::<[(AccountId, u64); 12]>())?;
+            self.named.entry(id).or_default().entry(message.account).or_insert(message.id);
+        }
+        Ok(())
+    }
+
+    /// Finds out which of the noted objects belong to their messages.
+    ///
+    /// A spammer can name anybody's file, and thousands that do not exist. So this uses the list
+    /// of objects, which needs no key and shows the gaps.
+    pub async fn look_up(&mut self, client: &Client, chat: ChatId) -> Result<(), ClientError> {
+        let mut reached = BlobId::default();
+        for (id, senders) in std::mem::take(&mut self.named) {
+            if id < reached {
+                continue;
+            }
+            let after = BlobId(u128::from_be_bytes(id.0).saturating_sub(1).to_be_bytes());
+            let page = client.next_object(chat, Some(after)).await?;
+            let Some(object) = page.objects.first().filter(|o| o.id == id.to_string()) else {
+                let Some(next) = page.next else { break };
+                reached = next.parse().map_err(|e| ClientError::malformed("/objects", e))?;
+                continue;
+            };
+            let owner = object.account.parse().ok().and_then(|account| senders.get(&account));
+            match owner {
+                Some(owner) if object.opened || !client.is_before_membership(chat, id).await => {
+                    self.own.entry(*owner).or_default().push(id);
+                }
+                _ => self.kept.push(id),
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the files of each message that others still see after a deletion for oneself.
+    pub async fn retain_destroyed(
+        &mut self,
+        client: &Client,
+        chat: ChatId,
+    ) -> Result<(), ClientError> {
+        for (id, files) in std::mem::take(&mut self.own) {
+            if client.destroys(chat, &DeletionTarget::new(DeletionScope::Me, &[id])).await? {
+                self.own.insert(id, files);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the targets that delete all files that were found, and `messages`, for everyone.
+    ///
+    /// Submit them in order. No message goes before its files, so a repetition finds the rest.
+    pub fn targets(&self, messages: &BTreeSet<u64>) -> Vec<DeletionTarget> {
+        let empty = || DeletionTarget::new(DeletionScope::Anyone, &[]);
+        let (mut all, mut open) = (Vec::new(), empty());
+        for id in BTreeSet::from_iter(messages.iter().chain(self.own.keys())) {
+            let files = self.own.get(id).map_or(&[][..], Vec::as_slice);
+            let is_full = open.messages.len() == DELETION_MESSAGES_MAX
+                || open.objects.len() + files.len() > DELETION_OBJECTS_MAX;
+            if is_full {
+                all.push(std::mem::replace(&mut open, empty()));
+            }
+            let mut chunks = files.chunks(DELETION_OBJECTS_MAX);
+            open.objects.extend(chunks.next().unwrap_or_default());
+            open.objects.sort_unstable();
+            all.extend(chunks.map(|more| empty().with_objects(more)));
+            open.messages.extend(messages.get(id));
+        }
+        all.push(open);
+        all.retain(|target| !target.messages.is_empty() || !target.objects.is_empty());
+        all
+    }
+}
+
+impl Client {
+    /// Deletes messages and their files for everyone. `now` is as in [`Self::delete`].
+    pub async fn delete_messages(
+        &self,
+        chat: ChatId,
+        messages: &[Message],
+        now: bool,
+    ) -> Result<Vec<Deletion>, ClientError> {
+        let mut files = MessageFiles::default();
+        messages.iter().try_for_each(|message| files.add(self, message))?;
+        files.look_up(self, chat).await?;
+        let mut deletions = Vec::new();
+        for target in files.targets(&messages.iter().map(|message| message.id).collect()) {
+            deletions.push(self.delete(chat, &target, now).await?);
+        }
+        Ok(deletions)
+    }
+
+    /// Replaces the content of `former`, and then deletes the files that `content` no longer names.
+    pub async fn edit_message(
+        &self,
+        chat: ChatId,
+        former: &Message,
+        idempotency_key: String,
+        content: Content,
+    ) -> Result<Written, ClientError> {
+        let dropped = self.dropped_files(chat, former, &content).await?;
+        let (id, revision) = (former.id, former.revision);
+        let new = Replacement { id, revision, idempotency_key, content, now: false };
+        let (written, _) = self.replace(chat, &new).await?;
+        for target in &dropped {
+            self.delete(chat, target, false).await?;
+        }
+        Ok(written)
+    }
+
+    /// Returns the targets that delete the files of `former` which `new` does not name.
+    pub async fn dropped_files(
+        &self,
+        chat: ChatId,
+        former: &Message,
+        new: &Content,
+    ) -> Result<Vec<DeletionTarget>, ClientError> {
+        let mut files = MessageFiles::default();
+        files.add(self, former)?;
+        ContentView::new(new).files().for_each(|(_, id)| drop(files.named.remove(&id)));
+        files.look_up(self, chat).await?;
+        Ok(files.targets(&BTreeSet::new()))
+    }
+
+    /// Whether a deletion for oneself may destroy a message, because nobody else sees it.
+    pub async fn destroys(
+        &self,
+        chat: ChatId,
+        target: &DeletionTarget,
+    ) -> Result<bool, ClientError> {
+        match self.call(&PlanDeletion { chat, body: target.clone() }).await {
+            Err(ClientError::Problem(p)) if p.code == ErrorCode::NotFound => Ok(false),
+            Err(ClientError::Problem(p))
+                if p.code == ErrorCode::Statement(StatementCode::TooLarge) =>
+            {
+                Ok(true)
+            }
+            plan => Ok(!plan?.epochs.is_empty()),
+        }
+    }
+
+    /// Whether the chat may have an object that members see. This needs no key.
+    pub async fn has_objects(&self, chat: ChatId) -> Result<bool, ClientError> {
+        let page = self.next_object(chat, None).await?;
+        Ok(!page.objects.is_empty() || page.next.is_some())
+    }
+
+    async fn next_object(
+        &self,
+        chat: ChatId,
+        after: Option<BlobId>,
+    ) -> Result<ObjectList, ClientError> {
+        self.call(&ListObjects { chat, query: ObjectsQuery { after, limit: PageLimit(1) } }).await
+    }
+
+    async fn is_before_membership(&self, chat: ChatId, id: BlobId) -> bool {
+        let object = self.object(&chat.to_string(), &id.to_string()).await;
+        matches!(object, Err(ClientError::Problem(p)) if p.code == ErrorCode::EpochBeforeMembership)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_protocol::operation::RequestBody;
+
+    #[test]
+    fn each_message_shares_a_statement_with_its_files_and_never_goes_before_them() {
+        let mut ids = (0_u128..).map(|n| BlobId(n.reverse_bits().to_be_bytes()));
+        let counts = [(1, 1), (2, 31), (3, 1), (4, 70), (600, 32), (601, 33)];
+        let own = counts.map(|(id, count)| (id, Vec::from_iter(ids.by_ref().take(count))));
+        let files = MessageFiles { own: own.into(), ..Default::default() };
+        let targets = files.targets(&(1..=1_200).collect());
+        assert!(targets.iter().all(|t| t.check(0).is_ok() && t.objects.is_sorted()));
+        assert!(targets.iter().flat_map(|t| t.messages.clone()).eq(1..=1_200));
+        for (id, own) in &files.own {
+            let at = targets.iter().position(|t| t.messages.contains(id)).unwrap();
+            let earliest = if own.len() > DELETION_OBJECTS_MAX { 0 } else { at };
+            let is_named = |file| targets[earliest..=at].iter().any(|t| t.objects.contains(file));
+            assert!(own.iter().all(is_named), "message {id}");
+        }
+    }
+}
