@@ -232,7 +232,7 @@ fn each_imported_message_has_files_of_its_own() {
         user.exits(0, &format!("import telegram {}/result.json --quiet", dir.display()));
     }
     let inbox = world.wait(client.inbox()).unwrap();
-    let id = inbox.rows().find(|row| row.kind == "group").unwrap().chat;
+    let id = inbox.rows().find(|row| row.kind == "group".into()).unwrap().chat;
     let chat = id.to_string();
     user.chat = &chat;
     let files = [1, 2, 3].map(|message| user.file_of(message));
