@@ -198,7 +198,14 @@ pub(super) async fn veto(
         let next = "give the hash from a notice, `quorate account waiting`, or an authority's `quorate identity card`";
         Failure::new(Exit::Conflict, ErrorCode::Statement("no_recovery".into()), what, next)
     })?;
-    let mut sent = send(session, Restrict::Veto { statement }, confirm, started).await?;
+    let sent = send(session, Restrict::Veto { statement }, confirm, started).await;
+    let mut sent = sent.map_err(|mut e| {
+        // Custodians answer an unknown hash as if they were behind.
+        if e.exit == Exit::Conflict && all.iter().all(|(hash, _)| *hash != statement) {
+            e.next = "this device found no recovery or announcement with this hash; compare the hash with the notice, or with `quorate account waiting`".into();
+        }
+        e
+    })?;
     let end_ms = all.iter().find(|(hash, _)| *hash == statement).map(|(_, s)| earliest_end_ms(s));
     let end_ms = direct.iter().find(|w| w.statement == statement).map(|w| w.ready_ms).or(end_ms);
     if end_ms.is_some_and(|end_ms| now_ms() < end_ms) {
@@ -219,13 +226,7 @@ pub(super) async fn veto(
         let what = format!("the veto came too late: {statement} was completed");
         return Err(Failure::new(Exit::Conflict, "veto_too_late", what, next));
     }
-    let (doubt, next) = match end_ms.is_some() || all.iter().any(|(hash, _)| *hash == statement) {
-        true => ("the wait may have ended before the veto", next),
-        false => (
-            "this device found no recovery or announcement with this hash, so the veto may stop nothing",
-            "compare the hash with the notice or with `quorate account waiting`, and veto again if it differs",
-        ),
-    };
+    let doubt = "the wait may have ended before the veto";
     if confirm.confirmed {
         return Err(Failure::new(Exit::Unavailable, "not_confirmed", doubt, next));
     }

@@ -206,7 +206,8 @@ fn a_takedown_stops_every_read_and_write_destroys_nothing_and_is_reported() {
     let end = world.wait(stream.next());
     assert!(format!("{end:?}").contains("ruling-17"), "{end:?}");
 
-    s.refused(ANNA, &format!("message delete {chat} 2"), "--keep-files");
+    let text = s.refused(ANNA, &format!("message delete {chat} 2"), "taken_down");
+    assert!(text.contains("--keep-files"), "{text}");
     s.ok(ANNA, &format!("message delete {chat} 2 --keep-files --now --wait unreadable"));
     s.ok(BO, &format!("chat leave {chat}"));
     let text = s.refused(BO, &format!("chat show {chat}"), "not_member");

@@ -219,7 +219,7 @@ fn a_file_belongs_to_one_message_and_is_deleted_with_it() {
 
 #[test]
 fn each_imported_message_has_files_of_its_own() {
-    let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let world = World::start(&topology(1, [1; 3], ""));
     let (dir, client) = (world.scratch().join("import"), world.client());
     std::fs::create_dir(&dir).unwrap();
     let messages = Vec::from_iter((1..=3).map(|id| json!({"id": id, "file": "sticker"})));
@@ -262,8 +262,8 @@ fn the_parts_that_a_member_sends_leave_an_export_complete() {
 fn a_wrong_veto_and_a_last_admins_departure_get_advice_that_helps() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     in_new_chat(world, "chat create many", |anna, _| {
-        let vetoed = anna.exits(0, &format!("recover veto {}", "1".repeat(64)));
-        assert!(vetoed.out.contains("compare the hash"), "{vetoed:?}");
+        let vetoed = anna.exits(5, &format!("recover veto {}", "1".repeat(64)));
+        assert!(vetoed.err.contains("compare the hash"), "{vetoed:?}");
         anna.exits(0, "chat add CHAT boris");
         assert!(anna.exits(2, "chat leave CHAT").err.contains("quorate chat role"));
     });
