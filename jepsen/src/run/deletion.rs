@@ -90,7 +90,7 @@ fn rotate(cluster: &Cluster) -> anyhow::Result<()> {
     let until = Instant::now() + ROTATED_MAX;
     for name in names {
         loop {
-            let nodes = cluster.quorate.json(&["custodian", "status", name])?;
+            let nodes = retry(|| cluster.quorate.json(&["custodian", "status", name]))?;
             let nodes = nodes.as_array().context("the status is not a list of nodes")?;
             let only = |node: &serde_json::Value| {
                 let versions = &node["versions"];

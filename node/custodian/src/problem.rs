@@ -49,3 +49,8 @@ impl From<OperatorProblem> for OperatorError {
         }
     }
 }
+
+/// Returns a line for the status if a list has reached its limit, and so may be incomplete.
+pub(crate) fn cut_off(what: &str, shown: usize, limit: usize) -> Option<String> {
+    (shown >= limit).then(|| format!("the status covers only {limit} {what}; there may be more"))
+}

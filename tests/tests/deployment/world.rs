@@ -330,6 +330,13 @@ impl World {
         ran.out
     }
 
+    /// Returns a custodian's status, and asserts that the exit code tells whether it has an outage.
+    pub fn custodian_status(&self, custodian: &str) -> String {
+        let ran = self.quorate(&["custodian", "status", custodian]);
+        assert_eq!(ran.code, Some(if ran.out.contains("OUTAGE") { 4 } else { 0 }), "{ran:?}");
+        ran.out
+    }
+
     /// Has a quorum of `custodian`'s officers approve an action of `officer propose`.
     pub fn decide(&self, custodian: &str, action: &[&str]) -> String {
         self.quorate_ok(

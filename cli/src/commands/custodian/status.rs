@@ -19,7 +19,11 @@ pub(crate) async fn show(cluster: &str, workers: WorkersArg, context: &Context) 
         let workers = workers.text(all.iter().map(|s| (s.node, &s.workers[..])));
         all.iter().map(node).chain(workers).chain(missing).collect::<Vec<_>>().join("\n")
     })?;
-    Ok(if missing.is_empty() { Exit::Ok } else { Exit::Partial })
+    Ok(match all.iter().any(|status| !status.outages.is_empty()) {
+        true => Exit::NoQuorum,
+        false if missing.is_empty() => Exit::Ok,
+        false => Exit::Partial,
+    })
 }
 
 fn node(s: &OperatorStatus) -> String {

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 pub const STATEMENTS_BYTES_MAX: usize = 1 << 20;
 const STATEMENTS_MAX: usize = 1024;
 const _: () = assert!(STATEMENTS_MAX <= quorate_protocol::limits::STATEMENTS_PER_REPLY_MAX);
-const FORKS_READ_MAX: usize = 4096;
+/// Limit for one read of forked chats or accounts.
+pub const FORKS_READ_MAX: usize = 4096;
 
 /// The tip of a chain at this custodian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use crate::log::archive::HOUR_MS;
 use crate::log::cosigning::WitnessLag;
 use crate::log::waiting::Waiting;
 use crate::options::RETRY_MS;
-use crate::problem::OperatorProblem;
+use crate::problem::{OperatorProblem, cut_off};
 use quorate_authz::RELEASE_AUTHORITY;
 use quorate_authz::envelope::Envelope;
 use quorate_core::crypto::vault::KeyKind;
@@ -16,8 +16,8 @@ use quorate_core::types::kv::KvError;
 use quorate_core::types::machine::Position;
 use quorate_core::types::{KeyId, NodeId, WallMs};
 use quorate_custody::{
-    AuditedRow, Audits, Command, Effect, Freeze, FreezeRow, Overview, PrunedRow, SetArchive,
-    StartedRow,
+    AuditedRow, Audits, Command, Effect, FORKS_READ_MAX, Freeze, FreezeRow, Overview, PrunedRow,
+    SetArchive, StartedRow,
 };
 use quorate_log::Operator;
 use quorate_protocol::api::archive::{ArchiveTarget, ArchiveView, VerifiedBundles};
@@ -217,12 +217,15 @@ impl Custodian {
         }
         warnings.extend(self.exchange.branch_warnings()?);
         warnings.extend(self.exchange.account_warnings()?);
+        warnings.extend(cut_off("forked chats", forks.len(), FORKS_READ_MAX));
         for (chat, fork) in forks {
             let number = fork.number;
             warnings
                 .push(format!("chat {chat} forked at statement {number}: its members are refused"));
         }
-        for state in self.replica.view(quorate_custody::disputed_accounts)? {
+        let accounts = self.replica.view(quorate_custody::disputed_accounts)?;
+        warnings.extend(cut_off("forked accounts", accounts.len(), FORKS_READ_MAX));
+        for state in accounts {
             let disputed: Vec<_> =
                 state.disputed().map(|s| AccountFork::from(s).to_string()).collect();
             warnings.push(format!(

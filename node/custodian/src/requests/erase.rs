@@ -9,6 +9,7 @@ use crate::consensus::submit::{Proposer, Replica};
 use crate::consensus::{RequestResult, busy, invalid, unexpected};
 use crate::key_versions::loaded::LoadedKeys;
 use crate::log::cosigning::Cosigning;
+use crate::problem::cut_off;
 use crate::requests::departure::Gate;
 use crate::signing::Signing;
 use crate::statements::chains::Chains;
@@ -161,7 +162,9 @@ impl Erasures {
     pub(crate) fn erasure_warnings(&self, notes: &mut Vec<String>) -> Result<Vec<String>, KvError> {
         let now_ms = self.replica.now();
         let mut out = Vec::new();
-        for (chat, until_ms) in self.replica.view(|kv| quorate_custody::holds(kv, now_ms))? {
+        let holds = self.replica.view(|kv| quorate_custody::holds(kv, now_ms))?;
+        notes.extend(cut_off("legal holds", holds.len(), quorate_protocol::limits::HOLDS_MAX));
+        for (chat, until_ms) in holds {
             let days = (until_ms - now_ms).div_ceil(DAY_MS);
             notes.push(format!("chat {chat} is under a legal hold for {days} more days"));
         }
@@ -173,6 +176,8 @@ impl Erasures {
             ));
         }
         let delayed = self.replica.view(|kv| quorate_custody::delayed_erasures(kv, now_ms))?;
+        let scheduled = self.replica.view(quorate_custody::scheduled_erasures)?.len();
+        out.extend(cut_off("scheduled erasures", scheduled, quorate_custody::SCHEDULED_READ_MAX));
         if delayed > 0 {
             out.push(format!(
                 "{delayed} shares will be destroyed within a day, although no share of a new key has arrived; ask the home's operator why, or freeze, and have the officers cancel them (`quorate custodian erasures`)"

@@ -184,7 +184,8 @@ impl Scrubber {
         let all = &scrub.unsound_before | &scrub.unsound;
         let first = all.first()?;
         Some(format!(
-            "{} shares on this node's disk are gone or do not open, key {first} first: replace the node only if other nodes have them (docs/operations/keys.md, check for damaged shares)",
+            "{}{} shares on this node's disk are gone or do not open, key {first} first: replace the node only if other nodes have them (docs/operations/keys.md, check for damaged shares)",
+            if all.len() >= NAMED_MAX { "at least " } else { "" },
             all.len()
         ))
     }

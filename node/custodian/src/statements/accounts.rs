@@ -3,6 +3,7 @@
 //! Accounts can have several branches, so custodians compare sets of statements instead of tips.
 //! A statement that too few peers hold appears in the status, like a chat's in `branches.rs`.
 
+use crate::problem::cut_off;
 use crate::statements::branches::BRANCHES_MAX;
 use crate::statements::exchange::Exchange;
 use crate::trust::PeerCustodian;
@@ -127,6 +128,8 @@ impl Exchange {
         let mut all = self.unvouched.lock();
         all.retain(|id, _| peers.iter().any(|peer| peer.id == *id));
         for (peer, of_peer) in all.iter_mut() {
+            let what = format!("account statements of custodian {peer}");
+            warnings.extend(cut_off(&what, of_peer.len(), BRANCHES_MAX));
             for (account, (hash, change)) in of_peer.clone() {
                 let own = self.replica.view(|kv| quorate_custody::account_history(kv, &account))?;
                 if own.is_none_or(|own| own.hashes().any(|known| known == hash)) {

@@ -3,6 +3,7 @@
 //! One peer's word marks no fork: its branch only appears in the status, for the officers. That list is
 //! in memory and has a limit for each peer. A branch that the officers have discarded is ignored.
 
+use crate::problem::cut_off;
 use crate::statements::exchange::{Exchange, has_unreadable};
 use crate::trust::PeerCustodian;
 use quorate_authz::chain::{ChainId, Names};
@@ -181,6 +182,8 @@ impl Exchange {
     pub(crate) fn branch_warnings(&self) -> Result<Vec<String>, KvError> {
         let mut warnings = Vec::new();
         for (peer, branches) in self.branches.lock().iter_mut() {
+            let what = format!("chats that differ at custodian {peer}");
+            warnings.extend(cut_off(&what, branches.len(), BRANCHES_MAX));
             for (chat, (ChatBranch { from, keep, .. }, changes)) in branches.clone() {
                 let own = self.replica.view(|kv| chat_statement_hash(kv, &chat, from))?;
                 let kept = self.replica.view(|kv| kept_statement(kv, &chat, from))?;

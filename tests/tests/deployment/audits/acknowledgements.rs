@@ -4,7 +4,7 @@ use super::audit::{text, value};
 use super::verdicts::{
     BundleFiles, WAIT, assert_private, clean, first_audit, run, select, until, verify_edited,
 };
-use crate::custody::officers::{Officers, refused};
+use crate::custody::officers::refused;
 use crate::failures::old_disks::{image, log_checkpoint, not_ready, put_back};
 use crate::world::{CUSTODIANS, World, eventually, node, topology};
 use quorate_cli::audit::AuditorKey;
@@ -21,7 +21,8 @@ pub(super) fn lose_a_freeze(world: &mut World, frozen: impl FnOnce(&World)) {
     let ch = node("ch", 1);
     let cosigned = |world: &World| {
         let confirmed = eventually(WAIT, || {
-            let status = Officers::new(world).json(&["custodian", "status", "ch"]);
+            let status = world.quorate(&["--json", "custodian", "status", "ch"]);
+            let status: serde_json::Value = serde_json::from_str(&status.out)?;
             let witnesses = status[0]["witnesses"].as_array().unwrap().iter();
             anyhow::ensure!(witnesses.filter(|w| w["lag_entries"] == 0).count() == 2, "{status}");
             Ok(())

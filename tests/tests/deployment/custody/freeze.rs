@@ -51,8 +51,12 @@ fn a_frozen_blocking_set_stops_reads_under_a_lease_and_names_who_until_thawed() 
     }
     assert!(!refused.err.contains(&format!("{} refused", CUSTODIANS[2])));
     assert!(!refused.out.contains("before"));
-    let status = world.quorate_ok(&["custodian", "status", CUSTODIANS[0]]);
-    assert!(status.contains("FROZEN all") && status.contains("a court asks"));
+    let status = world.custodian_status(CUSTODIANS[0]);
+    assert!(
+        status.contains("OUTAGE")
+            && status.contains("FROZEN all")
+            && status.contains("a court asks")
+    );
 
     world.decide(CUSTODIANS[1], &["thaw"]);
     let back = eventually(WAIT, || {
@@ -114,12 +118,12 @@ fn a_drill_on_a_running_deployment_fails_when_those_who_freeze_do_not_block() {
     assert!(bad.err.contains("did not stop reads in time"), "{bad:?}");
     // By default the drill leaves nothing frozen.
     wait_for_permissions(&world, CUSTODIANS[0]);
-    let status = world.quorate_ok(&["custodian", "status", CUSTODIANS[0]]);
+    let status = world.custodian_status(CUSTODIANS[0]);
     assert!(!status.contains("FROZEN"), "{status}");
     let mut last = [&["freeze", "drill", "--leave-frozen"][..], &why].concat();
     last.extend(["--at", CUSTODIANS[0], "--at", CUSTODIANS[1]]);
     let left = world.quorate(&last);
     assert_eq!(left.code, Some(0), "{left:?}");
-    let status = world.quorate_ok(&["custodian", "status", CUSTODIANS[0]]);
+    let status = world.custodian_status(CUSTODIANS[0]);
     assert!(status.contains(&format!("FROZEN {chat}")), "{status}");
 }

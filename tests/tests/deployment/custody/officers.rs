@@ -155,7 +155,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     let is_late = carried.contains("is decided: thaw") && carried.contains("missing: ");
     assert!(carried.contains("carried out: thaw") || is_late, "{carried}");
     wait_for_permissions(&world, CH);
-    let status = world.quorate_ok(&["custodian", "status", CH]);
+    let status = world.custodian_status(CH);
     assert!(!status.contains("FROZEN"), "{status}");
 
     // The order's submitter has no vote on it at any custodian.
@@ -214,7 +214,7 @@ fn the_second_approval_carries_a_thaw_out_before_its_command_ends() {
     let id = open["proposals"][0]["id"].as_str().unwrap();
     let carried = done(o.as_officer("bo", &["approve", CH, id]));
     assert!(carried.contains("carried out: thaw"), "{carried}");
-    let status = world.quorate_ok(&["custodian", "status", CH]);
+    let status = world.custodian_status(CH);
     assert!(!status.contains("FROZEN"), "{status}");
 }
 
@@ -303,7 +303,7 @@ fn two_custodians_declare_the_third_lost_and_thaw_the_same_day() {
     world.d.kill(&node("sg", 1));
     let declare =
         |at| Shell::at(&world, at, 1).set("LOST", "sg").run("incidents#a-permission-waits/3");
-    let status = || world.quorate_ok(&["custodian", "status", CH]);
+    let status = || world.custodian_status(CH);
     declare(CH);
     world.quorate_ok(&["custodian", "freeze", CH, "--reason", "false alarm"]);
     assert!(world.decide(CH, &["thaw"]).contains("declare-lost"));

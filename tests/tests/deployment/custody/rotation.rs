@@ -258,7 +258,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
         Ok(())
     })
     .unwrap();
-    let status = world.quorate_ok(&["custodian", "status", "is"]);
+    let status = world.custodian_status("is");
     assert!(status.contains("CLOSED since log entry"), "{status}");
     eventually(WAIT, || {
         let closed = world.metric(&is, "quorate_custodian_closed");

@@ -47,7 +47,7 @@ fn nodes_work_without_a_log_and_report_workers_that_panic() {
         world.quorate_ok(&["custodian", "freeze", custodian, "--reason", "test"]);
         world.decide(custodian, &["thaw"]);
         let thawed = eventually(WAIT, || {
-            let status = world.quorate_ok(&["custodian", "status", custodian]);
+            let status = world.custodian_status(custodian);
             ensure!(!status.contains("FROZEN"), "{status}");
             Ok(())
         });
@@ -118,10 +118,7 @@ fn status_and_metrics_show_a_worker_that_keeps_failing() {
         let log = std::fs::read_to_string(world.d.log_of(name)).unwrap();
         assert!(log.contains(&format!("worker {worker} failed: a failpoint is set")));
     }
-    assert!(
-        !world.quorate_ok(&["custodian", "status", "is"]).contains("close-accounts"),
-        "control"
-    );
+    assert!(!world.custodian_status("is").contains("close-accounts"), "control");
 
     let status: Value = serde_json::from_str(&world.quorate(&["--json", "status"]).out).unwrap();
     let workers = status["clusters"][0]["nodes"][0]["workers"].as_array().unwrap();

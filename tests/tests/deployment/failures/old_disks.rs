@@ -145,7 +145,7 @@ fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     let carried = done(o.as_officer("bo", &["approve", "is", &id]));
     assert!(carried.contains("carried out: accept"), "{carried}");
     eventually(WAIT, || {
-        let status = world.quorate_ok(&["custodian", "status", "is"]);
+        let status = world.custodian_status("is");
         anyhow::ensure!(!status.contains("CLOSED"), "{status}");
         Ok(())
     })

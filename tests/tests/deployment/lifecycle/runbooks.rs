@@ -70,7 +70,8 @@ fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_s
     accept(&world, "is");
     is.run("incidents#the-home-is-breached/4");
     let thawed = || {
-        anyhow::ensure!(!is.run(STATUS).contains("FROZEN"));
+        let status = is.try_run(STATUS);
+        anyhow::ensure!(status.code == Some(0) && !status.out.contains("FROZEN"), "{status:?}");
         Ok(())
     };
     eventually(WAIT, thawed).unwrap();

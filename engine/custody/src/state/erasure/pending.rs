@@ -15,8 +15,10 @@ use quorate_log::Log;
 use quorate_protocol::api::erasures::{ErasureState, ErasuresView, PendingErasure};
 use quorate_protocol::erasure::RENEW_MS;
 
-/// Limit for a page of erasures, and for those that `status` counts.
+/// Limit for a page of erasures.
 const PAGE_MAX: usize = 4096;
+/// Scheduled erasures that the status looks at.
+pub const SCHEDULED_READ_MAX: usize = 4096;
 
 impl AcceptedErasure {
     pub(crate) fn load(kv: &dyn KvRead, id: &KeyId) -> Result<Option<Self>, KvError> {
@@ -76,7 +78,12 @@ pub fn delayed_erasures(kv: &dyn KvRead, now_ms: WallMs) -> Result<usize, KvErro
         let row = pending(kv, key)?;
         Ok(usize::from(row.is_some_and(|row| now_ms < row.due_ms)))
     };
-    tables::PENDING.all().keys(kv, PAGE_MAX)?.iter().map(waits).sum()
+    scheduled_erasures(kv)?.iter().map(waits).sum()
+}
+
+/// Returns the first keys whose destruction is scheduled, including cancelled ones.
+pub fn scheduled_erasures(kv: &dyn KvRead) -> Result<Vec<KeyId>, KvError> {
+    tables::PENDING.all().keys(kv, SCHEDULED_READ_MAX)
 }
 
 /// Returns the page after `after` of the pending and the cancelled erasures.
