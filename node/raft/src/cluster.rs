@@ -111,11 +111,21 @@ impl ClusterOptions {
     }
 }
 
-/// Data outside the raft log, such as large objects, that a new node needs before it may vote.
+/// Data outside the raft log, such as large objects, of which the voters must keep enough copies.
 #[async_trait]
 pub trait ExternalData: Send + Sync + 'static {
-    /// Whether `node` has all such data of `group` up to the log index `index`.
-    async fn complete(&self, node: NodeId, group: GroupId, index: u64) -> Result<bool, String>;
+    /// Waits until `node` may leave `voters`, or join them if it is not among them.
+    ///
+    /// It covers the data that this node's applied state of `group` names. `skip_lost` gives up
+    /// data that only a silent leaving node may have.
+    async fn wait_for_copies(
+        &self,
+        group: GroupId,
+        voters: BTreeSet<NodeId>,
+        node: NodeId,
+        skip_lost: bool,
+        wait: Duration,
+    ) -> Result<(), String>;
 }
 
 #[derive(Clone, Debug, serde::Serialize)]

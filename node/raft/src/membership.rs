@@ -39,6 +39,8 @@ pub enum MembershipError {
         "removing node {node} would leave no majority, because node {silent} does not answer; start or remove that one first"
     )]
     NoMajority { node: NodeId, silent: NodeId },
+    #[error("node {node} cannot join or leave the voters of group {group} yet: {reason}")]
+    TooFewCopies { node: NodeId, group: GroupId, reason: String },
     #[error("group {group}: {reason}; repeat the command to resume")]
     Step { group: GroupId, reason: String },
 }
@@ -136,7 +138,7 @@ impl Cluster {
             }
         }
         for group in self.groups() {
-            self.step(&group, Change::AddLearner(node, address.into())).await?;
+            self.step(&group, Change::AddLearner(node, address.into()), false).await?;
         }
         for group in self.groups() {
             self.wait_caught_up(&group, node).await?;
@@ -147,15 +149,16 @@ impl Cluster {
     /// Makes a learner a voter of every group.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         for group in self.groups() {
-            let index = self.wait_caught_up(&group, node).await?;
-            self.wait_complete(&group, node, index).await?;
-            self.step(&group, Change::Promote(node)).await?;
+            self.wait_caught_up(&group, node).await?;
+            self.step(&group, Change::Promote(node), false).await?;
         }
         Ok(())
     }
 
     /// Removes `node` from every group. Its id is refused permanently.
-    pub async fn remove_node(&self, node: NodeId) -> Result<(), MembershipError> {
+    ///
+    /// `skip_lost` gives up external data that only `node` may have, if it does not answer.
+    pub async fn remove_node(&self, node: NodeId, skip_lost: bool) -> Result<(), MembershipError> {
         self.note_removals();
         let statuses: Vec<GroupStatus> = self.groups().iter().map(Group::status).collect();
         // An earlier attempt may have left the removal uncommitted.
@@ -168,8 +171,12 @@ impl Cluster {
             return Err(MembershipError::LastVoter(node));
         }
         self.check_majority_without(node, &statuses).await?;
+        // A refusal should leave the node in all groups.
         for group in self.groups() {
-            self.step(&group, Change::Remove(node)).await?;
+            self.wait_for_copies(&group, &Change::Remove(node), skip_lost).await?;
+        }
+        for group in self.groups() {
+            self.step(&group, Change::Remove(node), skip_lost).await?;
         }
         if node != self.node() {
             self.0.router.known.mark_removed(&BTreeSet::from([node]));
@@ -202,16 +209,22 @@ impl Cluster {
     }
 
     /// Executes one step at the group's leader, retrying across elections.
-    async fn step(&self, group: &Group, change: Change) -> Result<(), MembershipError> {
-        let until = Instant::now() + STEP_WAIT_MAX;
-        let mut last_reason = String::new();
+    async fn step(
+        &self,
+        group: &Group,
+        change: Change,
+        skip_lost: bool,
+    ) -> Result<(), MembershipError> {
+        let (mut until, mut last_reason) = (None, String::new());
         loop {
+            let checked = self.wait_for_copies(group, &change, skip_lost).await?;
+            let until = *until.get_or_insert(Instant::now() + STEP_WAIT_MAX);
             self.update_addresses(&group.status());
             let leader = group.leadership().borrow().leader;
             let result = match leader {
-                Some(l) if l == self.node() => group.change(change.clone()).await,
+                Some(l) if l == self.node() => group.change(change.clone(), checked).await,
                 Some(l) => {
-                    let message = to_member::Change(group.id(), change.clone());
+                    let message = to_member::Change(group.id(), change.clone(), checked);
                     let sent = self.0.router.ask(l, message, CHANGE_WAIT_MAX).await;
                     sent.map_err(|e| e.to_string())
                 }
@@ -229,32 +242,32 @@ impl Cluster {
         }
     }
 
-    /// Waits until `node` has the group's external data, since voters count as holders of it.
-    async fn wait_complete(
+    /// Waits until the group's external data allow `change`. Returns the voters that this relies on.
+    ///
+    /// Data that are newer than this node's applied state are on a majority of these voters,
+    /// which is enough for one change.
+    async fn wait_for_copies(
         &self,
         group: &Group,
-        node: NodeId,
-        index: u64,
-    ) -> Result<(), MembershipError> {
-        let Some(external_data) = self.0.external_data.get() else {
-            return Ok(());
+        change: &Change,
+        skip_lost: bool,
+    ) -> Result<Option<BTreeSet<NodeId>>, MembershipError> {
+        let Some(external_data) = self.0.external_data.get() else { return Ok(None) };
+        let voters = BTreeSet::from_iter(group.reader().members().voter_ids());
+        let (node, wait) = match *change {
+            Change::Promote(node) if !voters.contains(&node) => (node, CATCH_UP_WAIT_MAX),
+            Change::Remove(node) if voters.contains(&node) => (node, STEP_WAIT_MAX),
+            _ => return Ok(Some(voters)),
         };
-        let until = Instant::now() + CATCH_UP_WAIT_MAX;
-        loop {
-            let reason = match external_data.complete(node, group.id(), index).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => format!("node {node} is still fetching the group's objects"),
-                Err(why) => format!("node {node}: {why}"),
-            };
-            if Instant::now() > until {
-                return Err(MembershipError::Step { group: group.id(), reason });
-            }
-            tokio::time::sleep(PAUSE).await;
+        let group = group.id();
+        match external_data.wait_for_copies(group, voters.clone(), node, skip_lost, wait).await {
+            Ok(()) => Ok(Some(voters)),
+            Err(reason) => Err(MembershipError::TooFewCopies { node, group, reason }),
         }
     }
 
-    /// Waits until `node` has caught up, and returns the leader's applied index at that time.
-    async fn wait_caught_up(&self, group: &Group, node: NodeId) -> Result<u64, MembershipError> {
+    /// Waits until `node` has caught up.
+    async fn wait_caught_up(&self, group: &Group, node: NodeId) -> Result<(), MembershipError> {
         let until = Instant::now() + CATCH_UP_WAIT_MAX;
         loop {
             let leader = group.leadership().borrow().leader;
@@ -264,8 +277,8 @@ impl Cluster {
                 None => None,
             };
             let there = |s: &GroupStatus| s.voters.contains_key(&node) || caught_up(s, node);
-            if let Some(status) = status.filter(there) {
-                return Ok(status.last_applied);
+            if status.as_ref().is_some_and(there) {
+                return Ok(());
             }
             if Instant::now() > until {
                 let reason = format!("node {node} has not caught up");

@@ -39,6 +39,9 @@ pub enum ClusterCommand {
         /// The node to remove
         #[arg(long)]
         node: u64,
+        /// Give up the chunks of large objects that only this node may have, if it does not answer
+        #[arg(long)]
+        skip_lost: bool,
         /// Do not ask, even if only one voter remains
         #[arg(long)]
         yes: bool,
@@ -110,10 +113,11 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
             }
             operate(&cluster, &AddClusterNode { body: AddNode { node, address } }, context).await
         }
-        ClusterCommand::RemoveNode { cluster, node, yes } => {
+        ClusterCommand::RemoveNode { cluster, node, skip_lost, yes } => {
             let view = context.deployment()?.operator(&cluster)?.call(&GetCluster {}).await?;
             confirm_removal(&view, node, None, yes)?;
-            operate(&cluster, &RemoveClusterNode { body: RemoveNode { node } }, context).await
+            operate(&cluster, &RemoveClusterNode { body: RemoveNode { node, skip_lost } }, context)
+                .await
         }
         ClusterCommand::ReplaceNode { cluster, node, with, address, yes } => {
             if with == node {
@@ -131,7 +135,12 @@ pub async fn run(command: ClusterCommand, context: &Context) -> CommandResult {
                 Failure { what: format!("no node was removed: {}", e.what), ..e }
             })?;
             remark(added.detail);
-            operate(&cluster, &RemoveClusterNode { body: RemoveNode { node } }, context).await
+            operate(
+                &cluster,
+                &RemoveClusterNode { body: RemoveNode { node, skip_lost: false } },
+                context,
+            )
+            .await
         }
         ClusterCommand::Recover { config, i_accept_losing_acknowledged_writes: accepted } => {
             recover(&config, accepted, context).await

@@ -14,6 +14,7 @@
 //! Deleting files is safe because of two rules: entry time never runs backwards, and a chunk is
 //! recorded within [`CHUNK_RECORD_MS_MAX`] of its encryption or never.
 
+pub mod copies;
 pub mod placement;
 
 use quorate_core::crypto::authorship::Authorship;

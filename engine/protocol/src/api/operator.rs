@@ -283,6 +283,9 @@ pub struct AddNode {
 #[serde(deny_unknown_fields)]
 pub struct RemoveNode {
     pub node: u64,
+    /// Gives up the chunks of large objects that only this node may have, if it does not answer.
+    #[serde(default)]
+    pub skip_lost: bool,
 }
 
 /// An empty object.

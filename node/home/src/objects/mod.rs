@@ -11,6 +11,7 @@
 
 pub mod bucket;
 pub mod bucket_check;
+pub mod copies;
 pub mod description;
 pub mod download;
 pub mod relocate;
@@ -27,9 +28,11 @@ use crate::access::Access;
 use crate::context::Context;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, not_found};
+use parking_lot::Mutex;
 use quorate_core::crypto::blob::BlobError;
 use quorate_home::objects::ObjectRef;
 use quorate_http::home_api::HomeError;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use store::ChunkStore;
 use tokio::sync::Semaphore;
@@ -45,6 +48,8 @@ pub struct Objects {
     pub store: Arc<ChunkStore>,
     pub buckets: bucket::Buckets,
     pub permits: Arc<Semaphore>,
+    /// By shard.
+    checked: Mutex<BTreeMap<u32, copies::CheckedChunks>>,
 }
 
 impl Objects {
@@ -59,7 +64,7 @@ impl Objects {
             cx.config.credentials.clone(),
         );
         let permits = Arc::new(Semaphore::new(cx.config.limits.chunks_max));
-        Ok(Self { cx, access, data_keys, store, buckets, permits })
+        Ok(Self { cx, access, data_keys, store, buckets, permits, checked: Mutex::default() })
     }
 }
 

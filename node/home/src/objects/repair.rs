@@ -113,25 +113,6 @@ async fn lacking(
     Ok(lacking)
 }
 
-/// Whether a chunk that the applied state names has no file here. Fails without bucket access.
-pub async fn lacks_any(objects: &Objects, shard: &Shard) -> Result<bool> {
-    let placement = shard.view(Placement::read)?;
-    if placement.needs_bucket() {
-        objects.buckets.probe(&placement.folder).await.map_err(not_done)?;
-    }
-    let mut after = None;
-    loop {
-        let step = shard.view(|kv| read::chunks_after(kv, after.as_ref(), STEP))?;
-        let Some(last) = step.last().copied() else {
-            return Ok(false);
-        };
-        if !lacking(objects, shard, step).await?.is_empty() {
-            return Ok(true);
-        }
-        after = Some(last);
-    }
-}
-
 /// Returns how many chunks are still missing afterwards.
 async fn fetch_missing(objects: &Arc<Objects>, shard: &Shard) -> Result<usize> {
     let (mut after, mut left) = (None, 0);

@@ -15,6 +15,7 @@ use quorate_core::types::NodeId;
 use quorate_home::objects::placement::Phase;
 use quorate_home::objects::{ChunkRef, Placement};
 use quorate_home::read;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -61,14 +62,16 @@ pub async fn store_on_disks(
         sends.push(Box::pin(async move { (node, put(&objects, node, chunk, sealed).await) }));
     }
     drop(sealed);
-    let needed = members.voters.len() / 2 + 1;
-    let (mut have, mut refused) = (0, Vec::new());
+    let (mut holders, mut refused) = (BTreeSet::new(), Vec::new());
+    let (mut have, mut needed) = (0, 1);
     while let Some((node, done)) = sends.next().await {
         match done {
-            Ok(()) if members.voters.contains(&node) => have += 1,
-            Ok(()) => {}
+            Ok(()) => _ = holders.insert(node),
             Err(why) => refused.push(format!("node {node}: {why}")),
         }
+        // The voters may have changed meanwhile, and that change has not checked this chunk.
+        let voters = shard.group.members().voters;
+        (have, needed) = ((&holders & &voters).len(), voters.len() / 2 + 1);
         if have >= needed {
             tokio::spawn(async move {
                 let rest = async { while sends.next().await.is_some() {} };

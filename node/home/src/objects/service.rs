@@ -4,22 +4,22 @@ use crate::access::admit;
 use crate::error::Result;
 use crate::objects::store::SealedChunk;
 use crate::objects::wire::{ChunkBytes, ChunkCall, ChunkRequest, WIRE_VERSION, about_chunk, ask};
-use crate::objects::{Objects, download, repair, replicas, upload};
+use crate::objects::{Objects, copies, download, repair, replicas, upload};
 use crate::shard::Shard;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_authz::grant::GrantAction;
 use quorate_core::types::{NodeId, codec};
 use quorate_home::objects::ObjectRef;
+use quorate_home::objects::copies::VoterChange;
 use quorate_http::home_api::{At, Caller};
 use quorate_net::peer::{PeerIdentity, Service, ServiceError};
 use quorate_raft::GroupId;
 use quorate_raft::cluster::ExternalData;
 use serde_bytes::ByteBuf;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// Timeout for a node to check all its chunks.
-const LACKS_MS_MAX: u64 = 60_000;
+use std::time::Duration;
 
 /// The peer service for chunks.
 #[derive(Clone)]
@@ -80,15 +80,6 @@ impl Chunks {
         let shard = self.0.cx.shards.get(number as usize);
         shard.ok_or_else(|| ServiceError::Invalid("no such shard".into()))
     }
-
-    async fn lacks(&self, shard: u32, index: u64) -> Result<Option<bool>, ServiceError> {
-        let shard = self.shard(shard)?;
-        if shard.group.applied() < index {
-            return Ok(None);
-        }
-        let lacks = repair::lacks_any(&self.0, shard).await;
-        lacks.map(Some).map_err(|e| ServiceError::Failed(e.to_string()))
-    }
 }
 
 #[async_trait]
@@ -111,7 +102,7 @@ impl Service for Chunks {
             ChunkCall::Phase(shard, reply) => {
                 reply.send(repair::phase_at_leader(self.shard(shard)?).await)
             }
-            ChunkCall::Lacks(shard, index, reply) => reply.send(self.lacks(shard, index).await?),
+            ChunkCall::Has(chunks, reply) => reply.send(copies::has_files(&self.0, chunks).await),
             ChunkCall::Seal(caller, of, index, bytes, reply) => {
                 reply.send(self.seal(&caller, (of, index), bytes.0).await)
             }
@@ -126,12 +117,16 @@ impl Service for Chunks {
 
 #[async_trait]
 impl ExternalData for Chunks {
-    async fn complete(&self, node: NodeId, group: GroupId, index: u64) -> Result<bool, String> {
-        let request = about_chunk::Lacks { shard: group, index };
-        match ask(&self.0.cx, node, request, LACKS_MS_MAX).await {
-            Ok(Some(lacks)) => Ok(!lacks),
-            Ok(None) => Err("the node has not caught up with the log yet".into()),
-            Err(e) => Err(e.to_string()),
-        }
+    async fn wait_for_copies(
+        &self,
+        group: GroupId,
+        voters: BTreeSet<NodeId>,
+        node: NodeId,
+        skip_lost: bool,
+        wait: Duration,
+    ) -> Result<(), String> {
+        let shard = self.shard(group).map_err(|e| e.to_string())?;
+        let (change, wait_ms) = (VoterChange { voters, node, skip_lost }, wait.as_millis() as u64);
+        copies::wait_for_copies(&self.0, shard, &change, wait_ms).await.map_err(|e| e.to_string())
     }
 }

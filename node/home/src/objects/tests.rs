@@ -1,6 +1,6 @@
 //! Objects over shards and custodians in memory, and two nodes' chunks in directories.
 
-use super::repair;
+use super::{copies, repair};
 use crate::operations::leader::Parts;
 use crate::tests::accounts::{ANNA, BORIS};
 use crate::tests::world::{World, append, caller};
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_authz::grant::GrantRefusal;
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::Command;
+use quorate_home::objects::copies::VoterChange;
 use quorate_home::objects::{CHUNK_RECORD_MS_MAX, UPLOAD_MS_MAX};
 use quorate_home::read;
 use quorate_http::home_api::{HomeApi, HomeError, HomeResult, UploadRefusal};
@@ -89,6 +90,13 @@ fn files(w: &World, node: usize) -> Vec<PathBuf> {
     below(&w.dir.path().join(node.to_string()), &mut out);
     out.sort();
     out
+}
+
+/// Checks once whether `node` may leave `voters`, or join them.
+async fn check_change(w: &World, chat: ChatId, voters: &[u64], node: u64) -> Result<(), String> {
+    let Parts { cx, objects, .. } = &w.homes[0].parts;
+    let change = VoterChange { voters: voters.iter().copied().collect(), node, skip_lost: false };
+    copies::wait_for_copies(objects, cx.shard(&chat), &change, 0).await.map_err(|e| e.to_string())
 }
 
 /// One round of repair of a chat's shard on a node.
@@ -192,17 +200,22 @@ async fn damage_is_read_around_and_put_right_and_what_is_missing_is_fetched() {
     // Only the follower's own scan detects corruption in its copy.
     flip(&files(&w, 2)[2]);
     std::fs::remove_file(&files(&w, 2)[0]).unwrap();
-    let Parts { cx, objects, .. } = &w.homes[1].parts;
-    assert!(repair::lacks_any(objects, cx.shard(&chat)).await.unwrap());
+    assert!(check_change(&w, chat, &[1], 2).await.unwrap_err().contains("not confirmed a copy"));
+    assert!(check_change(&w, chat, &[1, 2], 1).await.unwrap_err().contains("0 of the resulting"));
     repair(&w, 1, chat).await;
     assert_eq!(contents(2), good);
-    assert!(!repair::lacks_any(objects, cx.shard(&chat)).await.unwrap());
+    check_change(&w, chat, &[1], 2).await.unwrap();
+    check_change(&w, chat, &[1, 2], 1).await.unwrap();
+    // Node 9 does not answer.
+    check_change(&w, chat, &[1, 2, 9], 9).await.unwrap();
     // If both copies are corrupt, no data is returned.
     flip(&files(&w, 1)[0]);
     flip(&files(&w, 2)[0]);
     let id = object.id.parse().unwrap();
     let lost = w.home().chunk(caller(), chat, id, 0).await;
     assert!(matches!(lost, Err(HomeError::Damaged { .. })), "{lost:?}");
+    check_change(&w, chat, &[1, 2], 1).await.unwrap();
+    assert!(check_change(&w, chat, &[1, 2, 9], 9).await.unwrap_err().contains("the last copy"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -264,6 +264,7 @@ pub async fn put_chunk(
     let sealed_ms = objects.cx.clock.wall().max(time);
     let chunk = ChunkRef { of, index, tag };
     let generation = shard.view(Placement::read)?.generation;
+    let voters = shard.group.members().voters;
     replicas::store(objects, shard, chunk, SealedChunk { sealed_ms, bytes }, permit).await?;
     quorate_net::failpoint!("home::chunk_stored");
     let step = UploadStep::Stored(ChunksStored {
@@ -273,6 +274,10 @@ pub async fn put_chunk(
         chunks: vec![(index, tag)],
     });
     match shard.propose(Command::Upload(step)).await? {
+        // A change checks only the chunks that are recorded already.
+        (_, Reply::Done) if shard.group.members().voters != voters => {
+            Err(not_done("the home's nodes changed while the chunk was stored"))
+        }
         (at, Reply::Done) => {
             metrics::counter!("quorate_home_chunks_written_total").increment(1);
             Ok(at)

@@ -44,10 +44,8 @@ quorate_protocol::requests! {
     Put { chunk: ChunkRef, sealed_ms: WallMs, sealed: ChunkBytes } => Stored(Result<(), String>),
     /// Returns an encrypted chunk if the node has an undamaged copy.
     Get(chunk: ChunkRef) => Chunk(Option<(WallMs, ByteBuf)>),
-    /// Whether the node lacks a chunk of this shard, as of a log index.
-    ///
-    /// The reply is `None` if the node has not applied that index yet.
-    Lacks { shard: u32, index: u64 } => Lacks(Option<bool>),
+    /// Whether the node has the file of each of these chunks.
+    Has(chunks: Vec<ChunkRef>) => Files(Result<Vec<bool>>),
     /// Asks the leader to encrypt and store a chunk of an upload.
     Seal(caller: Caller, of: ObjectRef, index: u32, bytes: ChunkBytes) => Sealed(Result<At<()>>),
     /// Asks the leader to decrypt a chunk of an object.

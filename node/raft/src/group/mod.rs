@@ -416,7 +416,13 @@ impl Group {
     /// Executes one membership step. This node must be the leader.
     ///
     /// A step changes at most one voter, so it is one log entry and cannot stop halfway.
-    pub(super) async fn change(&self, change: Change) -> Result<(), String> {
+    ///
+    /// With `checked`, the voters change only if they are still these.
+    pub(super) async fn change(
+        &self,
+        change: Change,
+        checked: Option<BTreeSet<NodeId>>,
+    ) -> Result<(), String> {
         let s = self.status();
         if !self.is_leader() {
             return Err(match s.leader {
@@ -431,6 +437,12 @@ impl Group {
         {
             return Err("the last change of members is not committed yet".into());
         }
+        let require_checked = || match &checked {
+            Some(voters) if !s.voters.keys().eq(voters) => {
+                Err("another command has changed the voters")
+            }
+            _ => Ok(()),
+        };
         let raft = self.raft();
         let done = match change {
             Change::AddLearner(id, address) => {
@@ -442,10 +454,12 @@ impl Group {
             }
             Change::Promote(id) if s.voters.contains_key(&id) => return Ok(()),
             Change::Promote(id) => {
+                require_checked()?;
                 let add = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
                 raft.change_membership(add, true).await
             }
             Change::Remove(id) if s.voters.contains_key(&id) => {
+                require_checked()?;
                 // The next leader executes the removal.
                 if id == self.node() {
                     let others = s.voters.keys().filter(|other| **other != id);

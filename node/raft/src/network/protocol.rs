@@ -59,7 +59,7 @@ quorate_protocol::requests! {
         meta: PlainApplied,
     } => Installed(PlainVote),
     Status(group: GroupId) => Status(Box<GroupStatus>),
-    Change(group: GroupId, change: crate::group::Change) => Changed(()),
+    Change(group: GroupId, change: crate::group::Change, checked: Option<std::collections::BTreeSet<NodeId>>) => Changed(()),
     /// Whether a node with this id and incarnation may join.
     MayJoin(node: NodeId, incarnation: u64) => Allowed(()),
     /// The leader's report of what each member acknowledged.

@@ -350,9 +350,9 @@ impl RaftService {
                 reply.send(self.member(g)?.log.voted_for().map(Into::into))
             }
             RaftCall::Status(g, reply) => reply.send(Box::new(self.group(g)?.status())),
-            RaftCall::Change(g, c, reply) => {
+            RaftCall::Change(g, c, checked, reply) => {
                 note_removals(&self.groups, &self.router);
-                match self.group(g)?.change(c).await {
+                match self.group(g)?.change(c, checked).await {
                     Ok(()) => reply.send(()),
                     Err(why) => return Ok(Err(why)),
                 }

@@ -302,7 +302,7 @@ async fn the_leader_finishes_an_interrupted_removal() {
             let is_done = leader.voters().len() < 3;
             if !is_done && members.membership().get_joint_config().len() == 1 {
                 // One poll proposes the change. Nobody would propose a second step.
-                let removal = leader.change(Change::Remove(leader.node() % 3 + 1));
+                let removal = leader.change(Change::Remove(leader.node() % 3 + 1), None);
                 let _ = futures::FutureExt::now_or_never(removal);
                 std::thread::sleep(Duration::from_secs(1));
             }
@@ -310,6 +310,26 @@ async fn the_leader_finishes_an_interrupted_removal() {
         })
     })
     .await;
+    for n in nodes {
+        n.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_change_that_was_checked_for_other_voters_is_refused() {
+    let mut w = World::new(3, 1, StoreKind::Memory).await;
+    let nodes = w.start_all().await;
+    propose(&nodes, 0, b"x").await;
+    let group = leader(&nodes, 0).await.group(0);
+    let (first, second) = (group.node() % 3 + 1, (group.node() + 1) % 3 + 1);
+    let checked = Some(BTreeSet::from([1, 2, 3]));
+    group.change(Change::Remove(first), checked.clone()).await.unwrap();
+    let is_applied =
+        || group.reader().members().nodes().count() == 2 && group.status().voters.len() == 2;
+    until("the removal is applied", is_applied).await;
+    let refused = group.change(Change::Remove(second), checked).await.unwrap_err();
+    assert!(refused.contains("changed the voters"), "{refused}");
+    group.change(Change::Remove(second), Some([group.node(), second].into())).await.unwrap();
     for n in nodes {
         n.kill().await;
     }
@@ -326,7 +346,8 @@ async fn a_half_removed_node_still_votes_and_then_hands_over_its_last_group() {
     until("of both groups", || staying.group(1).status().last_applied > 0).await;
     staying.cluster.note_removals();
     let first_step = async {
-        while leader(&nodes, 0).await.group(0).change(Change::Remove(leaving)).await.is_err() {
+        while leader(&nodes, 0).await.group(0).change(Change::Remove(leaving), None).await.is_err()
+        {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -334,7 +355,7 @@ async fn a_half_removed_node_still_votes_and_then_hands_over_its_last_group() {
     staying.cluster.note_removals();
     assert!(staying.cluster.removed_nodes().is_empty());
     propose(&nodes, 1, b"needs both").await;
-    staying.cluster.remove_node(leaving).await.unwrap();
+    staying.cluster.remove_node(leaving, false).await.unwrap();
     assert_eq!(propose(std::slice::from_ref(staying), 1, b"alone").await, 2);
     for n in nodes {
         n.kill().await;
@@ -351,10 +372,10 @@ async fn a_repeated_removal_fails_while_it_is_uncommitted() {
     let (leaving, silent) = (group.node() % 3 + 1, (group.node() + 1) % 3 + 1);
     nodes[silent as usize - 1].group(0).raft().shutdown().await.unwrap();
     tokio::select! {
-        result = group.change(Change::Remove(leaving)) => panic!("{result:?}"),
+        result = group.change(Change::Remove(leaving), None) => panic!("{result:?}"),
         () = until("it is proposed", || !group.status().has_member(leaving)) => {}
     }
-    assert!(group.change(Change::Remove(leaving)).await.is_err());
+    assert!(group.change(Change::Remove(leaving), None).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -364,9 +385,9 @@ async fn a_removal_that_would_leave_no_majority_is_refused() {
     propose(&nodes, 0, b"x").await;
     until("all have applied it", || nodes.iter().all(|n| count(&n.group(0)) > 0)).await;
     nodes.remove(2).kill().await;
-    let refused = nodes[0].cluster.remove_node(2).await;
+    let refused = nodes[0].cluster.remove_node(2, false).await;
     assert_eq!(refused, Err(MembershipError::NoMajority { node: 2, silent: 3 }));
-    nodes[0].cluster.remove_node(3).await.unwrap();
+    nodes[0].cluster.remove_node(3, false).await.unwrap();
     for n in nodes {
         n.kill().await;
     }
@@ -432,13 +453,13 @@ async fn a_late_node_gets_a_snapshot_and_members_come_and_go() {
     // Leadership moves on request, and a node that leads can be removed.
     let at = leader(&nodes, 0).await;
     let removed = at.id;
-    at.cluster.remove_node(removed).await.unwrap();
+    at.cluster.remove_node(removed, false).await.unwrap();
     let rest: Vec<&ClusterNode> = nodes.iter().filter(|n| n.id != removed).collect();
     until("it is gone everywhere", || {
         rest.iter().all(|n| (0..2).all(|g| !n.group(g).status().voters.contains_key(&removed)))
     })
     .await;
-    let e = rest[0].cluster.remove_node(removed).await.unwrap_err();
+    let e = rest[0].cluster.remove_node(removed, false).await.unwrap_err();
     assert_eq!(e, MembershipError::NoMember(removed));
     let position = nodes.iter().position(|n| n.id == removed).unwrap();
     let address = nodes.remove(position).kill().await;

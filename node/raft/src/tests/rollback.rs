@@ -91,7 +91,7 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
 
     // It can rejoin only under a new id.
     let four = w.start_with(4, "data", Default::default()).await;
-    nodes[0].cluster.remove_node(id).await.unwrap();
+    nodes[0].cluster.remove_node(id, false).await.unwrap();
     nodes[0].cluster.add_node(4, &four.address).await.unwrap();
     nodes.push(four);
     rejoin.kill().await;

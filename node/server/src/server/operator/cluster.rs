@@ -60,14 +60,14 @@ impl Handle<AddClusterNode> for NodeState {
 impl Handle<RemoveClusterNode> for NodeState {
     async fn handle(&self, by: Caller, remove: RemoveClusterNode) -> Reply {
         self.require_membership()?;
-        let id = remove.body.node;
-        tracing::warn!(operator = by.name, node = id, "removing a node");
+        let RemoveNode { node: id, skip_lost } = remove.body;
+        tracing::warn!(operator = by.name, node = id, skip_lost, "removing a node");
         let own = self.trust_sync.store().newest_own();
         let exists = own.endpoints.contains_key(&id) || own.removed_nodes.contains(&id);
         let is_current =
             self.cluster.status().groups.iter().all(|g| has_majority(self, g) && !g.is_behind);
         require_keys_without(self, id).await?;
-        let done = match self.cluster.remove_node(id).await {
+        let done = match self.cluster.remove_node(id, skip_lost).await {
             Ok(()) => format!("Removed node {id}. Its id cannot be used again."),
             Err(MembershipError::NoMember(_)) if !is_current => {
                 return Err(Failure::unavailable(
@@ -186,6 +186,9 @@ fn membership_failure(error: MembershipError) -> Failure {
     use MembershipError::*;
     match error {
         Refused { .. } | LastVoter(_) | NoMajority { .. } => problem::REFUSED.because(error),
+        TooFewCopies { .. } => problem::REFUSED.because(error).next_step(
+            "the nodes copy missing chunks in the background; check that they run and have free space, then repeat the command",
+        ),
         NoMember(_) => problem::INVALID.because(error),
         Unreachable { node, .. } => Failure::unavailable(error).next_step(format!(
             "if node {node} is not running, start it with `quorate-node enrol node-{node}.token`; otherwise unlock it, or check its address and log. Then repeat the command"
