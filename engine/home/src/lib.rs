@@ -39,5 +39,5 @@ mod tests;
 
 pub use apply::HomeMachine;
 pub use command::{Command, Proposal, Reply};
-pub use keys::{condition, feed, lease, opening, quorum, rollbacks};
+pub use keys::{condition, feed, lease, opening, quorum, rollbacks, tolerance};
 pub use limits::*;

@@ -15,6 +15,7 @@ use crate::rows::{
     EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, MoveMark, OpenEpoch, OutboxRow,
     SplitHistory, missing, table,
 };
+use crate::tolerance::put_epoch;
 use quorate_core::crypto::labels;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{
@@ -55,7 +56,7 @@ pub(super) fn intent(cx: &mut Context<'_>, intent: EpochIntent) -> KvResult<Repl
         return Ok(Reply::invalid(reason));
     }
     let row = store_split(cx, next, intent, hash)?;
-    table::EPOCH.put(cx.kv, (key.chat, next), &row)?;
+    put_epoch(cx.kv, (key.chat, next), &row)?;
     table::INTENT.insert(cx.kv, key.chat)?;
     chat.intent = Some((next, key.key_id));
     cx.put_chat(&key.chat, &chat)?;
@@ -207,7 +208,7 @@ fn apply_ack(cx: &mut Context<'_>, ack: &EpochAck) -> KvResult<KeySplitState> {
         mark_replicated(cx, &ack.key, epoch)?;
     }
     if row != before {
-        table::EPOCH.put(cx.kv, (chat_id, epoch), &row)?;
+        put_epoch(cx.kv, (chat_id, epoch), &row)?;
     }
     Ok(match (row.opened_ms, row.closed_ms) {
         (None, _) => KeySplitState::Intent,
@@ -366,7 +367,7 @@ pub(super) fn expire_leaf(
         return update_preserved(cx, key, expire);
     };
     record_outcome(cx, &mut row, custodian, LeafState::Expired, &key.key_id)?;
-    table::EPOCH.put(cx.kv, (key.chat, epoch), &row)
+    put_epoch(cx.kv, (key.chat, epoch), &row)
 }
 
 /// Drops the undelivered shares of a split that is no longer used, except those of `holders`.
@@ -476,7 +477,7 @@ fn close_row(cx: &mut Context<'_>, key: &KeyRef, open: &OpenEpoch) -> KvResult<(
         // A former leader's disk may hold writes that never committed.
         cx.note_refused(&KeyRef { key_id: open.key_id, ..*key }, None)?;
     }
-    table::EPOCH.put(cx.kv, epoch_key, &row)
+    put_epoch(cx.kv, epoch_key, &row)
 }
 
 /// Whether this chat ever used the key id, even for an abandoned intent.

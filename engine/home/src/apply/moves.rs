@@ -4,7 +4,7 @@ use crate::apply::context::Context;
 use crate::apply::epochs;
 use crate::command::{MoveStep, Reply, SetPolicy, StartMove, SwitchBatch};
 use crate::limits::{BATCH_ITEMS_MAX, POLICY_BYTES_MAX};
-use crate::moves::rows::{MoveRow, OldShares, OldSharesRow};
+use crate::moves::rows::{FINDINGS_MAX, MoveRow, OldShares, OldSharesRow};
 use crate::moves::state;
 use crate::rows::{EpochRow, KvResult, LeafRow, LeafState, MoveMark, PolicyRow, SplitRow, table};
 use quorate_core::policy::Policy;
@@ -13,7 +13,6 @@ use quorate_protocol::peer::{ChainId, KeyRef};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
 use std::collections::BTreeSet;
 
-const FINDINGS_MAX: usize = 32;
 /// Receipts that are searched for those of a lost custodian.
 const UNPROVEN_MAX: usize = 65_536;
 
@@ -143,7 +142,19 @@ fn start(cx: &mut Context<'_>, mut start: StartMove, latest: Option<MoveRow>) ->
             let unfinished = latest.filter(|_| !is_complete || progress.unmovable > 0);
             let attempted = unfinished.map(|job| job.attempted).unwrap_or_default();
             let (paused, moved, cursor, findings) = Default::default();
-            MoveRow { start, to, previous, attempted, replaced, paused, moved, cursor, findings }
+            let started_ms = cx.now;
+            MoveRow {
+                start,
+                started_ms,
+                to,
+                previous,
+                attempted,
+                replaced,
+                paused,
+                moved,
+                cursor,
+                findings,
+            }
         }
     };
     // A lost custodian proves no receipt any more. Its receipts stay in the journal.

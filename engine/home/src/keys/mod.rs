@@ -7,3 +7,4 @@ pub mod opening;
 mod planted;
 pub mod quorum;
 pub mod rollbacks;
+pub mod tolerance;

@@ -2,15 +2,19 @@
 
 use crate::command::StartMove;
 use crate::rows::{self, MoveMark};
-use quorate_core::types::{CustodianId, KeyId, PolicyId};
+use quorate_core::types::{CustodianId, KeyId, PolicyId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Findings that a shard keeps about one move.
+pub const FINDINGS_MAX: usize = 32;
 
 /// A shard's latest move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveRow {
     /// Its `lost` includes the custodians that earlier moves declared lost.
     pub start: StartMove,
+    pub started_ms: WallMs,
     pub to: PolicyId,
     /// The policy for new epochs before the start.
     pub previous: Option<PolicyId>,

@@ -4,6 +4,7 @@ use super::rows::{Holders, KeyClass, MoveRow, OldShares, OldSharesRow};
 use crate::deletion::admin_list::admin_key_id;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, MoveMark, table};
+use crate::tolerance::put_epoch;
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, PolicyId};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
@@ -15,7 +16,7 @@ const CLASSES_MAX: usize = 4096;
 /// Writes the row of an epoch's key or of an admin key.
 pub(crate) fn put_split(kv: &mut dyn Kv, key: &MovedKey, row: &EpochRow) -> KvResult<()> {
     match key.epoch {
-        KeyEpoch::Content(epoch) => table::EPOCH.put(kv, (key.chat, epoch), row),
+        KeyEpoch::Content(epoch) => put_epoch(kv, (key.chat, epoch), row),
         KeyEpoch::Admin(epoch) => {
             table::ADMIN_KEY.put(kv, admin_key_id(key.chat, epoch, key.key_id), row)
         }

@@ -17,6 +17,7 @@ use crate::deletion::rows::{
 use crate::limits::{METADATA_MS_MAX, SEALED_BYTES_MAX};
 use crate::moves::rows::{KeyClass, MoveRow, OldSharesRow};
 use crate::objects::{ObjectRef, ObjectRow, Placement, UploadRow};
+use crate::tolerance::HolderClass;
 use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::deletion::pending::PENDING_MS;
@@ -406,7 +407,7 @@ quorate_core::tables! {
 
     // ---- Epochs and their shares
 
-    /// Each epoch with the split of its current key.
+    /// Each epoch with the split of its current key. Write it only with `tolerance::put_epoch`.
     pub EPOCH: Table<(ChatId, EpochNo), EpochRow> = Table::new(0x05, "epoch").up_to(256 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
@@ -754,6 +755,12 @@ quorate_core::tables! {
     };
     /// The number of live keys in each class.
     pub KEY_COUNT: Table<KeyClass, u64> = Table::new(0x91, "key-count"), {
+        owner: Owner::shard("it names no chat or account"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// The number of epochs in use whose key is in each class.
+    pub HOLDER_COUNT: Table<HolderClass, u64> = Table::new(0x97, "holder-count"), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
         expiry: Expiry::never(),

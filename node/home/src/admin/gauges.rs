@@ -23,7 +23,7 @@ impl Home {
     pub fn set_gauges(&self) -> Result<()> {
         let cx = &self.parts.cx;
         let active = cx.active_policy();
-        let tolerance = active.policy.margin_of(&cx.available_custodians());
+        let tolerance = cx.fault_tolerance().lowest;
         gauge!("quorate_home_fault_tolerance").set(tolerance.map_or(-1.0, |n| n as f64));
         gauge!("quorate_home_fault_tolerance_wanted").set(active.margins.write_margin);
         let state = own_problem(cx).map_or(Condition::Ok, |(state, _)| state);

@@ -9,6 +9,7 @@ use futures::future::{join_all, try_join_all};
 use quorate_core::policy::Policy;
 use quorate_core::types::CustodianId;
 use quorate_home::command::{MoveStep, SetPolicy, StartMove};
+use quorate_home::moves::rows::FINDINGS_MAX;
 use quorate_home::moves::{decide, state};
 use quorate_home::quorum::join_names;
 use quorate_home::read;
@@ -182,6 +183,11 @@ fn charter_warning(cx: &Context) -> Option<String> {
 pub fn warnings(cx: &Context) -> Vec<String> {
     let MoveProgress { state, remaining, unproven, findings, .. } = local_progress(cx);
     let mut all = Vec::from_iter(findings.iter().map(|text| format!("moving shares: {text}")));
+    if findings.len() >= FINDINGS_MAX {
+        all.push(format!(
+            "moving shares: a shard keeps only {FINDINGS_MAX} findings; there may be more"
+        ));
+    }
     all.extend(charter_warning(cx));
     if state > MoveState::Finished {
         all.push(format!(

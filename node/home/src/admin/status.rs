@@ -12,6 +12,7 @@ use quorate_home::condition::explain;
 use quorate_home::objects::Placement;
 use quorate_home::quorum::join_names;
 use quorate_home::rows::Meta;
+use quorate_home::tolerance::Tolerance;
 use quorate_http::health::Scope;
 use quorate_net::workers::problems;
 use quorate_platform::join_few;
@@ -129,8 +130,19 @@ fn local_warnings(cx: &Context, audience: Audience) -> Vec<String> {
         }
     }
     let (policy, available) = (&cx.active_policy().policy, cx.available_custodians());
+    let Tolerance { lowest, without_quorum, rolled_back } = cx.fault_tolerance();
+    for id in rolled_back {
+        warnings.push(format!(
+            "custodian {id} was rolled back and may lack shares, so it does not count for the fault tolerance; run `quorate custodian refresh`"
+        ));
+    }
+    if without_quorum > 0 {
+        warnings.push(format!(
+            "{without_quorum} epochs may be unreadable now, because too few of the available custodians are known to have their shares; ask the other custodians to return"
+        ));
+    }
     if available != policy.custodians()
-        && let Some(tolerance) = policy.margin_of(&available)
+        && let Some(tolerance) = lowest
     {
         let available = join_names(&available);
         warnings
@@ -327,7 +339,7 @@ fn custodian_cluster(cx: &Context, id: &CustodianId, audience: Audience) -> Opti
 
 fn policy(cx: &Context) -> PolicyStatus {
     let (policy, available) = (&cx.active_policy().policy, cx.available_custodians());
-    let margin = policy.margin_of(&available);
+    let margin = cx.fault_tolerance().lowest;
     let sets = policy.what_would_suffice(&available, &BTreeSet::new());
     let names = |set: &BTreeSet<CustodianId>| set.iter().map(ToString::to_string).collect();
     PolicyStatus {

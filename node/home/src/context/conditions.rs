@@ -5,6 +5,7 @@ use crate::context::custodians::FIRST_CONTACT_MS;
 use crate::shard::sleep_ms;
 use quorate_core::types::CustodianId;
 use quorate_home::condition::{FeedState, explain};
+use quorate_home::tolerance::Tolerance;
 use quorate_protocol::api::{Condition, QuorumProblem};
 use quorate_protocol::peer::FreezeScope;
 use std::collections::BTreeSet;
@@ -31,6 +32,28 @@ impl Context {
         let mut available = self.active_policy().policy.custodians();
         available.retain(|id| self.condition(id).releases_shares());
         available
+    }
+
+    /// Returns the fault tolerance of the weakest stored key, or of a new key if that is lower.
+    ///
+    /// `lowest` is `None` if the available custodians do not satisfy the policy for new keys.
+    pub fn fault_tolerance(&self) -> Tolerance {
+        let mut all = self.transport.custodians().into_keys().collect::<BTreeSet<_>>();
+        all.retain(|id| self.condition(id).releases_shares());
+        let available = all.iter().map(|id| (id.clone(), self.custodians.state(id).rolled_back_ms));
+        let (available, mut tolerance) = (available.collect(), Tolerance::default());
+        let active = self.active_policy();
+        if !active.policy.satisfied_by(&all) {
+            return tolerance;
+        }
+        all.retain(|id| self.condition(id) != Condition::DiskFull);
+        tolerance.lower_to(active.policy.margin_of(&all).unwrap_or(0));
+        for shard in &self.shards {
+            if shard.view(|kv| tolerance.add_shard(kv, &available)).is_err() {
+                tolerance.lower_to(0);
+            }
+        }
+        tolerance
     }
 
     /// Waits briefly for custodians that have sent no feed yet: they may just have come up.

@@ -2,6 +2,7 @@
 
 pub(crate) mod bad_disks;
 mod clocks_and_partitions;
+mod copies;
 pub(crate) mod crashes;
 mod damage;
 pub(crate) mod disk_space;

@@ -14,6 +14,7 @@ use crate::limits::{
 };
 use crate::read;
 use crate::rows::{EpochRow, KvResult, OpenEpoch, missing, table};
+use crate::tolerance::put_epoch;
 use quorate_authz::deletion::Deletion;
 use quorate_core::crypto::message::record_keys::PART_BYTES_MAX;
 use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH};
@@ -132,7 +133,7 @@ fn put_pending(
 pub fn pause(cx: &mut Context<'_>, key: KeyRef) -> KvResult<Reply> {
     if let Some((PROFILE_EPOCH, row)) = read::epoch_of(cx.kv, &key)? {
         let closed = EpochRow { closed_ms: Some(cx.now), ..row };
-        table::EPOCH.put(cx.kv, (key.chat, PROFILE_EPOCH), &closed)?;
+        put_epoch(cx.kv, (key.chat, PROFILE_EPOCH), &closed)?;
     }
     let open = cx.chat(&key.chat)?.and_then(|chat| chat.open);
     if let Some(open) = open.filter(|open| open.key_id == key.key_id) {
@@ -273,7 +274,7 @@ fn install(
         }
         cx.put_chat(id, &chat)?;
     }
-    table::EPOCH.put(cx.kv, (id, epoch), &row)
+    put_epoch(cx.kv, (*id, epoch), &row)
 }
 
 /// Retires the keys of an epoch of which nothing stays.
@@ -296,7 +297,7 @@ pub fn end_epoch(
         retire_successor(cx, chat, epoch, &mut row, &[])?;
         admin_list::clear(cx, chat, epoch, cause)?;
         retire_current(cx, (chat, epoch), row.covers, &mut old, &[])?;
-        table::EPOCH.put(cx.kv, (chat, epoch), &EpochRow { ended: true, ..old })?;
+        put_epoch(cx.kv, (*chat, epoch), &EpochRow { ended: true, ..old })?;
         let (removals, covers) = (row.removals + 1, ALL_REMOVED);
         table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
         cx.put_rekey(

@@ -3,6 +3,7 @@
 use super::scene::Scene;
 use crate::command::{Command, DeletionStep, KeySplitState, Reply};
 use crate::deletion::read as deleted;
+use crate::moves::repair::missing_shares;
 use crate::tests::fixtures::*;
 use crate::{
     COLLECTION_MS_MIN, METADATA_MS_MAX, REKEY_BURST_MAX, REKEY_INTERVAL_MS, REKEY_WAIT_MS_MAX, read,
@@ -113,6 +114,28 @@ fn the_switch_waits_a_day_for_the_write_margin_and_absent_custodians_get_no_old_
     let meta = read::meta(&s.shard.kv).unwrap();
     assert_eq!((meta.under_replicated, meta.outbox), (0, 0));
     assert_eq!(s.texts(1), ["profile", "stays"]);
+}
+
+#[test]
+fn the_fault_tolerance_is_lower_while_a_custodian_lacks_the_key_that_a_deletion_made() {
+    let (mut s, all) = (two_messages(), ["br", "ch", "de", "is", "nl", "sg"]);
+    let lowest = |s: &Scene| s.tolerance(&all, 0).lowest;
+    assert_eq!(lowest(&s), Some(2));
+    s.up.remove(&id("sg"));
+    s.delete(1, Anyone, &[1]);
+    s.finish();
+    assert_eq!(lowest(&s), Some(1));
+    assert_eq!(s.tolerance(&all[..5], 0).lowest, Some(1), "sg does not count twice");
+    assert_eq!(s.tolerance(&["br", "ch", "sg"], 0).without_quorum, 1);
+
+    // The share expires in the outbox, and so needs a repair.
+    s.now = SESSION_EXPIRES_MS;
+    s.apply(Command::Sweep);
+    let missing = missing_shares(&s.shard.kv, &id("sg"), None, 9).unwrap();
+    assert_eq!((missing.len(), lowest(&s)), (1, Some(1)));
+    s.up.insert(id("sg"));
+    s.deliver(missing[0].key_id);
+    assert_eq!(lowest(&s), Some(2));
 }
 
 #[test]

@@ -229,6 +229,20 @@ fn a_deletion_counts_every_custodian_that_may_hold_any_generation() {
 }
 
 #[test]
+fn the_fault_tolerance_follows_moved_keys_and_a_move_makes_up_for_a_rollback() {
+    let mut s = started();
+    let all = [&OLD[..], &NEW].concat();
+    assert_eq!(s.tolerance(&all, 0).lowest, Some(1), "sg lacks a share");
+    assert_eq!(s.tolerance(&NEW, 0).without_quorum, 2, "no key has moved yet");
+    let rolled_back = s.tolerance(&all, s.now - 1);
+    assert_eq!((rolled_back.lowest, rolled_back.rolled_back), (Some(0), set(&["br"])));
+
+    assert!(s.switch(s.batch(5, &OLD)));
+    let at = |rollback_ms| s.tolerance(&NEW, rollback_ms).lowest;
+    assert_eq!([at(0), at(s.now - 1), at(s.now + 1)], [Some(1), Some(1), Some(0)]);
+}
+
+#[test]
 fn a_plan_compares_fault_tolerance_without_the_lost_custodians() {
     let obstacles = |lost: &[&str], may_lower| {
         plan(&[(policy(), 1)], &new_policy(), &set(lost), may_lower).obstacles.concat()

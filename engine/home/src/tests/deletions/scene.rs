@@ -6,6 +6,7 @@ use crate::deletion::read as deleted;
 use crate::deletion::rows::{DeletionId, EraseQueue, RekeyRow};
 use crate::deletion::{holds, pending, plan, status};
 use crate::tests::fixtures::*;
+use crate::tolerance::Tolerance;
 use crate::{apply, read, rows};
 use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::deletion::{Deletion, DeletionScope};
@@ -353,6 +354,19 @@ impl Scene {
 
     pub fn finish(&mut self) {
         assert!((0..10_000).any(|_| !self.work()), "the leader never comes to rest");
+        let epochs = rows::table::EPOCH.all().values(&self.shard.kv, usize::MAX).unwrap();
+        let in_use = epochs.iter().filter(|row| row.opened_ms.is_some() && !row.ended);
+        let counts = rows::table::HOLDER_COUNT.all().values(&self.shard.kv, usize::MAX).unwrap();
+        assert_eq!(counts.iter().sum::<u64>(), in_use.count() as u64, "each key is counted once");
+    }
+
+    /// Returns the fault tolerance with these custodians. The first was rolled back at `rollback_ms`.
+    pub fn tolerance(&self, available: &[&str], rollback_ms: WallMs) -> Tolerance {
+        let times = std::iter::once(rollback_ms).chain(std::iter::repeat(0));
+        let available = available.iter().map(|name| id(name)).zip(times).collect();
+        let mut tolerance = Tolerance::default();
+        tolerance.add_shard(&self.shard.kv, &available).unwrap();
+        tolerance
     }
 
     pub fn opener(&self, epoch: EpochNo) -> Opener {

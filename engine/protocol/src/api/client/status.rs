@@ -107,7 +107,7 @@ pub struct PolicyStatus {
     pub text: String,
     /// Custodians available now.
     pub available: Vec<String>,
-    /// Fault tolerance: how many more custodians may be lost. Absent if keys are unavailable.
+    /// How many more custodians may be lost, for the weakest stored or new key. Absent if keys are unavailable.
     pub margin: Option<u64>,
     /// Whether the fault tolerance is below the policy's write margin.
     pub under_replicated: bool,
