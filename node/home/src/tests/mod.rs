@@ -187,7 +187,7 @@ async fn two_custodians_lost_is_under_replicated_and_recovers() {
     // A custodian counts as silent only after its last answer has aged; a busy machine takes longer.
     let mut status = status;
     for _ in 0..100 {
-        if status.policy.margin == Some(0) {
+        if status.clusters.iter().filter(|c| !c.available).count() == 2 {
             break;
         }
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
