@@ -216,7 +216,9 @@ impl Command {
                 | BackupStep::Disable
                 | BackupStep::EndWaits
                 | BackupStep::Incarnation(_)
-                | BackupStep::Orphans(..),
+                | BackupStep::Orphans(..)
+                | BackupStep::Found { .. }
+                | BackupStep::Recovered,
             ) => Footprint { adds_data: false, sealed_under: None },
         }
     }
@@ -740,10 +742,17 @@ pub enum BackupStep {
     ///
     /// Those of a deleted chat, or of an epoch that a `clear` has ended, are retired at once.
     Orphans(ChatId, Vec<(EpochNo, KeyId)>),
+    /// Ends the phase `Forming`. In any other phase, it changes nothing.
+    Found {
+        awaits_restore: bool,
+    },
+    /// Closes the shard after a forced recovery, which appends it to the log with time 0.
+    Recovered,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStep {
+    /// Closes an empty shard. A recovered shard only takes this time, if it is earlier than its own.
     Begin,
     /// Loads a part, or counts each chat's records in a lost one.
     Part {

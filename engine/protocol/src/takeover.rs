@@ -131,6 +131,10 @@ pub enum TakeoverRequest {
     ///
     /// Returns [`FoundOrphans`].
     FindOrphans { after: Option<ChatId> },
+    /// Returns the time from which a recovered home must be compared, or null for any other home.
+    ///
+    /// The steps of a restore with this time then compare the home, and open it.
+    BeginComparison,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -5,7 +5,7 @@
 //! `status` always shows that a recovery took place.
 
 use super::network::known_nodes::KnownNodes;
-use super::{Entry, GroupId, LeaderId, LogId, Vote};
+use super::{Command, Entry, GroupId, LeaderId, LogId, Vote};
 use crate::storage::Storage;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::AppliedState;
@@ -55,14 +55,15 @@ pub fn note(data_dir: &Path) -> Option<Recovered> {
 /// Makes `node` the only member of every group. The node must be stopped. Safe to repeat.
 ///
 /// `salvaged` has the state of each group whose store is about to be replaced, and does not open.
+/// Each group applies `command` after all entries that it has, and before any new one.
 pub async fn recover(
     data_dir: &Path,
     storage: &Storage,
     groups: &[GroupId],
     salvaged: &BTreeMap<GroupId, AppliedState>,
     machine: impl Fn(GroupId) -> Arc<dyn Machine>,
-    node: NodeId,
-    address: &str,
+    (node, address): (NodeId, &str),
+    command: Option<&[u8]>,
 ) -> Result<Recovered, RecoverError> {
     let mut done = Recovered {
         at_s: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs()),
@@ -81,7 +82,7 @@ pub async fn recover(
             }
         };
         let log = LogStore::new(storage.wal().group(group));
-        let (last, voters) = make_sole_member(log, applied, group, node, address).await?;
+        let (last, voters) = make_sole_member(log, applied, group, node, address, command).await?;
         done.groups.insert(group, last);
         done.given_up.extend(voters.into_iter().filter(|v| *v != node));
     }
@@ -106,6 +107,7 @@ async fn make_sole_member(
     group: GroupId,
     node: NodeId,
     address: &str,
+    command: Option<&[u8]>,
 ) -> Result<(u64, BTreeSet<NodeId>), RecoverError> {
     let bad = |reason: String| RecoverError::Group { group, reason };
     let io = |e: std::io::Error| bad(e.to_string());
@@ -135,10 +137,12 @@ async fn make_sole_member(
         BTreeMap::from([(node, BasicNode::new(address))]),
     )
     .map_err(|e| bad(e.to_string()))?;
-    let entry = Entry {
-        log_id: LogId { leader_id, index: next },
-        payload: EntryPayload::Membership(members),
-    };
-    log.blocking_append([entry]).await.map_err(|e| bad(e.to_string()))?;
-    Ok((next, voters))
+    // The command comes first, so that no crash leaves a sole member without it.
+    let command = command.map(|bytes| EntryPayload::Normal(Command(bytes.to_vec())));
+    let resumed = next + u64::from(command.is_some());
+    let payloads = command.into_iter().chain([EntryPayload::Membership(members)]);
+    let entry = |(index, payload)| Entry { log_id: LogId { leader_id, index }, payload };
+    let entries = Vec::from_iter((next..).zip(payloads).map(entry));
+    log.blocking_append(entries).await.map_err(|e| bad(e.to_string()))?;
+    Ok((resumed, voters))
 }

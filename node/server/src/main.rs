@@ -243,9 +243,7 @@ async fn recover(config: &Config, accepted: bool) -> Result<(), Exit> {
     let recovery = server::recover_alone(config).await.map_err(failed)?;
     let lost: Vec<_> = recovery.given_up.iter().map(u64::to_string).collect();
     let text = format!("Recovered node {} without nodes {}.", config.node, lost.join(", "));
-    let _ = writeln!(
-        std::io::stdout(),
-        "{text} Start it, then add new nodes under new ids. A custodian stays closed until its officers accept the loss."
-    );
+    let next = server::after_recovery(config.role);
+    let _ = writeln!(std::io::stdout(), "{text} {next}");
     Ok(())
 }

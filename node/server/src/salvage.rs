@@ -20,7 +20,7 @@ pub async fn run(config: &Config, accepted: bool, json: bool) -> Result<(), Exit
             SalvageRules { machine, expendable: EXPENDABLE, repair },
             "records",
             "use `quorate home restore` (docs/operations/restore.md)",
-            "Older backups may have the lost records, so copy them before the next backup.",
+            "It stays closed until you run `quorate home take-over`. Older backups may have the lost records, so copy them before the next backup.",
         )
     } else {
         use quorate_custody::salvage::{EXPENDABLE, repair};

@@ -212,7 +212,8 @@ async fn recover(path: &Path, accepted: bool, context: &Context) -> CommandResul
     context.done(&done, || {
         let lost: Vec<_> = done.given_up.iter().map(u64::to_string).collect();
         let lost = lost.join(", ");
-        format!("Node {node} continues alone, without nodes {lost}. Start it, then add new nodes with new ids.")
+        let next = quorate_node::server::after_recovery(config.role);
+        format!("Node {node} continues alone, without nodes {lost}. {next}")
     })
 }
 

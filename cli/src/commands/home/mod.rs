@@ -41,7 +41,7 @@ pub enum HomeCommand {
     Restore(backup::restore::RestoreArgs),
     /// Create the node for `restore --drill`, with a certificate that can only read
     NewDrill(backup::drill::NewDrillArgs),
-    /// Make custodians serve this cluster and no other, for example to reverse a mistaken restore
+    /// Make custodians serve this cluster and no other, after a forced recovery or to reverse a mistaken restore
     TakeOver(backup::takeover::TakeoverArgs),
 }
 

@@ -9,7 +9,7 @@ use crate::apply::deletions::{
 };
 use crate::apply::{accounts, epochs, members, moves, objects, register, services};
 use crate::backup::compare::{is_repeated, unknown_keys};
-use crate::backup::{has_skipped_rows, restore_row};
+use crate::backup::{has_skipped_rows, restore_row, restore_time};
 use crate::command::{BackupStep, Reply, RestoreStep, ServiceChange};
 use crate::deletion::list::candidates;
 use crate::deletion::pending::is_shared;
@@ -19,7 +19,7 @@ use crate::objects::{ObjectRef, UploadStep};
 use crate::read;
 use crate::rows::rules::Backup;
 use crate::rows::rules::LogIndex;
-use crate::rows::{BackupState, Incarnation, KvResult, Meta, RestoreRow, table};
+use crate::rows::{BackupState, Incarnation, KvResult, Meta, RestoreRow, ShardPhase, table};
 use quorate_authz::deletion::pending::Cancellation;
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::service::service_id;
@@ -56,12 +56,12 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
         BackupStep::Incarnation(change) => {
             let before = Incarnation::read(cx.kv)?;
             // The other cluster's deletions name other messages, so no restore may repeat them.
-            if change.won > before.won && !state.restoring {
+            if change.won > before.won && !state.phase.is_restoring() {
                 state.restored_ms = cx.now;
                 event = Some(HomeEvent::Takeover { number: change.won, backup_ms: None });
             }
             // Another cluster came in between, so the chats that were compared may have changed.
-            if state.restoring && change.won > before.won.saturating_add(1) {
+            if state.phase.is_restoring() && change.won > before.won.saturating_add(1) {
                 table::COMPARED_UNTIL.delete(cx.kv, ())?;
             }
             table::INCARNATION.put(cx.kv, (), &before.merge(change))?;
@@ -79,6 +79,19 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
                 retire_late_orphans(cx, &chat)?;
             }
         }
+        BackupStep::Found { .. } if state.phase != ShardPhase::Forming => {}
+        BackupStep::Found { awaits_restore: true } => state.phase = ShardPhase::AwaitsRestore,
+        BackupStep::Found { awaits_restore: false } => state.phase = ShardPhase::Open,
+        BackupStep::Recovered => {
+            if matches!(state.phase, ShardPhase::Forming | ShardPhase::Open) {
+                state.phase = ShardPhase::Recovered;
+                table::RESTORE.put(cx.kv, (), &RestoreRow { backup_ms: cx.now, parts: 0 })?;
+            }
+            // The former nodes have the same token, so the next takeover needs a new one.
+            table::INCARNATION.delete(cx.kv, ())?;
+            // The other shards may have lost steps of a comparison that this one counts as done.
+            table::COMPARED_UNTIL.delete(cx.kv, ())?;
+        }
     }
     if let Some(event) = event {
         register::append(cx, event)?;
@@ -87,8 +100,16 @@ pub(super) fn step(cx: &mut Context<'_>, step: BackupStep) -> KvResult<Reply> {
 }
 
 fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResult<Reply> {
+    let is_recovered = cx.meta.backup.phase == ShardPhase::Recovered;
     let parts = match restore_row(cx.kv)? {
-        Some(row) if row.backup_ms == backup_ms && cx.meta.backup.restoring => row.parts,
+        Some(row) if is_recovered && step == RestoreStep::Begin => {
+            let row = RestoreRow { backup_ms: backup_ms.min(row.backup_ms), ..row };
+            return table::RESTORE.put(cx.kv, (), &row).map(|()| Reply::Done);
+        }
+        Some(_) if is_recovered && matches!(step, RestoreStep::Part { .. }) => {
+            return Ok(Reply::invalid("a recovered home loads no backup"));
+        }
+        Some(row) if row.backup_ms == backup_ms && cx.meta.backup.phase.is_restoring() => row.parts,
         Some(row) if row.backup_ms == backup_ms => return Ok(Reply::Done),
         None if step == RestoreStep::Begin && cx.meta.is_unused() => 0,
         _ => return Ok(Reply::invalid("this home has other data; restore into new, empty nodes")),
@@ -99,7 +120,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
                 register::clear(cx)?;
             }
             // Without a sweep time, nodes keep the chunks whose rows have not arrived yet.
-            (cx.meta.backup.restoring, cx.meta.sweep_ms) = (true, 0);
+            (cx.meta.backup.phase, cx.meta.sweep_ms) = (ShardPhase::Restoring, 0);
             table::RESTORE.put(cx.kv, (), &RestoreRow { backup_ms, parts })?;
         }
         RestoreStep::Part { number, .. } if number < parts => {}
@@ -133,7 +154,9 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
         RestoreStep::Damaged(ChunkName { chat, blob, index, tag }) => {
             table::SKIPPED_CHUNK.insert(cx.kv, (chat, blob, index, tag))?;
         }
-        RestoreStep::Repeated(chat, cursor) => table::REPEATED_UNTIL.put(cx.kv, chat, &cursor)?,
+        RestoreStep::Repeated(chat, cursor) => {
+            table::REPEATED_UNTIL.put(cx.kv, chat, &(backup_ms, cursor))?
+        }
         RestoreStep::Compared(chat) => table::COMPARED_UNTIL.put(cx.kv, (), &chat)?,
         RestoreStep::Orphans(chat, keys) => erasure::note_orphans(cx, chat, &keys)?,
         RestoreStep::Deletions(statements) => {
@@ -178,14 +201,11 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
             for row in read::services(cx.kv)? {
                 services::change(cx, ServiceChange::End { service: service_id(&row.key.public) })?;
             }
-            let (begun_ms, newest) = (Some(backup_ms), Some((backup_ms, 0)));
-            cx.meta.backup = BackupState {
-                begun_ms,
-                newest,
-                restoring: false,
-                restored_ms: cx.now,
-                ..cx.meta.backup
-            };
+            let state = &mut cx.meta.backup;
+            if !is_recovered {
+                (state.begun_ms, state.newest) = (Some(backup_ms), Some((backup_ms, 0)));
+            }
+            (state.phase, state.restored_ms) = (ShardPhase::Open, cx.now);
         }
     }
     Ok(Reply::Done)
@@ -238,12 +258,14 @@ fn load(cx: &mut Context<'_>, file: &[u8]) -> KvResult<bool> {
 }
 
 fn report(cx: &mut Context<'_>, chat: &ChatId, change: &dyn Fn(&mut ChatLoss)) -> KvResult<()> {
-    let mut loss: ChatLoss = table::LOSS.get(cx.kv, chat)?.unwrap_or_default();
+    let own_ms = restore_time(cx.kv)?;
+    let (_, mut loss) =
+        table::LOSS.get(cx.kv, chat)?.filter(|(ms, _)| *ms == own_ms).unwrap_or_default();
     change(&mut loss);
     if loss == ChatLoss::default() {
         return table::LOSS.delete(cx.kv, chat);
     }
-    table::LOSS.put(cx.kv, chat, &loss)
+    table::LOSS.put(cx.kv, chat, &(own_ms, loss))
 }
 
 /// Removes an object or an upload. Returns the number of removed objects.

@@ -67,16 +67,18 @@ impl Machine for HomeMachine {
 /// Applies one decoded proposal.
 pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Reply> {
     let before = read::meta(kv)?;
-    if before.backup.restoring
+    if before.backup.phase.is_restoring()
+        && let Some(why) = before.backup.phase.why_closed()
         && !matches!(
             proposal.command,
             Command::Backup(BackupStep::Restore(..) | BackupStep::Incarnation(_))
+                | Command::Backup(BackupStep::Found { .. } | BackupStep::Recovered)
                 // A drill never leaves this state, and needs these two for reading.
                 | Command::SetPolicy(_)
                 | Command::Timer(TimerStep::EndDue { .. })
         )
     {
-        return Ok(Reply::invalid("the home is being restored"));
+        return Ok(Reply::invalid(why));
     }
     let now = before.time_ms.max(proposal.now_ms);
     let kv = &mut ExpiringKv::new(kv, now);
@@ -90,7 +92,7 @@ pub fn apply(kv: &mut dyn Kv, at: Position, proposal: Proposal) -> KvResult<Repl
         cx.note_refused(&key, None)?;
         cx.kv.store.commit()?;
     }
-    if at.index.is_multiple_of(SWEEP_EVERY) && !cx.meta.backup.restoring {
+    if at.index.is_multiple_of(SWEEP_EVERY) && !cx.meta.backup.phase.is_restoring() {
         // If this is rolled back, so is the next `Sweep`, whose worker reports it.
         _ = cx.atomically(|cx| sweep::sweep(cx, SWEEP_PER_COMMAND))?;
     }

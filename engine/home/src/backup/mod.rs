@@ -3,8 +3,12 @@
 //! ```text
 //!  backup:   Begun ──▶ rows are read as parts ──▶ Completed: retired keys become erasable
 //!  restore:  Begin ──▶ Part* ──▶ steps from comparing each chat with the custodians ──▶ Finish
+//!
+//!  phases:   Forming ──Found──▶ Open ──Recovered──▶ Recovered ──Finish──▶ Open
+//!               └─────Found──▶ AwaitsRestore ──Begin──▶ Restoring ──Finish──▶ Open
 //! ```
 //!
+//! A forced recovery ends like a restore without parts. Its own rows stand for the backup.
 //! A drill is a restore without `Finish`, so its shards take no write.
 //!
 //! The leader hands each deletion statement to the custodians. A restore gets
@@ -15,12 +19,17 @@ pub mod incarnation;
 pub mod parts;
 
 use crate::rows::{KvResult, RestoreRow, table};
-use quorate_core::types::ChatId;
 use quorate_core::types::kv::KvRead;
+use quorate_core::types::{ChatId, WallMs};
 use quorate_protocol::backup::{CHATS_PER_PAGE, ChatLoss, DeletionCursor};
 
 pub fn restore_row(kv: &dyn KvRead) -> KvResult<Option<RestoreRow>> {
     table::RESTORE.get(kv, ())
+}
+
+/// Returns the time of the latest restore. Rows with another time are from an earlier one.
+pub(crate) fn restore_time(kv: &dyn KvRead) -> KvResult<WallMs> {
+    Ok(restore_row(kv)?.map_or(0, |row| row.backup_ms))
 }
 
 /// Returns the chat up to which the restore has compared all with the custodians.
@@ -30,7 +39,8 @@ pub fn compared_until(kv: &dyn KvRead) -> KvResult<Option<ChatId>> {
 
 /// Returns the deletion up to which the restore has repeated those of a chat.
 pub fn repeated_until(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Option<DeletionCursor>> {
-    table::REPEATED_UNTIL.get(kv, chat)
+    let own_ms = restore_time(kv)?;
+    Ok(table::REPEATED_UNTIL.get(kv, chat)?.and_then(|(ms, at)| (ms == own_ms).then_some(at)))
 }
 
 /// Whether rows of a chat may still need a part or chunk that the restore has skipped.
@@ -40,5 +50,8 @@ pub fn has_skipped_rows(kv: &dyn KvRead, chat: &ChatId) -> KvResult<bool> {
 
 /// Returns a page of the restore's report.
 pub fn losses(kv: &dyn KvRead, after: Option<&ChatId>) -> KvResult<Vec<(ChatId, ChatLoss)>> {
-    table::LOSS.all().resume(after).rows(kv, CHATS_PER_PAGE)
+    let own_ms = restore_time(kv)?;
+    table::LOSS.all().resume(after).filter_map(kv, CHATS_PER_PAGE, |chat, (ms, loss)| {
+        Ok((ms == own_ms).then_some((chat, loss)))
+    })
 }

@@ -87,12 +87,49 @@ pub struct BackupState {
     pub begun_ms: Option<WallMs>,
     /// Time and log index of the newest complete backup.
     pub newest: Option<(WallMs, u64)>,
-    /// While set, the shard is incomplete and accepts only the steps of the restore.
-    pub restoring: bool,
+    pub phase: ShardPhase,
     /// Shares moved after the restored backup, and no move has begun since.
     pub missed_move: bool,
     /// The policy that the lost home used last, until the restore adopts it.
     pub expected_policy: Option<PolicyId>,
+}
+
+/// Whether a shard serves users. [`crate::backup`] shows the transitions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ShardPhase {
+    /// No founding node has said yet whether the home is new.
+    #[default]
+    Forming,
+    Open,
+    AwaitsRestore,
+    /// The rows of a backup are incomplete, or not compared with the custodians.
+    Restoring,
+    /// After a forced recovery, the rows are not compared with the custodians.
+    Recovered,
+}
+
+impl ShardPhase {
+    /// Whether the shard accepts only the steps of a restore, which also end a recovery.
+    pub fn is_restoring(self) -> bool {
+        matches!(self, Self::Restoring | Self::Recovered)
+    }
+
+    /// Returns why the shard serves no users, unless it is open.
+    pub fn why_closed(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Open => return None,
+            Self::Forming => "the home waits for a founding node to finish its first start",
+            Self::AwaitsRestore => {
+                "the home waits to be restored; its operators must run `quorate home restore`"
+            }
+            Self::Restoring => {
+                "the home is being restored; if `quorate home restore` has ended, its operators must repeat it"
+            }
+            Self::Recovered => {
+                "the home is closed after a forced recovery; its operators must run `quorate home take-over`"
+            }
+        })
+    }
 }
 
 impl BackupState {
@@ -452,9 +489,10 @@ pub(crate) fn missing(what: &str, chat: &ChatId) -> KvError {
     KvError(format!("the {what} of chat {chat} is missing"))
 }
 
-/// The progress of the restore that made this shard.
+/// The progress of the shard's latest restore or recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreRow {
+    /// The time after which changes may be lost.
     pub backup_ms: WallMs,
     /// The number of loaded parts.
     pub parts: u64,
@@ -474,7 +512,7 @@ pub struct RegisterMarks {
 /// A cluster's part in takeovers. Only the row in shard 0 counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incarnation {
-    /// Set before the first claim, and never changed.
+    /// Set before the first claim. Only a forced recovery removes it.
     pub token: Option<ClusterToken>,
     /// The highest number that it has tried to claim.
     pub claimed: u64,

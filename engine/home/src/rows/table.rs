@@ -795,7 +795,7 @@ quorate_core::tables! {
         backup: Backup::omitted(),
         expiry: Expiry::never(),
     };
-    /// The progress of the restore that made this shard.
+    /// The progress of the shard's latest restore or recovery.
     pub RESTORE: Table<(), RestoreRow> = Table::new(0xb1, "restore"), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::omitted(),
@@ -821,14 +821,14 @@ quorate_core::tables! {
         backup: Backup::omitted(),
         expiry: Expiry::never(),
     };
-    /// The last of a chat's deletions that the restore has repeated.
-    pub REPEATED_UNTIL: Table<ChatId, DeletionCursor> = Table::new(0xbe, "repeated-until"), {
+    /// The last of a chat's deletions that the restore of this time has repeated.
+    pub REPEATED_UNTIL: Table<ChatId, (WallMs, DeletionCursor)> = Table::new(0xbe, "repeated-until"), {
         owner: Owner::shard("a restore also visits deleted chats"),
         backup: Backup::omitted(),
         expiry: Expiry::after_ms(REPORT_MS),
     };
-    /// The report of the restore.
-    pub LOSS: Table<ChatId, ChatLoss> = Table::new(0xb2, "loss"), {
+    /// The report of the restore of this time.
+    pub LOSS: Table<ChatId, (WallMs, ChatLoss)> = Table::new(0xb2, "loss"), {
         owner: Owner::shard("it also reports deleted chats"),
         backup: Backup::omitted(),
         expiry: Expiry::after_ms(REPORT_MS),

@@ -105,7 +105,7 @@ impl Home {
         for shard in &cx.shards {
             // A restore needs today's charter, whatever the backup or the empty home knows.
             let meta = shard.view(read::meta)?;
-            if !meta.backup.restoring && !meta.is_unused() {
+            if !meta.backup.phase.is_restoring() && !meta.is_unused() {
                 needed.extend(shard.view(state::needed_custodians)?);
             }
         }

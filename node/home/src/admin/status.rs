@@ -12,6 +12,7 @@ use quorate_home::condition::explain;
 use quorate_home::objects::Placement;
 use quorate_home::quorum::join_names;
 use quorate_home::rows::Meta;
+use quorate_home::rows::ShardPhase;
 use quorate_http::health::Scope;
 use quorate_net::workers::problems;
 use quorate_platform::join_few;
@@ -48,12 +49,17 @@ impl Home {
             Condition::DiskFull => (Scope::Service, why),
             _ => (Scope::Cluster, why),
         });
+        // A node without a cluster has a better reason.
+        let is_forming = cx.has_phase(ShardPhase::Forming) && own.is_none();
+        let forming = ShardPhase::Forming.why_closed().filter(|_| is_forming);
+        let own = own.or(forming.map(|why| (Scope::Node, why.into())));
         own.into_iter().chain(custodian_outage(cx).map(|why| (Scope::Service, why))).collect()
     }
 
-    /// Whether this node was enrolled for a restore that has not ended.
+    /// Whether a restore from a backup is awaited, or has not ended.
     pub fn awaits_restore(&self) -> bool {
-        self.parts.cx.awaits_restore()
+        let phases = [ShardPhase::AwaitsRestore, ShardPhase::Restoring];
+        phases.into_iter().any(|phase| self.parts.cx.has_phase(phase))
     }
 
     /// Lists the other problems that this node knows without asking, except those of workers.
@@ -64,6 +70,14 @@ impl Home {
 
 /// Returns the worst problem of the home's own cluster.
 pub(super) fn own_problem(cx: &Context) -> Option<(Condition, String)> {
+    let closed = |phase: ShardPhase| {
+        let why = phase.why_closed().filter(|_| cx.has_phase(phase));
+        why.map(|why| (Condition::Restoring, why.to_owned()))
+    };
+    // Without its token, a recovered cluster also counts as replaced by any earlier takeover.
+    if let Some(problem) = closed(ShardPhase::Recovered) {
+        return Some(problem);
+    }
     if let Some(why) = cx.replaced() {
         let why = format!("{why}; see \"Takeovers\" in docs/operations/restore.md");
         return Some((Condition::Replaced, why));
@@ -75,15 +89,13 @@ pub(super) fn own_problem(cx: &Context) -> Option<(Condition, String)> {
         ));
     }
     if cx.shards.iter().any(|shard| shard.is_restoring()) {
-        let why = "the home is being restored; if `quorate home restore` has ended, repeat it";
-        return Some((Condition::Restoring, why.into()));
+        return ShardPhase::Restoring.why_closed().map(|why| (Condition::Restoring, why.into()));
     }
     if cx.shards.iter().any(|s| s.group.leading().leader.is_none() || s.group.is_cut_off()) {
         return Some((Condition::NoMajority, NO_LEADER.into()));
     }
-    if cx.awaits_restore() {
-        let why = "the home waits for its restore; run `quorate home restore`";
-        return Some((Condition::Restoring, why.into()));
+    if let Some(problem) = closed(ShardPhase::AwaitsRestore) {
+        return Some(problem);
     }
     match cx.shards.first()?.group.check_space() {
         Err(OperationError::Home(why)) => Some((Condition::DiskFull, why.to_string())),

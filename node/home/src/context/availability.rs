@@ -3,8 +3,7 @@
 use crate::context::Context;
 use crate::error::{Result, no_quorum, not_done};
 use crate::shard::{Shard, sleep_ms};
-use quorate_home::backup::restore_row;
-use quorate_home::read;
+use quorate_home::rows::ShardPhase;
 use std::collections::BTreeSet;
 
 /// How long a new request waits for a node that is cut off to reconnect.
@@ -30,23 +29,14 @@ pub async fn while_connected<T>(shards: &[Shard], work: impl Future<Output = T>)
 }
 
 impl Context {
-    /// Whether this node was enrolled for a restore, and no shard has finished one.
-    ///
-    /// A home that has chats does not wait: its operator may have reversed the takeover.
-    pub fn awaits_restore(&self) -> bool {
-        let is_in_use = |shard: &Shard| {
-            let found = shard.view(|kv| {
-                let meta = read::meta(kv)?;
-                Ok(!meta.backup.restoring && (!meta.is_unused() || restore_row(kv)?.is_some()))
-            });
-            found.unwrap_or(false)
-        };
-        self.config.is_for_restore && !self.shards.iter().any(is_in_use)
+    /// Whether any shard is in this phase, according to this node's own state.
+    pub fn has_phase(&self, phase: ShardPhase) -> bool {
+        self.shards.iter().any(|shard| shard.phase().is_ok_and(|own| own == phase))
     }
 
-    /// Whether a restore is awaited, or is running in any shard.
+    /// Whether any shard awaits a restore, or has not finished a restore or a recovery.
     pub fn is_restoring(&self) -> bool {
-        self.awaits_restore() || self.shards.iter().any(Shard::is_restoring)
+        self.has_phase(ShardPhase::AwaitsRestore) || self.shards.iter().any(Shard::is_restoring)
     }
 
     pub fn cut_off_reason(&self) -> String {

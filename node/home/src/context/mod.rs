@@ -65,8 +65,6 @@ pub struct HomeConfig {
     pub nodes: Vec<NodeId>,
     /// Whether this is the node of a restore drill.
     pub is_drill: bool,
-    /// Whether this node was enrolled to found a home for a restore.
-    pub is_for_restore: bool,
     pub charter: Arc<dyn CharterSource>,
     pub leases: LeaseLimits,
     pub limits: Limits,

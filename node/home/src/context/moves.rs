@@ -117,7 +117,7 @@ impl Context {
             let Some((policy, margins)) = shard.view(read::current_policy)? else { continue };
             let job = shard.view(state::latest)?;
             // The custodians of a backup's policy may have left since.
-            if job.is_none() && shard.view(read::meta)?.backup.restoring && !is_loaded_drill {
+            if job.is_none() && shard.phase()?.is_restoring() && !is_loaded_drill {
                 continue;
             }
             active.text = active.charter.in_words(&policy);

@@ -154,7 +154,7 @@ impl BucketCheck {
             // An upload begins before its files exist, and records none after its end. So the state
             // from after the listing decides, without any clock.
             shard.read_index().await?;
-            if shard.view(read::meta)?.backup.restoring {
+            if shard.phase()?.is_restoring() {
                 break;
             }
             let mut orphans = Vec::new();

@@ -7,7 +7,7 @@ use crate::shard::Shard;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use quorate_core::policy::Margins;
 use quorate_core::types::codec;
-use quorate_home::command::{COMMAND_VERSION, MoveStep, Reply, ServiceChange};
+use quorate_home::command::{BackupStep, COMMAND_VERSION, MoveStep, Reply, ServiceChange};
 use quorate_home::moves::state;
 use quorate_home::rows::ServiceRow;
 use quorate_home::{Command, moderation, read, register};
@@ -168,7 +168,14 @@ impl LeaderOperation for ShardCommand {
                 return Ok((leader.shard.read_index().await?, ()));
             }
         };
-        match leader.shard.propose(Command::Backup(step.map_err(invalid)?)).await? {
+        let proposed = match Command::Backup(step.map_err(invalid)?) {
+            // The clock may be unchecked. Time 0 leaves the entry time unchanged.
+            found @ Command::Backup(BackupStep::Found { .. }) => {
+                leader.shard.propose_at(0, found).await
+            }
+            command => leader.shard.propose(command).await,
+        };
+        match proposed? {
             (_, Reply::Invalid { reason }) => Err(invalid(reason)),
             (index, _) => Ok((index, ())),
         }

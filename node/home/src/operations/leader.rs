@@ -11,6 +11,7 @@ use crate::shard::{Shard, shard_of};
 use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::ChatRefusal;
 use quorate_core::types::{AccountId, ChatId};
+use quorate_home::rows::ShardPhase;
 use quorate_http::home_api::{At, Caller, HomeError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -163,18 +164,24 @@ async fn prepare(parts: &Parts, caller: Caller, kind: OperationKind) -> Result<L
     let number = kind.target.number(parts.cx.shard_count());
     let shard = parts.cx.shards.get(number as usize);
     let shard = shard.ok_or_else(|| not_done(format!("there is no shard {number}")))?.led()?;
+    // This comes first, because a recovered node leads before it knows that its shard is closed.
+    let index = if kind.writes { 0 } else { shard.read_index().await? };
     if parts.cx.config.is_drill && kind.is_drill_read {
         parts.cx.require_loaded_drill()?;
     } else if !kind.restores {
         parts.cx.require_no_drill()?;
-        if shard.is_restoring() || (!kind.prepares_restore && parts.cx.awaits_restore()) {
-            return Err(not_done("the home is being restored").without_retry());
+        let phase = shard.phase()?;
+        match (phase, phase.why_closed().map(not_done)) {
+            (ShardPhase::AwaitsRestore, _) if kind.prepares_restore => {}
+            // This phase ends within moments, so the operation is tried again.
+            (ShardPhase::Forming, Some(why)) => return Err(why),
+            (_, Some(why)) => return Err(why.without_retry()),
+            (_, None) => {}
         }
     }
     if kind.writes && !kind.restores {
         parts.cx.require_empty_or_not_replaced()?;
     }
-    let index = if kind.writes { 0 } else { shard.read_index().await? };
     if let (false, ShardRef::Chat(chat)) = (kind.writes, kind.target) {
         shard.end_late_timers(chat).await?;
     }

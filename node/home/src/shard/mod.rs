@@ -18,6 +18,7 @@ use quorate_core::types::{AccountId, ChatId, EpochNo, NodeId};
 use quorate_home::apply::preview;
 use quorate_home::command::{Reply, TimerStep};
 use quorate_home::deletion::timers::any_due;
+use quorate_home::rows::ShardPhase;
 use quorate_home::rows::{ChatRow, EpochRow};
 use quorate_home::{Command, Proposal, read};
 use quorate_net::workers::ChangeSignals;
@@ -192,9 +193,13 @@ impl Shard {
         self.held_until.store(self.clock.mono() + ms, Ordering::Relaxed);
     }
 
+    pub fn phase(&self) -> Result<ShardPhase> {
+        Ok(self.view(read::meta)?.backup.phase)
+    }
+
     /// Also true if the state is unreadable, so that nobody is served an unfinished restore.
     pub fn is_restoring(&self) -> bool {
-        self.view(read::meta).map_or(true, |meta| meta.backup.restoring)
+        self.phase().map_or(true, ShardPhase::is_restoring)
     }
 
     /// Sets whether the shard has applied the legal holds of all custodians in this term.

@@ -314,7 +314,6 @@ impl World {
                 node,
                 nodes: vec![1, 2],
                 is_drill: false,
-                is_for_restore: false,
                 charter: Arc::new(FirstCharter),
                 leases: LeaseLimits::default(),
                 margin_wait_ms: 200,
@@ -331,6 +330,7 @@ impl World {
             net.homes.lock().unwrap().insert(node, Arc::downgrade(&home));
             homes.push(home);
         }
+        homes[0].found(false).await.unwrap();
         Self { net, groups, homes, dir }
     }
 

@@ -518,8 +518,8 @@ async fn restarts_wiped_nodes_shutdown_and_recovery() {
         &[0],
         &[].into(),
         |_| Arc::new(ClusterCounter),
-        id,
-        &address,
+        (id, &address),
+        None,
     )
     .await
     .unwrap();

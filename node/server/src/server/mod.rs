@@ -36,6 +36,7 @@ use quorate_deployment::pki::{
     CertIdentity, CertRole, CertSource, Descriptor, TrustStore, renewal, tls,
 };
 use quorate_home::HomeMachine;
+use quorate_home::command::{BackupStep, Command, Proposal};
 use quorate_home::lease::LeaseLimits;
 use quorate_home_node::{CHUNKS_IN_FLIGHT_MAX, Home, HomeConfig};
 use quorate_http::health::Scope;
@@ -274,15 +275,7 @@ impl Node {
             )?),
             (ClusterRole::Home, None) => {
                 let peers = client.clone();
-                Role::Home(start_home(
-                    &config,
-                    &trust,
-                    &cluster,
-                    peers,
-                    &server,
-                    &workers,
-                    first_start,
-                )?)
+                Role::Home(start_home(&config, &trust, &cluster, peers, &server, &workers)?)
             }
             (_, None) => return Err(no_node(&config.cluster)),
         };
@@ -337,8 +330,8 @@ impl Node {
             workers,
         });
         state.trust_sync.record_charters(state.custodian().cloned(), &state.workers);
-        if first_start.is_some() {
-            first_start::start(&state);
+        if let Some(kind) = first_start {
+            first_start::start(&state, kind);
         }
         let planes = start_planes(&state, &trust, connections).await?;
         let problem_log = state.workers.scope("");
@@ -463,12 +456,21 @@ fn data_owner(config: &Config) -> String {
 /// Makes a stopped node the only member of its cluster, after a majority is permanently lost.
 ///
 /// Writes that only the other nodes acknowledged are lost, and the status reports this from then
-/// on. It is safe to repeat after an error.
+/// on. A home stays closed until it has taken over. It is safe to repeat after an error.
 pub async fn recover_alone(config: &Config) -> Result<Recovered, StartError> {
     let storage = open_storage(config)?;
     let done = recover_storage(config, &storage, &BTreeMap::new()).await?;
     storage.close()?;
     Ok(done)
+}
+
+/// Says what an operator must do after [`recover_alone`].
+pub fn after_recovery(role: ClusterRole) -> String {
+    let until = match role {
+        ClusterRole::Home => "you run `quorate home take-over`",
+        _ => "its officers accept the loss",
+    };
+    format!("Start it, then add new nodes under new ids. The {role} stays closed until {until}.")
 }
 
 /// Like [`recover_alone`], with open storage. See [`recover::recover`] for `salvaged`.
@@ -487,7 +489,10 @@ pub async fn recover_storage(
     })?;
     let each = |_| machine.clone();
     let dir = &config.data_dir;
-    Ok(recover::recover(dir, storage, &groups, salvaged, each, config.node, &address).await?)
+    let close = Proposal { now_ms: 0, command: Command::Backup(BackupStep::Recovered) };
+    let command = (config.role == ClusterRole::Home).then(|| close.encode());
+    let member = (config.node, address.as_str());
+    Ok(recover::recover(dir, storage, &groups, salvaged, each, member, command.as_deref()).await?)
 }
 
 fn check_descriptor(config: &Config, own: &Descriptor) -> Result<(), StartError> {
@@ -523,7 +528,6 @@ fn start_home(
     client: PeerClient,
     server: &PeerServer,
     workers: &Workers,
-    first_start: Option<FirstStart>,
 ) -> Result<Arc<Home>, StartError> {
     let charter = Arc::new(policies::AcceptedCharter::load(&config.trust.dir, trust.own())?);
     let options = config.home.clone().unwrap_or_default();
@@ -537,7 +541,6 @@ fn start_home(
                 false => trust.own().endpoints.keys().copied().collect(),
             },
             is_drill: options.drill,
-            is_for_restore: first_start == Some(FirstStart::Restore),
             charter,
             leases: LeaseLimits {
                 max: options.lease_count_max,

@@ -108,6 +108,7 @@ fn the_scrub_stops_a_running_sole_node_and_a_salvage_loses_only_the_damaged_mess
 
     world.d.start_node(&home).unwrap();
     world.wait_ready();
+    shell.run("nodes#open-a-recovered-home");
     world.send(&chat, &["after".into()]);
     let page = world.wait(world.client().page(&chat, 1, 100)).unwrap().messages;
     let kept = Vec::from_iter(page.iter().map(|m| m.content["text"].as_str().unwrap().to_owned()));

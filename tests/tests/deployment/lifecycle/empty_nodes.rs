@@ -1,7 +1,7 @@
 //! A node whose data is gone must not pass for a new cluster.
 
 use super::guide::Shell;
-use super::restore::{assert_fails, own_chat, restore, start, texts};
+use super::restore::{assert_fails, lose_home, own_chat, restore, start, texts};
 use crate::custody::officers::done;
 use crate::world::{HOME, World, eventually, http_get, node, topology};
 use anyhow::ensure;
@@ -82,4 +82,29 @@ fn an_empty_node_forms_no_cluster_and_the_nodes_of_a_restore_serve_nobody_before
         assert!(world.dir().join("ae/node-1/enrolment.json").exists());
         assert_eq!(FirstStart::load(&world.dir().join("ae/node-1")).unwrap(), None);
     }
+}
+
+#[test]
+fn nodes_without_their_first_start_file_also_wait_for_the_restore() {
+    let mut world = World::start(&topology(3, [1; 3], ""));
+    let (chat, target) = (own_chat(&world), world.scratch().join("backup").display().to_string());
+    world.quorate_ok(&["home", "backup", &target]);
+    lose_home(&mut world);
+    for id in [1, 2] {
+        FirstStart::end(&world.dir().join(format!("ae/node-{id}"))).unwrap();
+    }
+    start(&mut world);
+    world.d.kill(&node(HOME, 3));
+    assert_not_ready(&world, HOME, "quorate home restore");
+    let is_refused = || {
+        let ran = world.quorate(&["chat", "create", "early"]);
+        assert_ne!(ran.code, Some(0), "{ran:?}");
+        ensure!(ran.err.contains("quorate home restore"), "{ran:?}");
+        Ok(())
+    };
+    eventually(WAIT, is_refused).unwrap();
+
+    let restored = restore(&world, &target, &[]);
+    assert_eq!(restored.code, Some(0), "{restored:?}");
+    assert_eq!(texts(&world, &chat), ["a", "b"]);
 }

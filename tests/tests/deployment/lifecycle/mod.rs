@@ -16,6 +16,7 @@ mod moves;
 mod orchestrated;
 mod orphans;
 mod recorded;
+mod recovery;
 pub mod restore;
 mod runbooks;
 mod takeover;

@@ -129,7 +129,9 @@ fn a_restore_replaces_the_running_home_and_can_be_reversed() {
         world.d.kill(&node(custodian, 1));
     }
     restart(&mut world, HOME);
-    assert_fails(&world.quorate(&back_up), "cannot rule out that a restore has taken over");
+    let alone = world.quorate(&back_up);
+    assert_fails(&alone, "cannot rule out that a restore has taken over");
+    assert_fails(&alone, "check that these custodians run");
     assert_eq!(files_in(target.as_ref()), before);
     world.d.start_all().unwrap();
     world.wait_ready();

@@ -2,18 +2,19 @@
 
 use super::files::ABSENT;
 use super::takeover::TakeoverArgs;
-use super::target::{IN_FLIGHT_MAX, Result, Target, chunk_hash, damaged};
+use super::target::{IN_FLIGHT_MAX, Result, Target, ask, chunk_hash, damaged};
 use super::{check, drill, sample};
 use crate::commands::Context;
 use crate::commands::args::DatesArgs;
 use crate::output::{remark, table, time};
 use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
+use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{ChatId, WallMs};
 use quorate_deployment::pki::Descriptor;
 use quorate_protocol::backup::{
-    ChatLoss, FORMER_DESCRIPTORS_MAX, Manifest, PartInfo, RestoreRequest,
+    BackupRequest, ChatLoss, FORMER_DESCRIPTORS_MAX, Manifest, PartInfo, RestoreRequest,
 };
 use quorate_protocol::code::ErrorCode;
 use serde_json::json;
@@ -96,10 +97,10 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CommandResult {
             let takeover = signer.take_over(claim).await?;
             context.show(&json!({"takeover": takeover}), || takeover.text())?;
         }
-        compare(target, at_ms, args.drop_changed_epochs || args.drill, context).await?;
+        compare(&target.home, at_ms, args.drop_changed_epochs || args.drill, context).await?;
         target.restore::<()>(at_ms, RestoreRequest::Finish).await?;
     }
-    let chats = report_losses(target, at_ms, args.drill, context).await?;
+    let chats = report_losses(&target.home, at_ms, args.drill, context).await?;
     if let Some(reader) = reader {
         return drill::prove(
             target,
@@ -218,8 +219,29 @@ async fn load_part(
     target.restore(at_ms, RestoreRequest::Part { shard, number, rows }).await
 }
 
+/// Compares a recovered home that has taken over, and opens it. Returns the chats with a loss.
+pub(super) async fn finish_recovery(
+    home: &Client,
+    at_ms: WallMs,
+    context: &Context,
+) -> Result<usize> {
+    compare(home, at_ms, false, context).await?;
+    // This comes first, because a repeated command takes an open home for an ordinary one.
+    let chats = report_losses(home, at_ms, false, context).await?;
+    ask::<()>(home, BackupRequest::Restore(at_ms, RestoreRequest::Finish)).await?;
+    context.show(&json!({"recovered_from_ms": at_ms, "chats_with_losses": chats}), || {
+        format!(
+            "Opened the recovered home. What was written after {} may be lost.\n  \
+             chats with known losses: {chats}\n  \
+             service credentials are revoked",
+            time(at_ms),
+        )
+    })?;
+    Ok(chats)
+}
+
 async fn compare(
-    target: &Target,
+    home: &Client,
     at_ms: WallMs,
     drops_changed: bool,
     context: &Context,
@@ -228,7 +250,8 @@ async fn compare(
         Progress::of("compare with custodians", "ranges of chats", 256, context.output.json);
     let (mut after, mut done) = (None::<ChatId>, 0);
     loop {
-        after = target.restore(at_ms, RestoreRequest::Compare { after, drops_changed }).await?;
+        let step = RestoreRequest::Compare { after, drops_changed };
+        after = ask(home, BackupRequest::Restore(at_ms, step)).await?;
         let reached = after.map_or(256, |chat| u64::from(chat.0[0]));
         progress.advance(reached.saturating_sub(std::mem::replace(&mut done, reached)), 0);
         if after.is_none() {
@@ -240,7 +263,7 @@ async fn compare(
 
 /// Prints one line for each chat with a loss, and returns their number.
 async fn report_losses(
-    target: &Target,
+    home: &Client,
     at_ms: WallMs,
     is_drill: bool,
     context: &Context,
@@ -248,7 +271,7 @@ async fn report_losses(
     let (mut after, mut count) = (None, 0);
     loop {
         let page: Vec<(ChatId, ChatLoss)> =
-            target.restore(at_ms, RestoreRequest::Losses { after }).await?;
+            ask(home, BackupRequest::Restore(at_ms, RestoreRequest::Losses { after })).await?;
         let Some((last, _)) = page.last() else { return Ok(count) };
         after = Some(*last);
         for (chat, loss) in page {

@@ -1,6 +1,7 @@
 //! Signs takeovers with the home's identity key, which never reaches a node.
 
-use super::target::Result;
+use super::restore::finish_recovery;
+use super::target::{Result, ask};
 use crate::commands::Context;
 use crate::output::{list, remark};
 use quorate_client::client::Client;
@@ -9,18 +10,15 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{ChatId, CustodianId, DeploymentId, HomeId};
 use quorate_deployment::pki::files::read_secret32;
 use quorate_log::HexBytes;
-use quorate_protocol::backup::{BackupRequest, RunBackupStep};
+use quorate_protocol::backup::BackupRequest;
 use quorate_protocol::binary::Binary;
 use quorate_protocol::takeover::{
     CheckedKeys, FoundOrphans, PreparedTakeover, Takeover, TakeoverRequest, next_number,
 };
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-
-const TOO_FEW_CUSTODIANS: &str = "check that these custodians run, and repeat the command. If they refuse this node's certificate \
-    or have moved, your directory may be an old copy: see `quorate home catch-up` in docs/operations/restore.md";
 
 const SEARCH_INCOMPLETE: &str = "The search for the other cluster's keys is incomplete, so deletions may leave some of them. \
     Repeat this command when these custodians answer";
@@ -80,14 +78,7 @@ impl TakeoverArgs {
 
 impl TakeoverSigner {
     async fn ask<T: DeserializeOwned>(&self, request: TakeoverRequest) -> Result<T> {
-        let step = RunBackupStep { body: BackupRequest::Takeover(request) };
-        let explain = |failure: Failure| match failure.exit {
-            Exit::NoQuorum => Failure { next: TOO_FEW_CUSTODIANS.into(), ..failure },
-            _ => failure,
-        };
-        let reply: Value =
-            Box::pin(self.operator.call(&step)).await.map_err(|e| explain(e.into()))?;
-        serde_json::from_value(reply).map_err(Failure::bad_answer)
+        ask(&self.operator, BackupRequest::Takeover(request)).await
     }
 
     /// Chooses the next number, and changes nothing at custodians.
@@ -147,6 +138,10 @@ pub async fn run(args: TakeoverArgs, context: &Context) -> CommandResult {
     if !context.output.json {
         remark(format!("{} Checking its keys.", takeover.text()));
     }
+    let mut has_losses = false;
+    if let Some(at_ms) = signer.ask(TakeoverRequest::BeginComparison).await? {
+        has_losses = finish_recovery(&signer.operator, at_ms, context).await? > 0;
+    }
     let lost = signer.chats_with_lost_keys().await?;
     let unanswered = signer.find_orphans().await?;
     let result = json!({
@@ -163,5 +158,6 @@ pub async fn run(args: TakeoverArgs, context: &Context) -> CommandResult {
             list(SEARCH_INCOMPLETE, unanswered.iter()),
         )
     })?;
-    Ok(if lost.is_empty() && unanswered.is_empty() { Exit::Ok } else { Exit::Partial })
+    let is_complete = !has_losses && lost.is_empty() && unanswered.is_empty();
+    Ok(if is_complete { Exit::Ok } else { Exit::Partial })
 }

@@ -4,7 +4,7 @@ use super::files::{BackupFiles, COPIES, decode_manifest};
 pub use super::files::{IN_FLIGHT_MAX, Result, chunk_hash, damaged, decode};
 use crate::commands::Context;
 use quorate_client::client::{Client, ClientError};
-use quorate_client::exit::Failure;
+use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
     BackupRequest, ChunkName, FormerDescriptors, Manifest, RestoreRequest, RunBackupStep,
@@ -14,6 +14,23 @@ use quorate_protocol::binary::Binary;
 use quorate_protocol::code::ErrorCode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+const TOO_FEW_CUSTODIANS: &str = "check that these custodians run, and repeat the command. If they refuse this node's certificate \
+    or have moved, your directory may be an old copy: see `quorate home catch-up` in docs/operations/restore.md";
+
+/// Runs one step of a backup, a restore or a takeover.
+pub async fn ask<T: DeserializeOwned>(home: &Client, request: BackupRequest) -> Result<T> {
+    let reply = Box::pin(home.call(&RunBackupStep { body: request })).await;
+    // The home's own advice is about idempotency keys and releases, which these steps do not have.
+    let reply = reply.map_err(|e| match Failure::from(e) {
+        e if e.code == ErrorCode::Unavailable => {
+            Failure { next: "run the command again when the home works; it resumes".into(), ..e }
+        }
+        e if e.exit == Exit::NoQuorum => Failure { next: TOO_FEW_CUSTODIANS.into(), ..e },
+        e => e,
+    })?;
+    serde_json::from_value(reply).map_err(Failure::bad_answer)
+}
 
 pub struct Target {
     pub files: BackupFiles,
@@ -48,14 +65,7 @@ impl Target {
     }
 
     pub async fn ask<T: DeserializeOwned>(&self, request: BackupRequest) -> Result<T> {
-        let reply = self.send(request).await.map_err(|e| match Failure::from(e) {
-            // The home's own advice is about idempotency keys, which operators do not have.
-            e if e.code == ErrorCode::Unavailable => {
-                Failure { next: "run the command again; it resumes".into(), ..e }
-            }
-            e => e,
-        })?;
-        serde_json::from_value(reply).map_err(Failure::bad_answer)
+        ask(&self.home, request).await
     }
 
     pub async fn snapshot<T: DeserializeOwned>(

@@ -13,7 +13,7 @@ use crate::deletion::holds::stored_object;
 use crate::deletion::read::retired_ids;
 use crate::deletion::rows::DeletionId;
 use crate::objects::ObjectRef;
-use crate::rows::{ClearedRow, Incarnation, table};
+use crate::rows::{ClearedRow, Incarnation, ShardPhase, table};
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
 use quorate_authz::deletion::{Deletion, MandateRefusal};
@@ -26,6 +26,7 @@ use quorate_protocol::api::{DeletionLevel, KeyStage};
 use quorate_protocol::backup::{ChatLoss, ChunkName, HeldChats, IndexPage, Inventory, ShareState};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::erasure::{EraseOutcome, KeptReason};
+use quorate_protocol::takeover::ClusterToken;
 use std::collections::BTreeSet;
 
 fn backed_up() -> Scene {
@@ -210,6 +211,78 @@ pub(super) fn finish_restore(s: &mut Scene, statements: &[Envelope]) {
     for step in [deletions.clone(), deletions, prepare, RestoreStep::Finish] {
         assert_eq!(restore(s, step), Reply::Done);
     }
+}
+
+/// Applies the command of a forced recovery, and returns the time from which changes are lost.
+fn recover(s: &mut Scene) -> u64 {
+    let now = std::mem::take(&mut s.now);
+    assert_eq!(s.apply(Command::Backup(BackupStep::Recovered)), Reply::Done);
+    s.now = now;
+    restore_row(&s.shard.kv).unwrap().unwrap().backup_ms
+}
+
+fn phase(s: &Scene) -> ShardPhase {
+    crate::read::meta(&s.shard.kv).unwrap().backup.phase
+}
+
+#[test]
+fn only_the_first_founder_decides_and_only_a_finish_opens_a_closed_shard() {
+    let found = |s: &mut Scene, awaits_restore| {
+        s.apply(Command::Backup(BackupStep::Found { awaits_restore }));
+        phase(s)
+    };
+    for (first, expected) in [(false, ShardPhase::Open), (true, ShardPhase::AwaitsRestore)] {
+        let mut s = Scene::dialogue();
+        s.shard = Shard::new(MARGINS);
+        assert_eq!(phase(&s), ShardPhase::Forming);
+        assert_eq!([found(&mut s, first), found(&mut s, !first)], [expected; 2]);
+    }
+    let (mut restored, mut recovered) = (backed_up(), backed_up());
+    found(&mut restored, false);
+    reload(&mut restored);
+    restore(&mut restored, RestoreStep::Compared(HeldChats::END));
+    assert_eq!(recover(&mut restored), 1);
+    assert_eq!(compared_until(&restored.shard.kv).unwrap(), None);
+    recover(&mut recovered);
+    assert_eq!(found(&mut restored, false), ShardPhase::Restoring);
+    assert_eq!(found(&mut recovered, false), ShardPhase::Recovered);
+}
+
+#[test]
+fn each_recovery_closes_the_shard_drops_its_token_and_repeats_the_lost_deletions() {
+    let mut s = Scene::dialogue();
+    for text in ["edited", "deleted", "stays"] {
+        s.write(1, text);
+    }
+    for (won, what, message, edited) in [(1, Former, 1, 1), (2, Own, 2, 0)] {
+        let token = Some(ClusterToken([1; 32]));
+        s.now += 1;
+        s.apply(Command::Backup(BackupStep::Incarnation(Incarnation { token, claimed: won, won })));
+        let (mut lost, last_ms) = (s.clone(), s.now);
+        lost.now += 10;
+        let statement = lost.statement(1, what, &[message]).sign(&signer(1)).unwrap();
+        s.now = lost.now + 10;
+
+        assert_eq!(recover(&mut s), last_ms);
+        assert_eq!(Incarnation::read(&s.shard.kv).unwrap(), Incarnation::default());
+        assert!(s.submit(&s.statement(1, Own, &[3]), false).is_err());
+        // Another shard is further behind. Neither a later time nor a second recovery changes that.
+        let step = |step| Command::Backup(BackupStep::Restore(last_ms - 1, step));
+        s.apply(step(RestoreStep::Begin));
+        s.apply(Command::Backup(BackupStep::Restore(last_ms, RestoreStep::Begin)));
+        assert_eq!(recover(&mut s), last_ms - 1);
+        let part = RestoreStep::Part { number: 0, rows: Err(Vec::new()) };
+        assert!(matches!(s.apply(step(part)), Reply::Invalid { .. }));
+
+        s.apply(step(RestoreStep::Deletions(vec![statement])));
+        assert_eq!(phase(&s), ShardPhase::Recovered);
+        s.apply(step(RestoreStep::Finish));
+        let state = crate::read::meta(&s.shard.kv).unwrap().backup;
+        assert_eq!((state.phase, state.restored_ms), (ShardPhase::Open, s.now));
+        assert_eq!(state.begun_ms, None, "deletions wait for no backup");
+        assert_eq!(loss_of(&s).edited_messages, edited, "the report is from this recovery");
+    }
+    assert_eq!(s.texts(1)[1..], ["stays"]);
 }
 
 fn loss_of(s: &Scene) -> ChatLoss {

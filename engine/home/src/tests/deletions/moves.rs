@@ -374,7 +374,7 @@ fn a_restored_move_goes_to_todays_policy_but_never_back_to_a_replaced_one() {
         s.apply(restore(RestoreStep::Begin));
         s.shard.kv.0.extend(backup.shard.kv.0.clone());
         let mut meta = read::meta(&s.shard.kv).unwrap();
-        meta.backup.restoring = true;
+        meta.backup.phase = crate::rows::ShardPhase::Restoring;
         crate::rows::table::META.put(&mut s.shard.kv, (), &meta).unwrap();
 
         assert_eq!(s.apply(restore(RestoreStep::AdoptPolicy(setting(&today)))), Reply::Done);

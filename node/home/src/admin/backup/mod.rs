@@ -17,6 +17,7 @@ use quorate_core::types::codec;
 use quorate_home::command::BackupStep;
 use quorate_home::objects::ChunkRef;
 use quorate_home::read;
+use quorate_home::rows::ShardPhase;
 use quorate_http::home_api::HomeError;
 use quorate_protocol::backup::{
     BACKUP_VERSION, BackupRequest, ChunkName, Manifest, SnapshotRequest,
@@ -26,6 +27,17 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 pub(crate) use restore::update_drill_chat;
+
+impl Home {
+    /// Tells the shards that are still forming whether this home is new, or waits for a restore.
+    pub async fn found(&self, awaits_restore: bool) -> Result<(), HomeError> {
+        if self.parts.cx.has_phase(ShardPhase::Forming) {
+            Box::pin(shards::commit_everywhere(self, &BackupStep::Found { awaits_restore }))
+                .await?;
+        }
+        Ok(())
+    }
+}
 
 /// The state of the backup routes on one node.
 #[derive(Default)]

@@ -19,7 +19,7 @@ use quorate_home::command::{BackupStep, RestoreStep, SetPolicy};
 use quorate_home::moves::state::next_splits;
 use quorate_home::quorum::join_names;
 use quorate_home::read;
-use quorate_home::rows::KvResult;
+use quorate_home::rows::{KvResult, ShardPhase};
 use quorate_platform::join_few;
 use quorate_protocol::backup::{CHATS_PER_PAGE, ChunkName, HeldChats, Inventory, RestoreRequest};
 use quorate_protocol::binary::Binary;
@@ -185,6 +185,11 @@ impl Restore<'_> {
         if shards != self.home.parts.cx.shard_count() {
             return Err(invalid(format!("the backup needs new nodes with home.shards = {shards}")));
         }
+        if self.home.parts.cx.has_phase(ShardPhase::Recovered) {
+            return Err(invalid(
+                "this home was recovered from its own data; open it with `quorate home take-over`, or restore into new, empty nodes",
+            ));
+        }
         let states = || self.read_all(|kv| Ok((read::meta(kv)?, restore_row(kv)?)));
         if let Some(row) = self.home.parts.cx.shards[0].view(restore_row)?
             && row.backup_ms != self.backup_ms
@@ -209,7 +214,9 @@ impl Restore<'_> {
         }
         commit_everywhere(self.home, &BackupStep::Restore(self.backup_ms, RestoreStep::Begin))
             .await?;
-        let loaded = states()?.into_iter().map(|(meta, row)| row.filter(|_| meta.backup.restoring));
+        let loaded = states()?
+            .into_iter()
+            .map(|(meta, row)| row.filter(|_| meta.backup.phase.is_restoring()));
         Ok(loaded.map(|row| Some(row?.parts)).collect())
     }
 

@@ -2,18 +2,18 @@
 
 use super::restore::ask_enough;
 use super::shards::{catch_up, commit, commit_everywhere};
-use crate::error::{Result, invalid, no_quorum, quorum_error, quorum_problem};
+use crate::error::{Result, invalid, no_quorum, not_done, quorum_error, quorum_problem};
 use crate::forward::Home;
 use futures::future::try_join_all;
 use quorate_core::policy::Policy;
-use quorate_core::types::{ChatId, CustodianId};
+use quorate_core::types::{ChatId, CustodianId, WallMs};
 use quorate_home::METADATA_MS_MAX;
 use quorate_home::backup::compare::{ForeignKeys, known_chats, page_of_chats};
 use quorate_home::backup::restore_row;
-use quorate_home::command::BackupStep;
+use quorate_home::command::{BackupStep, RestoreStep};
 use quorate_home::moves::state::{key_counts, next_splits};
 use quorate_home::quorum::join_names;
-use quorate_home::rows::Incarnation;
+use quorate_home::rows::{Incarnation, ShardPhase};
 use quorate_http::home_api::HomeError;
 use quorate_platform::{join_few, system_rng};
 use quorate_protocol::backup::{BackupRequest, InventoryRequest, RestoreRequest};
@@ -61,7 +61,16 @@ pub async fn admit(home: &Home, request: &BackupRequest) -> Result<()> {
         | BackupRequest::Takeover(_)
         | BackupRequest::Verify(..)
         | BackupRequest::Disable => Ok(()),
-        _ => home.parts.cx.require_served().await,
+        _ => {
+            let refuse = |phase: ShardPhase| match phase.why_closed() {
+                Some(why) if home.parts.cx.has_phase(phase) => Err(not_done(why)),
+                _ => Ok(()),
+            };
+            // Without its token, a recovered cluster can also count as replaced.
+            refuse(ShardPhase::Recovered)?;
+            home.parts.cx.require_served().await?;
+            refuse(ShardPhase::Restoring)
+        }
     }
 }
 
@@ -76,6 +85,7 @@ pub async fn answer(home: &Home, request: TakeoverRequest) -> Result<Value> {
             json!(check_keys(home, shard, cursor.0).await?)
         }
         TakeoverRequest::FindOrphans { after } => json!(find_orphans(home, after).await?),
+        TakeoverRequest::BeginComparison => json!(begin_comparison(home).await?),
     })
 }
 
@@ -165,7 +175,14 @@ async fn prepare(home: &Home, identity: [u8; 32], yields: bool) -> Result<Prepar
     };
     // A restore prepares before it loads the files, and submits its claim afterwards.
     let is_restore = yields && home.parts.cx.shards[0].view(restore_row)?.is_some();
-    if !is_restore && home.parts.cx.is_empty() {
+    let is_recovered = home.parts.cx.has_phase(ShardPhase::Recovered);
+    // The shards of one node can be at different steps of a restore.
+    if is_recovered && home.awaits_restore() {
+        return Err(invalid(
+            "this node lacks the end of its restore; restore into new, empty nodes",
+        ));
+    }
+    if !is_restore && !is_recovered && home.parts.cx.is_empty() {
         return Err(invalid(
             "this cluster has no chats, so a takeover would leave users with an empty home; point client.toml at the right cluster, or run `quorate home restore`",
         ));
@@ -182,7 +199,7 @@ async fn prepare(home: &Home, identity: [u8; 32], yields: bool) -> Result<Prepar
     let token = Some(ClusterToken(system_rng().random()));
     commit(home, 0, &BackupStep::Incarnation(Incarnation { token, claimed, won: 0 })).await?;
     let cluster = custodians.incarnation()?.id();
-    let cluster = cluster.ok_or_else(|| crate::error::not_done("cannot read the cluster's id"))?;
+    let cluster = cluster.ok_or_else(|| not_done("cannot read the cluster's id"))?;
     Ok(PreparedTakeover { cluster, previous: previous.cloned(), former_identities })
 }
 
@@ -202,6 +219,19 @@ async fn submit(home: &Home, step: Box<SignedTakeover>) -> Result<BTreeSet<Custo
     let won = Incarnation { won: body.number, ..Incarnation::default() };
     commit_everywhere(home, &BackupStep::Incarnation(won)).await?;
     Ok(serving)
+}
+
+/// Gives all shards of a recovered home the time of the one that is furthest behind.
+async fn begin_comparison(home: &Home) -> Result<Option<WallMs>> {
+    let mut times = Vec::new();
+    for shard in &home.parts.cx.shards {
+        if shard.phase()? == ShardPhase::Recovered {
+            times.extend(shard.view(restore_row)?.map(|row| row.backup_ms));
+        }
+    }
+    let Some(from_ms) = times.into_iter().min() else { return Ok(None) };
+    commit_everywhere(home, &BackupStep::Restore(from_ms, RestoreStep::Begin)).await?;
+    Ok(Some(from_ms))
 }
 
 /// Finds the keys that were destroyed while another cluster was served.

@@ -90,6 +90,10 @@ async fn take_over((with_keys, workers): (LedShard<DataKeys>, Workers)) -> WorkR
     let (cx, shard) = &led;
     // The workers must not read state from before this term.
     shard.read_index().await?;
+    // A recovered node leads before it has applied the command that closes the shard.
+    if shard.is_restoring() {
+        return Ok(Next::within_ms(RESTORE_MS));
+    }
     set_quota(cx, shard).await?;
     set_first_policy(cx, shard).await?;
     let new_intents = shard.group.signals().tables(&[table::INTENT.id], OPENING_MS);

@@ -35,7 +35,7 @@ impl NodeState {
 impl Handle<AddClusterNode> for NodeState {
     async fn handle(&self, by: Caller, add: AddClusterNode) -> Reply {
         self.require_membership()?;
-        // The new node would not know that it must wait, and would serve users as a leader.
+        // The nodes of a restore are exactly those that `move-node --restore` has named.
         if self.home().is_some_and(|home| home.awaits_restore()) {
             let refusal = problem::REFUSED.because("this home has not finished its restore");
             return Err(refusal.next_step("run `quorate home restore` first, then add the node"));
