@@ -3,6 +3,7 @@
 //! Both move files between a target and the operator plane. Nodes never get the target's credentials.
 
 mod check;
+mod compare;
 mod create;
 pub mod drill;
 mod files;

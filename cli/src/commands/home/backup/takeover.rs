@@ -1,6 +1,6 @@
 //! Signs takeovers with the home's identity key, which never reaches a node.
 
-use super::restore::finish_recovery;
+use super::compare::finish_recovery;
 use super::target::{Result, ask};
 use crate::commands::Context;
 use crate::output::{list, remark};
