@@ -74,7 +74,6 @@ pub(super) fn own_problem(cx: &Context) -> Option<(Condition, String)> {
         let why = phase.why_closed().filter(|_| cx.has_phase(phase));
         why.map(|why| (Condition::Restoring, why.to_owned()))
     };
-    // Without its token, a recovered cluster also counts as replaced by any earlier takeover.
     if let Some(problem) = closed(ShardPhase::Recovered) {
         return Some(problem);
     }

@@ -2,11 +2,11 @@
 
 use crate::context::Context;
 use crate::context::custodians::Custodians;
-use crate::error::{Result, no_quorum};
+use crate::error::{Result, no_quorum, not_done};
 use crate::shard::sleep_ms;
 use quorate_core::types::HomeId;
 use quorate_home::read;
-use quorate_home::rows::Incarnation;
+use quorate_home::rows::{Incarnation, ShardPhase};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::takeover::{SignedTakeover, Takeover, Takeovers, decide};
 use std::collections::BTreeSet;
@@ -53,6 +53,10 @@ impl Context {
             Ok(own) => own.is_replaced_by(&confirmed),
             Err(e) => return Some(e.into()),
         };
+        // A recovered cluster has dropped its token, so the takeover may have been its own.
+        if is_replaced && self.has_phase(ShardPhase::Recovered) {
+            return ShardPhase::Recovered.why_closed().map(|why| not_done(why).into());
+        }
         is_replaced.then_some(HomeError::Replaced { takeover: confirmed.number })
     }
 

@@ -66,7 +66,6 @@ pub async fn admit(home: &Home, request: &BackupRequest) -> Result<()> {
                 Some(why) if home.parts.cx.has_phase(phase) => Err(not_done(why)),
                 _ => Ok(()),
             };
-            // Without its token, a recovered cluster can also count as replaced.
             refuse(ShardPhase::Recovered)?;
             home.parts.cx.require_served().await?;
             refuse(ShardPhase::Restoring)
