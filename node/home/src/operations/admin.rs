@@ -7,7 +7,7 @@ use crate::shard::Shard;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use quorate_core::policy::Margins;
 use quorate_core::types::codec;
-use quorate_home::command::{COMMAND_VERSION, MoveStep, Reply, ServiceChange};
+use quorate_home::command::{BackupStep, COMMAND_VERSION, MoveStep, Reply, ServiceChange};
 use quorate_home::moves::state;
 use quorate_home::rows::ServiceRow;
 use quorate_home::{Command, moderation, read, register};
@@ -170,7 +170,14 @@ impl LeaderOperation for ShardCommand {
         };
         let command = Command::Backup(step.map_err(invalid)?);
         loop {
-            match leader.shard.propose(command.clone()).await? {
+            let proposed = match command.clone() {
+                // The clock may be unchecked. Time 0 leaves the entry time unchanged.
+                found @ Command::Backup(BackupStep::Found { .. }) => {
+                    leader.shard.propose_at(0, found).await
+                }
+                command => leader.shard.propose(command).await,
+            };
+            match proposed? {
                 (_, Reply::Unfinished) => {}
                 (_, Reply::Invalid { reason }) => return Err(invalid(reason)),
                 (index, _) => return Ok((index, ())),
