@@ -807,4 +807,6 @@ pub enum RestoreStep {
     DropSkipped(ChatId),
     /// Like [`DeletionStep::Hold`]. It must come before the deletions that are repeated.
     Hold(ChatId, BTreeSet<CustodianId>),
+    /// Reports that too few custodians answered to decide on a deletion or a cancellation.
+    Undecided(ChatId),
 }

@@ -323,6 +323,8 @@ pub struct ChatLoss {
     pub members_outdated: bool,
     /// The profile was edited later. A chat needs one, so the old one stays.
     pub profile_outdated: bool,
+    /// A deletion or a cancellation was not repeated, because some custodians did not answer.
+    pub deletions_undecided: bool,
 }
 
 /// Asks a custodian what it knows about a chat. Nothing is released.

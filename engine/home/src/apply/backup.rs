@@ -157,6 +157,7 @@ fn restore(cx: &mut Context<'_>, backup_ms: WallMs, step: RestoreStep) -> KvResu
         RestoreStep::Repeated(chat, cursor) => {
             table::REPEATED_UNTIL.put(cx.kv, chat, &(backup_ms, cursor))?
         }
+        RestoreStep::Undecided(chat) => report(cx, &chat, &|loss| loss.deletions_undecided = true)?,
         RestoreStep::Compared(chat) => table::COMPARED_UNTIL.put(cx.kv, (), &chat)?,
         RestoreStep::Orphans(chat, keys) => erasure::note_orphans(cx, chat, &keys)?,
         RestoreStep::Deletions(statements) => {

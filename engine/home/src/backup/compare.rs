@@ -161,14 +161,23 @@ pub fn first_deletion(backup_ms: WallMs) -> DeletionCursor {
     DeletionCursor { at_ms, hash: StatementHash([0; 32]) }
 }
 
+/// One page of a chat's deletions and cancellations.
+#[derive(Debug)]
+pub struct MergedDeletions {
+    /// The statements that a blocking set lists, in order.
+    pub agreed: Vec<Envelope>,
+    /// Whether another listed statement would count if the silent custodians had it, too.
+    pub is_undecided: bool,
+    /// The next cursor, unless this was the last page.
+    pub next: Option<DeletionCursor>,
+}
+
 /// Merges the custodians' pages of a chat's deletions after `after`.
-///
-/// Returns the agreed statements in order, and the next cursor unless this was the last page.
 pub fn next_deletions(
     policy: &Policy,
     (chat, after): (ChatId, DeletionCursor),
     answers: &Answers<Vec<Envelope>>,
-) -> (Vec<Envelope>, Option<DeletionCursor>) {
+) -> MergedDeletions {
     let by_cursor = |page: &Vec<Envelope>| {
         let valid = page.iter().take(DELETIONS_PER_PAGE).filter_map(|statement| {
             let (of, at) = DeletionCursor::of(statement)?;
@@ -182,12 +191,18 @@ pub fn next_deletions(
     };
     let is_covered = |end: &_| suffice(policy, &those(&pages, |page| end_of(page) >= *end));
     let end = pages.values().map(end_of).filter(is_covered).max().unwrap_or(LAST_DELETION);
-    let is_agreed = |(at, statement): &(&DeletionCursor, &Envelope)| {
-        blocks(policy, &those(&pages, |page| page.get(at) == Some(statement)))
-    };
-    let listed = pages.values().flat_map(|page| page.range(..=end));
-    let agreed = BTreeMap::from_iter(listed.filter(is_agreed));
-    (agreed.into_values().cloned().collect(), (end != LAST_DELETION).then_some(end))
+    let silent = &policy.custodians() - &those(answers, |_| true);
+    let (mut agreed, mut is_undecided) = (BTreeMap::new(), false);
+    for (at, statement) in pages.values().flat_map(|page| page.range(..=end)) {
+        let listers = those(&pages, |page| page.get(at) == Some(statement));
+        if blocks(policy, &listers) {
+            agreed.insert(at, statement);
+        } else {
+            is_undecided |= blocks(policy, &(&listers | &silent));
+        }
+    }
+    let agreed = agreed.into_values().cloned().collect();
+    MergedDeletions { agreed, is_undecided, next: (end != LAST_DELETION).then_some(end) }
 }
 
 /// Whether the restore has a deletion that explains why the lost home gave an epoch a new key.

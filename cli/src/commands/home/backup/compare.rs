@@ -84,6 +84,10 @@ fn describe(loss: &ChatLoss) -> String {
         (loss.deleted_later, "deleted after the backup"),
         (loss.members_outdated, "members are outdated"),
         (loss.profile_outdated, "the profile is outdated"),
+        (
+            loss.deletions_undecided,
+            "a deletion or its cancellation may be undone, so tell the admins today",
+        ),
     ];
     let counts = [
         (loss.damaged_records, "damaged records"),

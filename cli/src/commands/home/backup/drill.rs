@@ -101,6 +101,7 @@ pub(super) fn without_later_changes(loss: ChatLoss) -> ChatLoss {
         created_later: false,
         deleted_later: false,
         profile_outdated: false,
+        deletions_undecided: false,
         edited_messages: 0,
         later_epochs: 0,
         ..loss

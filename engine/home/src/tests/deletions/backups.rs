@@ -412,11 +412,36 @@ fn liars_cannot_add_or_hide_deletions_in_any_page() {
         let honest = policy().custodians().into_iter().map(|c| (c, page(real)));
         let answers =
             Answers::from_iter(honest.chain([(id("br"), page(invented)), (id("ch"), vec![])]));
-        let agreed;
-        (agreed, next) = next_deletions(&policy(), (s.chat, after), &answers);
-        found.extend(agreed);
+        let page = next_deletions(&policy(), (s.chat, after), &answers);
+        assert!(!page.is_undecided, "everybody has answered");
+        found.extend(page.agreed);
+        next = page.next;
     }
     assert!(found == real);
+}
+
+#[test]
+fn a_statement_on_which_silent_custodians_could_decide_is_reported() {
+    let mut s = backed_up();
+    let statement = s.statement(1, Own, &[1]).sign(&signer(1)).unwrap();
+    // Without br and ch, the others can still open a key. Without sg, too, they cannot.
+    for (listers, silent, expected) in [
+        (&["br", "ch", "sg"][..], "", (1, false)),
+        (&["br", "ch"], "", (0, false)),
+        (&["br", "ch"], "sg", (0, true)),
+        (&["br"], "sg", (0, false)),
+    ] {
+        let mut answers =
+            Answers::from_iter(policy().custodians().into_iter().map(|c| (c, vec![])));
+        answers.extend(listers.iter().map(|name| (id(name), vec![statement.clone()])));
+        answers.retain(|c, _| c.as_str() != silent);
+        let page = next_deletions(&policy(), (s.chat, first_deletion(1)), &answers);
+        assert_eq!((page.agreed.len(), page.is_undecided), expected, "{listers:?} {silent}");
+    }
+    reload(&mut s);
+    let step = RestoreStep::Undecided(s.chat);
+    restore(&mut s, step);
+    assert!(loss_of(&s).deletions_undecided);
 }
 
 #[test]

@@ -419,14 +419,17 @@ impl Restore<'_> {
         loop {
             let answers =
                 ask_enough(self.home, policy, to_custodian::KeptDeletions { chat, after }).await?;
-            let (statements, next) = compare::next_deletions(policy, (chat, after), &answers);
-            if !statements.is_empty() {
+            let page = compare::next_deletions(policy, (chat, after), &answers);
+            if page.is_undecided {
+                self.commit(shard.number, RestoreStep::Undecided(chat)).await?;
+            }
+            if !page.agreed.is_empty() {
                 if !std::mem::replace(&mut knows_orphans, true) {
                     self.note_orphans(policy, chat).await?;
                 }
-                self.commit(shard.number, RestoreStep::Deletions(statements)).await?;
+                self.commit(shard.number, RestoreStep::Deletions(page.agreed)).await?;
             }
-            let Some(next) = next else { return Ok(true) };
+            let Some(next) = page.next else { return Ok(true) };
             after = next;
             self.commit(shard.number, RestoreStep::Repeated(chat, after)).await?;
             quorate_net::failpoint!("home::restore_out_of_time", |_| Ok(false));
