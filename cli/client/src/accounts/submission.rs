@@ -1,8 +1,8 @@
 //! Submits account statements so that retries and concurrent changes cause no fork.
 //!
 //! The home gives each number to one statement. A statement is saved before it is sent, so a
-//! repeated command sends the same one, unless it is a setting. Revocations and vetoes have no number, so they can be
-//! signed again, and can bypass the home.
+//! repeated command sends the same one, unless it is a setting. Revocations and vetoes have no
+//! number, so they can be signed again, and can bypass the home.
 
 use super::card::Tip;
 use super::registry::RegistryClient;
