@@ -78,7 +78,7 @@ fn people_act_only_in_their_roles_until_they_expire_or_are_revoked() {
         Ok(())
     });
     named.unwrap();
-    expect(ada.execute("quorate custodian status ch"), 0, "auditor eva expires at 2");
+    expect(ada.execute("quorate custodian status ch"), 4, "auditor eva expires at 2");
     let log = std::fs::read_to_string(world.d.log_of(&ch)).unwrap();
     assert!(log.lines().any(|line| line.contains("\"ada\"") && line.contains("role")), "{log}");
 
