@@ -10,12 +10,12 @@ use crate::deletion::holds::{Holders, stored_key};
 use crate::deletion::rows::Timer;
 use crate::limits::{BATCH_ITEMS_MAX, METADATA_MS_MAX};
 use crate::moves::state;
+use crate::moves::state::put_epoch;
 use crate::read;
 use crate::rows::{
     EpochRow, KeySplitRow, KvResult, LeafRow, LeafState, MoveMark, OpenEpoch, OutboxRow,
     SplitHistory, missing, table,
 };
-use crate::tolerance::put_epoch;
 use quorate_core::crypto::labels;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::types::{

@@ -4,52 +4,13 @@
 
 use crate::moves::state;
 use crate::read;
-use crate::rows::{self, EpochRow, KvResult, LeafState, MoveMark, table};
-use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, CustodianId, EpochNo, PolicyId, WallMs};
-use serde::{Deserialize, Serialize};
+use crate::rows::{KvResult, MoveMark, table};
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::{CustodianId, WallMs};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Classes that are read from one shard. With more, its fault tolerance counts as 0.
 const CLASSES_MAX: usize = 4096;
-
-/// Keys whose shares are at the same custodians.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HolderClass {
-    policy: PolicyId,
-    mark: MoveMark,
-    /// For each leaf of the policy, whether its custodian has confirmed the share.
-    confirmed: Vec<bool>,
-}
-
-rows::encoded_key_part!(HolderClass);
-
-impl HolderClass {
-    /// Returns `None` for a key that opens no data.
-    fn of(row: &EpochRow) -> Option<Self> {
-        (row.opened_ms.is_some() && !row.ended).then(|| Self {
-            policy: row.policy,
-            mark: row.history.mark,
-            confirmed: row.leaves.iter().map(|leaf| leaf.state == LeafState::Acked).collect(),
-        })
-    }
-}
-
-/// Writes an epoch's row, and counts its key. Nothing else may write such a row.
-pub(crate) fn put_epoch(kv: &mut dyn Kv, key: (ChatId, EpochNo), row: &EpochRow) -> KvResult<()> {
-    let before = table::EPOCH.get(kv, key)?.and_then(|row| HolderClass::of(&row));
-    let after = HolderClass::of(row);
-    if before != after {
-        for (class, change) in [(before, -1), (after, 1)] {
-            let Some(class) = class else { continue };
-            match table::HOLDER_COUNT.get(kv, &class)?.unwrap_or(0).saturating_add_signed(change) {
-                0 => table::HOLDER_COUNT.delete(kv, &class)?,
-                count => table::HOLDER_COUNT.put(kv, &class, &count)?,
-            }
-        }
-    }
-    table::EPOCH.put(kv, key, row)
-}
 
 /// The fault tolerance of the weakest key that was looked at.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

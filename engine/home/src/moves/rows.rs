@@ -1,7 +1,7 @@
 //! The rows of a move.
 
 use crate::command::StartMove;
-use crate::rows::{self, MoveMark};
+use crate::rows::{self, EpochRow, LeafState, MoveMark};
 use quorate_core::types::{CustodianId, KeyId, PolicyId, WallMs};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +54,28 @@ pub struct KeyClass {
 }
 
 rows::encoded_key_part!(KeyClass);
+
+/// Keys whose shares are at the same custodians.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderClass {
+    pub policy: PolicyId,
+    pub mark: MoveMark,
+    /// For each leaf of the policy, whether its custodian has confirmed the share.
+    pub confirmed: Vec<bool>,
+}
+
+rows::encoded_key_part!(HolderClass);
+
+impl HolderClass {
+    /// Returns `None` for a key that opens no data.
+    pub(super) fn of(row: &EpochRow) -> Option<Self> {
+        (row.opened_ms.is_some() && !row.ended).then(|| Self {
+            policy: row.policy,
+            mark: row.history.mark,
+            confirmed: row.leaves.iter().map(|leaf| leaf.state == LeafState::Acked).collect(),
+        })
+    }
+}
 
 /// For each policy, the custodians that may hold a share of one key under it.
 pub type Holders = BTreeMap<PolicyId, BTreeSet<CustodianId>>;

@@ -1,17 +1,32 @@
 //! The rows of a move, and queries on them.
 
-use super::rows::{Holders, KeyClass, MoveRow, OldShares, OldSharesRow};
+use super::rows::{HolderClass, Holders, KeyClass, MoveRow, OldShares, OldSharesRow};
 use crate::deletion::admin_list::admin_key_id;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, MoveMark, table};
-use crate::tolerance::put_epoch;
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::{ChatId, CustodianId, KeyEpoch, KeyId, PolicyId};
+use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, PolicyId};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
 use std::collections::BTreeSet;
 
 const CLASSES_MAX: usize = 4096;
+
+/// Writes an epoch's row, and counts its key. Nothing else may write such a row.
+pub(crate) fn put_epoch(kv: &mut dyn Kv, key: (ChatId, EpochNo), row: &EpochRow) -> KvResult<()> {
+    let before = table::EPOCH.get(kv, key)?.and_then(|row| HolderClass::of(&row));
+    let after = HolderClass::of(row);
+    if before != after {
+        for (class, change) in [(before, -1), (after, 1)] {
+            let Some(class) = class else { continue };
+            match table::HOLDER_COUNT.get(kv, &class)?.unwrap_or(0).saturating_add_signed(change) {
+                0 => table::HOLDER_COUNT.delete(kv, &class)?,
+                count => table::HOLDER_COUNT.put(kv, &class, &count)?,
+            }
+        }
+    }
+    table::EPOCH.put(kv, key, row)
+}
 
 /// Writes the row of an epoch's key or of an admin key.
 pub(crate) fn put_split(kv: &mut dyn Kv, key: &MovedKey, row: &EpochRow) -> KvResult<()> {

@@ -15,9 +15,8 @@ use crate::deletion::rows::{
     PendingRow, Preserved, RekeyRow, RemovedRow, RetiredRow, Timer,
 };
 use crate::limits::{METADATA_MS_MAX, SEALED_BYTES_MAX};
-use crate::moves::rows::{KeyClass, MoveRow, OldSharesRow};
+use crate::moves::rows::{HolderClass, KeyClass, MoveRow, OldSharesRow};
 use crate::objects::{ObjectRef, ObjectRow, Placement, UploadRow};
-use crate::tolerance::HolderClass;
 use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::deletion::pending::PENDING_MS;
@@ -407,7 +406,7 @@ quorate_core::tables! {
 
     // ---- Epochs and their shares
 
-    /// Each epoch with the split of its current key. Write it only with `tolerance::put_epoch`.
+    /// Each epoch with the split of its current key. Write it only with `moves::state::put_epoch`.
     pub EPOCH: Table<(ChatId, EpochNo), EpochRow> = Table::new(0x05, "epoch").up_to(256 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),

@@ -12,9 +12,9 @@ use crate::deletion::rows::{
 use crate::limits::{
     COLLECTION_MS_MAX, COLLECTION_MS_MIN, LIST_PARTS_MAX, REKEY_BURST_MAX, REKEY_INTERVAL_MS,
 };
+use crate::moves::state::put_epoch;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, OpenEpoch, missing, table};
-use crate::tolerance::put_epoch;
 use quorate_authz::deletion::Deletion;
 use quorate_core::crypto::message::record_keys::PART_BYTES_MAX;
 use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH};
