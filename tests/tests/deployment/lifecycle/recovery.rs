@@ -1,7 +1,7 @@
 //! Recovers a home from a node that is behind, as `docs/operations/nodes.md` says.
 
 use super::guide::Shell;
-use super::restore::assert_fails;
+use super::restore::{assert_fails, texts};
 use crate::world::{HOME, World, eventually, http_get, node, topology};
 use anyhow::ensure;
 use std::time::Duration;
@@ -56,7 +56,7 @@ fn a_recovered_home_serves_nobody_until_it_has_taken_over_and_caught_up_with_the
     assert_eq!(opened.code, Some(6), "{opened:?}");
     assert!(opened.out.contains(&format!("chat {late}: created after")), "{opened:?}");
     world.send(&chat, &["new".into()]);
-    assert_eq!(world.texts(&chat), ["stays", "new"]);
+    assert_eq!(texts(&world, &chat), ["stays", "new"]);
     assert_ne!(anna_reads(&world), Some(0));
     world.quorate_ok(&["home", "backup", &target]);
 
