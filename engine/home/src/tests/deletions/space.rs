@@ -46,7 +46,8 @@ fn nearly_full_disks_refuse_what_an_account_can_repeat_without_end() {
         Command::Deletion(DeletionStep::Retry(id.hash, signed(&d, 1, false)))
     };
     let (chat, by, stranger) = (start.chat, account(1), |n| AccountId([100 + n; 32]));
-    let cases: [(u8, &dyn Fn(&Scene, u8) -> Command); 7] = [
+    type NthCommand<'a> = &'a dyn Fn(&Scene, u8) -> Command;
+    let cases: [(u8, NthCommand<'_>); 7] = [
         (1, &|s, _| submit(&s.statement(1, Anyone, &[1, 2]))),
         (1, &|s, _| submit(&s.statement(1, Clear, &[]))),
         (1, &|s, _| submit(&s.statement(1, Chat, &[]))),
