@@ -176,8 +176,6 @@ describe("an account's export", { timeout: 5 * WAIT_MS }, () => {
       ...{ file: "../../.bashrc", photo: "/etc/passwd" },
       "quorate:files": { file: first.files[0]!.id, photo: "00".repeat(16) },
     });
-    await send(bo, group, { "quorate:part": { part: 0, parts: 2, json: "half" } });
-    await send(bo, group, { "quorate:part": 1 });
     // No client writes annotations yet.
     const annotating: typeof fetch = (url, init) => {
       const isAppend = String(url).endsWith("/messages") && init?.method === "POST";
@@ -206,7 +204,6 @@ describe("an account's export", { timeout: 5 * WAIT_MS }, () => {
         [resultOf(archive), "Dora"],
         // `JSON.parse` would hide a difference in these.
         [resultOf(imported), `"n": ${LONG_NUMBER},\n   "text": "one",\n   "text": "two"`],
-        [resultOf(group), "half"],
         [`chats/${group}/annotations.jsonl`, "vote"],
         [`chats/${group}/deletions.jsonl`, "unreadable"],
       ] as const)
@@ -282,7 +279,7 @@ describe("an account's export", { timeout: 5 * WAIT_MS }, () => {
     const archive = { "quorate:archive": { version: 1, layout: "single" } };
     const chat = { "quorate:chat": { profile_records: 1 } };
     const setProfile = ({ run }: Person, id: string, profile: object) =>
-      run("message", "edit", id, "0", "--content", JSON.stringify(profile));
+      run("message", "edit", id, "0", "--content", JSON.stringify(profile), "--keep-files");
     const ways: [
       author: Person,
       profile: object,
@@ -453,6 +450,15 @@ describe("an account's export", { timeout: 5 * WAIT_MS }, () => {
         complete: false,
         accounts: accounts.map(({ username: _, ...rest }) => rest),
       });
+  });
+
+  it("stays complete whatever parts another member sends", async () => {
+    const [ivy, jon] = [await world.commandLine("ivy"), await world.commandLine("jon")];
+    const { id } = await jon.me.dialogue(ivy.me.account);
+    for (const part of [1, { part: 0, parts: 2, json: "half" }])
+      await jon.me.chat(id).append({ "quorate:part": part });
+    await ivy.me.chat(id).accept();
+    for (const files of await exportTwice(ivy)) assert.match(files[resultOf(id)]!, /half/);
   });
 
   it("lacks an archive that its owner has deleted", async () => {
