@@ -71,7 +71,7 @@ pub struct Listing {
     pub order: OrderId,
     /// When it was made, by the home's clock.
     pub made_ms: WallMs,
-    /// The chats that at least one custodian reported as this home's.
+    /// The chats that a quorum of custodians reported as this home's.
     pub chats: BTreeSet<ChatId>,
     /// What each custodian that answered says about the chats of all homes.
     pub lists: Vec<SealedChats>,

@@ -1,14 +1,14 @@
 //! Determines which chats, devices and dates a disclosure order covers.
 //!
 //! Custodians resolve an order's accounts from their own membership records, and release keys by
-//! those. So an extra chat in an answer opens nothing, and a missing chat is their responsibility.
+//! those. The home believes what a quorum answers. The recipient learns of other chats from the
+//! lists that custodians seal to it.
 
 use crate::context::Context;
 use crate::error::{OperationError, Result, invalid, not_done, quorum_error, quorum_problem};
 use crate::shard::Shard;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::Order;
-use quorate_authz::orders::SCOPE_MAX;
 use quorate_core::crypto::disclosure::PartBinding;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::policy::Policy;
@@ -28,7 +28,7 @@ const ORDER_MS_MAX: u64 = 4_000;
 
 /// This home's part of an order.
 pub struct Accounts {
-    /// This home's chats that at least one custodian releases under the order.
+    /// This home's chats that a quorum names.
     pub chats: BTreeSet<ChatId>,
     /// Devices that a quorum confirms.
     pub devices: BTreeSet<DeviceId>,
@@ -70,23 +70,24 @@ pub async fn resolve_accounts(cx: &Context, id: &OrderId) -> Result<Accounts> {
         let none = NoQuorum { answered, refused, unreachable, lied, ..NoQuorum::default() };
         return Err(too_few_releases(id, policy, &none));
     }
-    let devices: BTreeSet<_> = replies.values().flat_map(|t| &t.devices).copied().collect();
-    let believed = devices.into_iter().filter(|device| {
-        let say = replies.iter().filter(|(_, t)| t.devices.contains(device));
-        policy.satisfied_by(&say.map(|(c, _)| c.clone()).collect())
-    });
-    let devices = believed.collect();
-    let chats: BTreeSet<ChatId> = replies.values().flat_map(|t| &t.chats).copied().collect();
-    // Each custodian has a limit, so more chats than this mean a dishonest answer.
-    let most =
-        policy.custodians().len() * (quorate_protocol::order_chats::ORDER_CHATS_MAX + SCOPE_MAX);
-    if chats.len() > most {
-        return Err(invalid(format!(
-            "order {id} covers {} chats; the limit is {most}",
-            chats.len()
-        )));
-    }
+    let devices = named_by_quorum(policy, &replies, |reply| &reply.devices);
+    // The recipient refuses a whole result that has an invented chat.
+    let chats = named_by_quorum(policy, &replies, |reply| &reply.chats);
     Ok(Accounts { chats, devices, lists: replies.into_values().map(|reply| reply.list).collect() })
+}
+
+/// Returns the items that are in the lists of enough custodians to open a key.
+fn named_by_quorum<R, T: Copy + Ord>(
+    policy: &Policy,
+    replies: &BTreeMap<CustodianId, R>,
+    list: impl Fn(&R) -> &BTreeSet<T>,
+) -> BTreeSet<T> {
+    let mut all: BTreeSet<T> = replies.values().flat_map(&list).copied().collect();
+    all.retain(|item| {
+        let naming = replies.iter().filter(|(_, reply)| list(reply).contains(item));
+        policy.satisfied_by(&naming.map(|(custodian, _)| custodian.clone()).collect())
+    });
+    all
 }
 
 /// Explains how many more legal systems must release, and which custodians would suffice.
@@ -115,7 +116,8 @@ pub fn too_few_releases(id: &OrderId, policy: &Policy, e: &NoQuorum) -> Operatio
     ];
     let groups = groups.iter().filter(|(_, who)| !who.is_empty());
     let groups = groups.map(|(what, who)| format!("{what}: {who}")).collect::<Vec<_>>().join("; ");
-    let detail = format!("order {id} opens nothing: at least {systems} must release. {groups}");
+    let detail =
+        format!("order {id} cannot be executed: at least {systems} must release. {groups}");
     quorum_error(detail, quorum_problem(&e))
 }
 
