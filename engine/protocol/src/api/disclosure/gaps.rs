@@ -67,18 +67,24 @@ impl Gaps {
 
     pub fn add_records(&mut self, m: &Manifest) {
         let chat = m.chat;
-        self.add_part(chat, m.preserved_since_ms, &m.withheld);
-        self.add(m.pending_until_ms.map(|until_ms| Gap::PendingDeletion { chat, until_ms }));
+        self.add_part(chat, m.preserved_since_ms, m.pending_until_ms, &m.withheld);
         self.add((!m.held).then_some(Gap::NotAtHome { chat }));
         self.add(m.imported_later.then_some(Gap::ImportedLater { chat }));
         self.add(m.restored_ms.map(|at_ms| Gap::Restored { home: m.home.clone(), at_ms }));
     }
 
     pub fn add_objects(&mut self, m: &ObjectsManifest) {
-        self.add_part(m.chat, m.preserved_since_ms, &m.withheld);
+        self.add_part(m.chat, m.preserved_since_ms, m.pending_until_ms, &m.withheld);
     }
 
-    fn add_part(&mut self, chat: ChatId, hold_ms: Option<WallMs>, withheld: &[WithheldEpoch]) {
+    fn add_part(
+        &mut self,
+        chat: ChatId,
+        hold_ms: Option<WallMs>,
+        pending_ms: Option<WallMs>,
+        withheld: &[WithheldEpoch],
+    ) {
+        self.add(pending_ms.map(|until_ms| Gap::PendingDeletion { chat, until_ms }));
         self.add(withheld.iter().map(|w| Gap::Withheld { chat, why: w.why }));
         let has_changed = *self.holds.entry(chat).or_insert(hold_ms) != hold_ms;
         self.add(has_changed.then_some(Gap::HoldChanged { chat }));

@@ -56,6 +56,9 @@ pub struct ObjectsManifest {
     /// As in [`Manifest`](super::Manifest).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preserved_since_ms: Option<WallMs>,
+    /// Likewise. A deletion can become pending after the chat's records were fetched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_until_ms: Option<WallMs>,
     /// This part starts after this object.
     pub after: Option<BlobId>,
     /// The `after` of the next part, or `None` at the end.

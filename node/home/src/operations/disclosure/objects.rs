@@ -19,6 +19,7 @@ use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::{BlobId, ChatId, WallMs};
 use quorate_home::deletion::holds::stored_object;
 use quorate_home::deletion::list::Ciphertext;
+use quorate_home::deletion::pending::next_due_ms;
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
 use quorate_home::read::{self, shown_object};
 use quorate_log::HexBytes;
@@ -62,7 +63,8 @@ async fn part(
     after: Option<BlobId>,
 ) -> Result<Part> {
     let cx = &objects.cx;
-    let (found, next, preserved_since_ms) = scan(shard, &scope, &chat, after)?;
+    let ScannedObjects { found, next, preserved_since_ms, pending_until_ms } =
+        scan(shard, &scope, &chat, after)?;
     let (found, unconfirmed): (Vec<_>, Vec<_>) =
         found.into_iter().partition(|(_, row, ..)| scope.confirms(&row.header.device));
     let needed = found.iter().filter(|(_, _, chunks, _)| !chunks.is_empty()).map(|(.., key)| *key);
@@ -78,6 +80,7 @@ async fn part(
         chat,
         records_of: scope.records_of(),
         preserved_since_ms,
+        pending_until_ms,
         after,
         next,
         made_ms: scope.made_ms,
@@ -93,13 +96,20 @@ async fn part(
     Ok(part)
 }
 
-/// Returns one part's objects, the next part's cursor, and the start of the chat's legal hold.
+/// One part's objects, and what its manifest says about the same state of the chat.
+struct ScannedObjects {
+    found: Vec<ObjectInScope>,
+    next: Option<BlobId>,
+    preserved_since_ms: Option<WallMs>,
+    pending_until_ms: Option<WallMs>,
+}
+
 fn scan(
     shard: &Shard,
     scope: &OrderScope,
     chat: &ChatId,
     after: Option<BlobId>,
-) -> Result<(Vec<ObjectInScope>, Option<BlobId>, Option<WallMs>)> {
+) -> Result<ScannedObjects> {
     view_with_hold(shard, chat, |kv, hold| {
         let find = if hold.is_some() { read::object } else { shown_object };
         let live = read::objects_by(kv, chat, after.as_ref(), PART_OBJECTS_MAX, find)?;
@@ -135,7 +145,12 @@ fn scan(
                 break;
             }
         }
-        Ok((found, next, hold.map(|hold| hold.since_ms(kv)).transpose()?))
+        Ok(ScannedObjects {
+            found,
+            next,
+            preserved_since_ms: hold.map(|hold| hold.since_ms(kv)).transpose()?,
+            pending_until_ms: next_due_ms(kv, chat)?.filter(|_| hold.is_none()),
+        })
     })
 }
 

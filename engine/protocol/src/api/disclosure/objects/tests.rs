@@ -75,6 +75,7 @@ fn part(after: Option<u8>, next: Option<u8>, objects: &[(u8, WallMs)]) -> Part {
     }
     let manifest = ObjectsManifest {
         preserved_since_ms: None,
+        pending_until_ms: None,
         deployment: D,
         home: home(),
         order: ORDER,
