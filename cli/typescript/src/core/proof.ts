@@ -224,7 +224,11 @@ class Judge {
         Math.min(a.remaining.oldest_ms ?? at_ms, a.time_ms, at_ms);
       const counting = recent
         .filter((a) => !a.remaining.first_epochs?.some((epoch) => this.#covers(epoch)))
-        .filter((a) => what !== "clear" || beforeMs(a) >= at_ms - CLOCK_AHEAD_MS_MAX)
+        .filter((a) =>
+          what === "clear"
+            ? beforeMs(a) >= at_ms - CLOCK_AHEAD_MS_MAX
+            : a.remaining.oldest_ms === undefined,
+        )
         .sort((a, b) => beforeMs(b) - beforeMs(a));
       const spreads = this.#keys.map((key) => spread(key, ofKey(all, key)));
       const cleared = [...new Set(signers(counting))];

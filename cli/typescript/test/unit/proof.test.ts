@@ -118,6 +118,10 @@ test("a cleared or deleted chat is unreadable only if no epoch that it covers ha
     all({ remaining: { ...holding().remaining, first_epochs } });
   assert.equal(await levelOf(left(), [KEY], [], "chat"), "unreadable");
   assert.equal(await levelOf(left(9), [KEY], [], "chat"), "hidden");
+  const unsearched = (oldest_ms: number | undefined) =>
+    all({ remaining: { ...holding().remaining, first_epochs: undefined, oldest_ms } });
+  assert.equal(await levelOf(unsearched(undefined), [KEY], [], "chat"), "unreadable");
+  assert.equal(await levelOf(unsearched(1), [KEY], [], "chat"), "hidden");
   assert.equal(await levelOf(left(9), [KEY], [6], "clear"), "unreadable");
   assert.equal(await levelOf(left(2, 9), [KEY], [6], "clear"), "hidden");
   assert.equal(await levelOf(left(), [KEY], [3], "clear"), "hidden");

@@ -280,7 +280,12 @@ impl ProofCheck<'_> {
             recent.insert(a.custodian.clone());
             // An attestation says nothing about keys that arrived after it.
             let before_ms = a.remaining.oldest_ms.unwrap_or(u64::MAX).min(a.time_ms);
-            if is_clear && before_ms.saturating_add(STATEMENT_AHEAD_MS_MAX) < signed.at_ms {
+            // This works even in a chat with too many keys to search.
+            let holds_deleted_key = match is_clear {
+                true => before_ms.saturating_add(STATEMENT_AHEAD_MS_MAX) < signed.at_ms,
+                false => a.remaining.oldest_ms.is_some(),
+            };
+            if holds_deleted_key {
                 continue;
             }
             match &a.remaining.first_epochs {

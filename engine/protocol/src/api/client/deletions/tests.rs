@@ -312,6 +312,9 @@ fn a_proof_of_a_whole_chat_fails_while_custodians_hold_another_epoch() {
             "{epochs:?}"
         );
     }
+    let unsearched =
+        proof_of(Chat, 3, |a| (a.remaining.first_epochs, a.remaining.oldest_ms) = (None, Some(1)));
+    assert_eq!(verify(&unsearched).unwrap().level, Hidden, "they still hold a key");
     let one_holds = proof_of(Chat, 3, |a| {
         a.purged = true;
         a.remaining.first_epochs = Some(Vec::from_iter((a.custodian == custodian(1)).then_some(9)));
