@@ -15,11 +15,11 @@ use quorate_deployment::pki::attest::{Attestation, attested_by, claimed_signer};
 use quorate_deployment::pki::trust::revisions::{Revisions, Trusted};
 use quorate_protocol::api::disclosure::gaps::Gaps;
 use quorate_protocol::api::disclosure::objects::ObjectsManifest;
-use quorate_protocol::api::disclosure::{Manifest, SignedBy, SignedPart, signed_bytes};
+use quorate_protocol::api::disclosure::{Listing, Manifest, SignedBy, SignedPart, signed_bytes};
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{Files, ResultPart, Volume, home_file, read_json};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -159,15 +159,13 @@ enum Delivered {
 }
 
 /// Reads a manifest, and counts what no earlier execution of its order has `delivered`.
-///
-/// Returns `None` for the part that only lists chats.
 fn part(
     home: HomeId,
     json: &str,
     delivered: &mut BTreeSet<(OrderId, ChatId, Delivered)>,
 ) -> Option<ResultPart> {
     let one = |bytes| Volume { records: 1, bytes };
-    let mut gaps = Gaps::default();
+    let (mut gaps, mut listed) = (Gaps::default(), None);
     let (order, made_ms, volumes, opened) =
         if let Ok(m) = serde_json::from_str::<ObjectsManifest>(json) {
             let new = m
@@ -187,12 +185,14 @@ fn part(
             gaps.add_records(&m);
             (m.order, m.made_ms, Volume::totals(sizes), m.opened)
         } else {
-            return None;
+            let listing = serde_json::from_str::<Listing>(json).ok()?;
+            listed = Some(listing.chats);
+            (listing.order, listing.made_ms, BTreeMap::new(), Vec::new())
         };
     let keys = opened.iter().map(|epoch| epoch.key).collect();
     let releases = opened.into_iter().flat_map(|epoch| epoch.releases).collect();
     let is_incomplete = !gaps.is_complete();
-    Some(ResultPart { home, order, made_ms, is_incomplete, volumes, keys, releases })
+    Some(ResultPart { home, order, made_ms, is_incomplete, listed, volumes, keys, releases })
 }
 
 /// Finds the home that signed the first part of a result, among the revisions since `date_ms`.

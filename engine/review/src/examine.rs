@@ -29,6 +29,7 @@ use quorate_core::types::{
     ChatId, CustodianId, DeploymentId, HomeId, KeyId, OrderId, PolicyId, Structure, WallMs,
 };
 use quorate_protocol::api::audit::SubmittedOrders;
+use quorate_protocol::api::disclosure::gaps::Gaps;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +71,7 @@ pub struct Audit {
     pub receipts: Option<u64>,
     /// Data disclosed under orders in the period, by category.
     pub disclosed: Option<BTreeMap<String, Volume>>,
-    /// Results of the period whose manifests have a gap, once for each order and home.
+    /// Results of the period with a gap that shows without their key, once for each order and home.
     pub incomplete_results: Option<u64>,
     /// The sum over all homes. `None` if one of them is unknown.
     pub metadata: Option<Metadata>,
@@ -230,7 +231,14 @@ pub fn examine_after(
             parts.iter().filter(|p| request.period.has(p.made_ms)).flat_map(|p| &p.volumes);
         Volume::totals(volumes.map(|(category, volume)| (category.as_str(), *volume)))
     });
-    let incomplete = parts.iter().filter(|p| p.is_incomplete && request.period.has(p.made_ms));
+    let has_gap = |part: &ResultPart| {
+        let mut gaps = Gaps::default();
+        if let (Some(listed), Some(order)) = (&part.listed, all_orders.get(&part.order)) {
+            gaps.add_scope(&order.scope, part.made_ms, (homes.all.len() == 1).then_some(listed));
+        }
+        part.is_incomplete || !gaps.is_complete()
+    };
+    let incomplete = parts.iter().filter(|p| has_gap(p) && request.period.has(p.made_ms));
     let incomplete = BTreeSet::from_iter(incomplete.map(|p| (p.order, &p.home))).len() as u64;
     let incomplete_results = disclosed.is_some().then_some(incomplete);
     let orders = documents::orders(files, all_orders, &executed, &mut notes);

@@ -165,7 +165,7 @@ fn orders(r: &Report, out: &mut String) {
         "accounts named",
         "chats named",
         "approved",
-        "carried out",
+        "with released shares",
     ];
     out.push_str(&table("orders", &header, rows));
     out.push_str("<p>Country and legal basis are as each order states them. An account that several orders name counts for each. An order that names a chat covers all its members.</p>\n");

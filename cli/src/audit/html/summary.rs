@@ -145,7 +145,7 @@ type Highlight = (&'static str, &'static str, &'static str, &'static str);
 
 const DEMANDS: [Highlight; 6] = [
     ("orders_received", "order", "orders", "to disclose content received"),
-    ("orders_executed", "order", "orders", "carried out"),
+    ("orders_executed", "order", "orders", "for which custodians released shares"),
     ("chats_disclosed", "chat", "chats", "opened under orders"),
     ("records_disclosed", "record", "records", "handed over, counting chat titles"),
     ("metadata_disclosures", "disclosure", "disclosures", "of who wrote when"),

@@ -121,7 +121,7 @@ fn text(r: &Report, signed: Option<&SignedStatement>) -> String {
             format!("{} and {}", counted(a, "account"), counted(c, "whole chat"))
         });
         out += &format!(
-            "\norders from {country}, {kind}: {} received for {named}, {} approved, {} carried out",
+            "\norders from {country}, {kind}: {} received for {named}, {} approved, {} with released shares",
             group.received, group.approved, group.executed
         );
     }

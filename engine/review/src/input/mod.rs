@@ -102,6 +102,8 @@ pub struct ResultPart {
     pub made_ms: WallMs,
     /// Whether the home says that it withholds content.
     pub is_incomplete: bool,
+    /// The home's chats under the order, if this is the part that lists them.
+    pub listed: Option<BTreeSet<quorate_core::types::ChatId>>,
     /// By record category.
     pub volumes: BTreeMap<String, Volume>,
     /// The keys that were opened for it.

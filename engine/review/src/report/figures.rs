@@ -128,7 +128,11 @@ impl Figures<'_> {
         self.orders("orders_approved", "… approved by at least one custodian", |o| o.approved_ms);
         self.orders("orders_refused", "… rejected by at least one officer", |o| o.refused_ms);
         self.orders("orders_withdrawn", "… withdrawn", |o| o.withdrawn_ms);
-        self.orders("orders_executed", "… carried out", |o| o.executed_ms);
+        self.orders(
+            "orders_executed",
+            "… for which at least one custodian released shares",
+            |o| o.executed_ms,
+        );
         let what = "results of orders that may lack content";
         self.given("results_incomplete", what, Attested, audit.incomplete_results);
         let chats = openings.ordered.len() as u64;

@@ -14,7 +14,7 @@ pub(super) struct Openings {
     pub(super) by_day: BTreeMap<u64, ByReason>,
     /// Requests that no custodian granted, without the audit's tests.
     pub(super) refused: u64,
-    /// The chats whose keys were released under an order.
+    /// The chats for which enough custodians to open a key released shares under one order.
     pub(super) ordered: BTreeSet<Option<ChatId>>,
     /// Requests of the audit's drills and decoys.
     pub(super) tests: u64,
@@ -43,6 +43,7 @@ pub(super) fn count(audit: &Audit, files: &dyn Files) -> Openings {
             test_chats.remove(&chat);
         }
     }
+    let mut under_orders = BTreeMap::<_, BTreeSet<_>>::new();
     for access in all {
         let request = &access.request;
         // The auditor's list must not hide an order.
@@ -51,7 +52,10 @@ pub(super) fn count(audit: &Audit, files: &dyn Files) -> Openings {
         } else if access.released_by.is_empty() {
             out.refused += 1;
         } else {
-            out.ordered.extend(request.order.map(|_| request.chat));
+            if let Some(order) = request.order {
+                let by = under_orders.entry((order, request.chat)).or_default();
+                by.extend(access.released_by.iter().cloned());
+            }
             let reason = match request.reason.as_str() {
                 _ if request.order.is_some() => "order",
                 known @ ("read" | "write" | "search" | "deletion" | "drill") => known,
@@ -62,5 +66,11 @@ pub(super) fn count(audit: &Audit, files: &dyn Files) -> Openings {
             *day.entry(reason.to_owned()).or_default() += 1;
         }
     }
+    // Without a policy, any share may have opened a key.
+    let policies = &audit.policies;
+    under_orders.retain(|_, by| {
+        policies.is_empty() || policies.iter().any(|p| p.structure.satisfied_by(by))
+    });
+    out.ordered = under_orders.into_keys().map(|(_, chat)| chat).collect();
     out
 }

@@ -142,5 +142,8 @@ fn a_result_that_withheld_content_counts_once() {
     let incomplete = ResultPart { is_incomplete: true, ..w.result() };
     assert_eq!(count(&[]), None);
     assert_eq!(count(&[w.result()]), Some(0));
+    let listing =
+        |chats: &[_]| ResultPart { listed: Some(chats.iter().copied().collect()), ..w.result() };
+    assert_eq!([&[CHAT][..], &[]].map(|chats| count(&[listing(chats)])), [Some(0), Some(1)]);
     assert_eq!(count(&[incomplete.clone(), w.result(), incomplete]), Some(1));
 }

@@ -672,6 +672,7 @@ impl World {
             order: self.order,
             made_ms: T0 + 8 * DAY,
             is_incomplete: false,
+            listed: None,
             volumes,
             keys,
             releases,
