@@ -159,7 +159,9 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
             };
             if out.as_ref().is_some_and(|o| o.as_os_str() == "-") {
                 let stream = async {
-                    let out = &mut StdoutWriter;
+                    // A reader that has left has not seen the file, so that must be an error.
+                    let out: &mut (dyn std::io::Write + Send) =
+                        if has_timer { &mut std::io::stdout() } else { &mut StdoutWriter };
                     match &key {
                         Some(key) => {
                             encrypted::write(&client, &chat, &object, key, out, &|_| {}).await?
@@ -168,9 +170,12 @@ pub async fn run(command: ObjectCommand, context: &Context) -> CommandResult {
                             objects::write_rest(&client, &chat, &object, 0, out, &|_| {}).await?
                         }
                     }
+                    let flushed = out.flush();
+                    flushed.map_err(|e| Failure::file("write", "standard output".as_ref(), &e))?;
                     Ok(Exit::Ok)
                 };
-                let exit = until_reader_leaves(stream).await?;
+                let exit =
+                    if has_timer { stream.await } else { until_reader_leaves(stream).await }?;
                 mark_seen.await?;
                 return Ok(exit);
             }

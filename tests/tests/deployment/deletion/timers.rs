@@ -119,6 +119,12 @@ fn check_seen(world: &World, file: &str, group: &str) {
     };
     let unasked = world.quorate_as("bo", &["object", "get", chat, &unseen, "--out", &copy]);
     assert!(unasked.code == Some(2) && unasked.err.contains("--mark-seen"), "{unasked:?}");
+    // A reader that has left has not seen the file, so it is among those that are left below.
+    let mut piped =
+        std::process::Command::new(quorate_tests::deployment::binary("quorate").unwrap());
+    piped.arg("--deployment").arg(world.dir()).args(["--identity", "bo", "object", "get"]);
+    piped.args([chat, &unseen, "--mark-seen", "--out", "-"]).stdout(std::io::pipe().unwrap().1);
+    assert_eq!(piped.status().unwrap().code(), Some(1));
     assert_eq!(get(TESTER, &unseen), None, "the sender starts no timer");
     assert_eq!(get("bo", &slow).unwrap(), get("bo", &slow).unwrap(), "the timer started again");
     get("bo", &quick).unwrap();
