@@ -54,10 +54,14 @@ impl StagingDir {
 
     /// Syncs an output, and gives it its final name.
     pub(crate) fn publish(&self, target: &Path) -> Result<(), Failure> {
-        let staged = self.path_for(target)?;
-        let published = sync_tree(&staged).and_then(|()| files::rename_durably(&staged, target));
-        published.map_err(|e| Failure::file("write", target, &e))
+        move_durably(&self.path_for(target)?, target)
     }
+}
+
+/// Syncs a file or a directory with all that is in it, and renames it.
+pub(crate) fn move_durably(from: &Path, to: &Path) -> Result<(), Failure> {
+    let moved = sync_tree(from).and_then(|()| files::rename_durably(from, to));
+    moved.map_err(|e| Failure::file("write", to, &e))
 }
 
 impl Drop for StagingDir {

@@ -6,7 +6,7 @@
 
 use super::gaps;
 use super::objects::{self, ObjectCounts, ObjectFile, Source};
-use super::parts::{PARTS_MAX, StagingDir, altered, read_parts};
+use super::parts::{PARTS_MAX, StagingDir, altered, move_durably, read_parts};
 use super::statements::{deployment_id, load, wrong};
 use crate::audit::results::home_of;
 use crate::audit::text::AUTHORSHIP;
@@ -127,7 +127,9 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
     let others = charter.iter().flat_map(|charter| charter.homes()).map(|d| d.id.as_str());
     let others = Vec::from_iter(others.filter(|name| name != home));
     let staging = StagingDir::beside(&args.out)?;
-    let (listing, mut kept) = fetch(&staging.dir_for(&args.out)?, &envelope, &id, context).await?;
+    let dir = staging.dir_for(&args.out)?;
+    let fetched = fetch(&dir, &envelope, &id, context).await;
+    let (listing, mut kept) = fetched.map_err(|e| keep_for_audit(&dir, &args.out, e))?;
     staging.publish(&args.out)?;
     let is_only_home = charter.is_some() && others.is_empty();
     kept.gaps.add_scope(&order.scope, listing.made_ms, is_only_home.then_some(&listing.chats));
@@ -151,6 +153,23 @@ pub(crate) async fn execute(args: &Execute, context: &Context) -> CommandResult 
         text + &gaps::lines(&kept.gaps, &order.scope)
     })?;
     Ok(gaps::exit(&kept.gaps))
+}
+
+/// Keeps the parts of a failed execution, because audits ask for each key that it has opened.
+fn keep_for_audit(staged: &Path, out: &Path, mut failure: Failure) -> Failure {
+    // The first part only lists chats.
+    if staged.join(part_name(2)).exists() {
+        let name = out.file_name().unwrap_or_default().display();
+        let kept = out.with_file_name(format!("{name}.failed-{}", quorate_client::now_ms()));
+        failure.next += &match move_durably(staged, &kept) {
+            Ok(()) => format!(
+                "; some keys were already opened, so give {} to the auditors, and not to the recipient",
+                kept.display()
+            ),
+            Err(e) => format!("; the parts that auditors need could not be kept: {}", e.what),
+        };
+    }
+    failure
 }
 
 async fn fetch(

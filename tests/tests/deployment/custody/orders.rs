@@ -338,6 +338,37 @@ fn an_order_gets_the_last_words_of_a_quiet_chat_and_nothing_that_follows() {
 }
 
 #[test]
+fn a_failed_execution_keeps_the_parts_that_audits_ask_for() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let mut chats = ["one", "two"].map(|title| world.chat(title));
+    chats.sort();
+    let (to, scratch) = (moment(), world.scratch().to_owned());
+    let run = |world: &World, line: &str| {
+        world.quorate(&Vec::from_iter(line.replace('@', text(&scratch)).split_whitespace()))
+    };
+    ruling_of(&scratch);
+    done(run(&world, "order recipient-key --out @/court.key"));
+    done(run(&world, "officer init-key --no-passphrase --out @/clerk.key"));
+    let [first, frozen] = &chats;
+    let open = format!(
+        "--json order open ch is --key @/clerk.key --issuer court --legal-basis law --reason served \
+         --document @/ruling.pdf --recipient @/court.key.pub --chat {first} --chat {frozen} \
+         --from 2020-01-01 --to {to} --out @/order"
+    );
+    let opened: Value = serde_json::from_str(&done(run(&world, &open))).unwrap();
+    for custodian in ["ch", "is"] {
+        approve(&mut world, custodian, opened["order"].as_str().unwrap());
+    }
+    done(run(&world, &format!("custodian freeze is --chat {frozen} --reason doubt")));
+
+    let failed = run(&world, "order execute @/order --out @/result");
+    assert!(failed.code == Some(4) && !scratch.join("result").exists(), "{failed:?}");
+    let kept = failed.err.split_whitespace().find(|word| word.contains("result.failed-"));
+    let part = std::fs::read_to_string(Path::new(kept.unwrap()).join("part-000002.json"));
+    assert!(part.unwrap().contains(first));
+}
+
+#[test]
 fn an_order_for_the_old_dates_of_an_imported_chat_is_incomplete_among_many_orders() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let scratch = world.scratch().to_owned();
