@@ -30,6 +30,7 @@ pub use file::{
     CustodianFacts, Facts, HomeFacts, LoadError, NamedPolicy, POLICIES_MAX, POLICY_FILE_BYTES_MAX,
     PolicyFile, Problem, declared_blocs, load, normal, rename_custodian,
 };
+pub use sets::satisfied;
 
 use crate::types::{CustodianId, PolicyId, Structure};
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 
 pub(super) type Set = BTreeSet<CustodianId>;
 
-pub(super) fn satisfied(node: &Structure, set: &Set) -> bool {
+/// Whether this set of custodians may open a key that was split by `structure`.
+pub fn satisfied(node: &Structure, set: &Set) -> bool {
     match node {
         Structure::Leaf(id) => set.contains(id),
         Structure::Gate { threshold, children } => {

@@ -4,6 +4,7 @@ use crate::examine::Audit;
 use crate::input::{Files, TEST_CHATS, read_json};
 use crate::journal::access::{AccessQuery, accesses};
 use crate::replay::tally::{ByReason, DAY_MS};
+use quorate_core::policy::satisfied;
 use quorate_core::types::ChatId;
 use quorate_log::RESTORE_DRILL;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,7 +70,7 @@ pub(super) fn count(audit: &Audit, files: &dyn Files) -> Openings {
     // Without a policy, any share may have opened a key.
     let policies = &audit.policies;
     under_orders.retain(|_, by| {
-        policies.is_empty() || policies.iter().any(|p| p.structure.satisfied_by(by))
+        policies.is_empty() || policies.iter().any(|p| satisfied(&p.structure, by))
     });
     out.ordered = under_orders.into_keys().map(|(_, chat)| chat).collect();
     out

@@ -12,6 +12,24 @@ fn report_with(w: &World, test_chats: &[ChatId]) -> Report {
 }
 
 #[test]
+fn the_shares_of_one_custodian_open_no_chat() {
+    let mut w = World::honest();
+    let opened = |w: &World| {
+        report_with(w, &[]).figures.iter().find(|f| f.name == "chats_disclosed").unwrap().all
+    };
+    for (custodian, expected) in [(0, 1), (1, 2)] {
+        w.logs[custodian].release(
+            T0 + 11 * DAY,
+            (EntryKind::OrderRelease, "order"),
+            0,
+            (OTHER, &[50]),
+        );
+        w.journal();
+        assert_eq!(opened(&w), Some(expected));
+    }
+}
+
+#[test]
 fn only_the_auditors_list_marks_a_request_as_a_test_and_it_hides_no_order() {
     let mut w = World::honest();
     for log in &mut w.logs[..2] {

@@ -200,3 +200,18 @@ pub fn view_with_hold<T>(
     })?;
     found.ok_or_else(|| not_done(format!("the content of chat {chat} is still being preserved")))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minority_neither_adds_nor_hides_an_item() {
+        let lists =
+            [("br", [1, 2]), ("ch", [1, 2]), ("is", [1, 2]), ("de", [1, 9]), ("sg", [1, 9])];
+        let replies = lists.map(|(name, list)| (name.parse().unwrap(), BTreeSet::from(list)));
+        let named =
+            named_by_quorum(&crate::tests::fixtures::policy(), &replies.into(), |list| list);
+        assert_eq!(named, [1, 2].into());
+    }
+}

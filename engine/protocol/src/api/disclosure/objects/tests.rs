@@ -105,6 +105,16 @@ fn whole() -> Vec<Part> {
 }
 
 #[test]
+fn a_deletion_that_is_pending_only_in_a_part_of_objects_is_a_gap() {
+    let manifest: ObjectsManifest = serde_json::from_str(&whole()[0].manifest).unwrap();
+    for pending_until_ms in [None, Some(9)] {
+        let mut gaps = crate::api::disclosure::gaps::Gaps::default();
+        gaps.add_objects(&ObjectsManifest { pending_until_ms, ..manifest.clone() });
+        assert_eq!(gaps.is_complete(), pending_until_ms.is_none());
+    }
+}
+
+#[test]
 fn objects_open_whole_and_in_order_or_not_at_all() {
     let open = |parts: &[Part], key: u8| {
         let chats = [CHAT].into();
