@@ -308,7 +308,9 @@ fn repeat_deletion(cx: &mut Context<'_>, mandate: Mandate) -> KvResult<bool> {
     let d = mandate.deletion();
     // After a restore, message ids are used again, so an earlier statement means other messages.
     let is_outdated = d.at_ms < cx.meta.backup.restored_ms;
+    // A retry only destroys the old keys of its original. It must not delete what came since.
     if is_outdated
+        || d.retry
         || deletion(cx.kv, &d.chat, &id_of(&mandate))?.is_some()
         || exceeds_rights(cx, d)?
     {

@@ -421,6 +421,25 @@ fn liars_cannot_add_or_hide_deletions_in_any_page() {
 }
 
 #[test]
+fn a_restore_never_takes_a_retry_for_a_new_deletion() {
+    for (what, ids) in [(Clear, &[][..]), (Chat, &[]), (Own, &[1]), (Anyone, &[1]), (Me, &[1])] {
+        for retry in [false, true] {
+            let mut s = backed_up();
+            let statement = Deletion { retry, ..s.statement(1, what, ids) }.sign(&signer(1));
+            let id = DeletionId {
+                account: account(1),
+                hash: quorate_core::types::StatementHash(statement.as_ref().unwrap().hash()),
+            };
+            reload(&mut s);
+            finish_restore(&mut s, &[statement.unwrap()]);
+            let recorded = crate::deletion::read::deletion(&s.shard.kv, &s.chat, &id).unwrap();
+            assert_eq!(recorded.is_none(), retry, "{what:?}");
+            assert!(!retry || s.texts(1)[1..] == ["goes", "stays"], "{what:?}");
+        }
+    }
+}
+
+#[test]
 fn a_statement_on_which_silent_custodians_could_decide_is_reported() {
     let mut s = backed_up();
     let statement = s.statement(1, Own, &[1]).sign(&signer(1)).unwrap();
