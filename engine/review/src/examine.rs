@@ -17,7 +17,8 @@ use crate::checks::{governance, programs};
 use crate::finding::{Finding, Notes};
 use crate::input::expiry::METADATA_MS_MAX;
 use crate::input::{
-    self, ABOUT, AuditInfo, AuditRequest, Files, KnownPolicy, LogFiles, Period, Volume, log_file,
+    self, ABOUT, AuditInfo, AuditRequest, Files, KnownPolicy, LogFiles, Period, ResultPart, Volume,
+    log_file,
 };
 use crate::replay::{ReplayedLogs, changes::Change, deletions::find_overdue};
 use crate::saved::{SavedChanges, SavedLog, SavedLogs};
