@@ -3,13 +3,14 @@
 use super::fetch::{lock, read_findings};
 use super::run::{self, Fetch};
 use super::{conclusion, examine};
-use crate::audit::files::{damaged, write_private};
+use crate::audit::files::damaged;
 use crate::audit::watch::{metrics, sinks::Sinks};
 use crate::audit::{Dir, retention};
 use crate::commands::Context;
 use crate::output::{moment, remark};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
+use quorate_deployment::pki::files::{self, Access};
 use quorate_review::{Audit, Delivered, EXPIRY_MS, Event, EventName, Period, Severity, read_json};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -101,7 +102,10 @@ pub(super) async fn watch(args: &Watch, context: &Context) -> CommandResult {
     loop {
         let outcome = round(args, &mut last, context).await;
         let text = metrics::render(outcome.is_ok(), last.as_ref());
-        args.metrics_file.iter().try_for_each(|path| write_private(path, text.as_bytes()))?;
+        if let Some(path) = &args.metrics_file {
+            // Collectors such as node_exporter run as another user.
+            files::replace(path, text.as_bytes(), Access::Public)?;
+        }
         served.send_replace(text);
         match outcome {
             Ok(true) if args.exit_on_finding => return Ok(Exit::Failed),
