@@ -4,6 +4,7 @@
 //! link. So no path leaves it, even if another process changes the directory meanwhile.
 
 use crate::exit::Failure;
+use quorate_deployment::pki::files;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -35,6 +36,7 @@ impl Directory {
         let (Some(parent), Some(name)) = (file.parent(), file.file_name()) else {
             return Err(Failure::usage(format!("{} is no file", file.display()), "name a file"));
         };
+        files::check_replaceable(file).map_err(|e| Failure::file("use", file, &e))?;
         let path = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
         let handle = fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
         let handle = handle.map_err(|e| Failure::file("open the directory", path, &e.into()))?;
@@ -300,6 +302,13 @@ mod tests {
         assert_eq!(write(&long[1..]), Err(ErrorKind::AlreadyExists));
         long[199_999] = 8;
         assert_eq!(write(&long), Err(ErrorKind::AlreadyExists));
+    }
+
+    #[test]
+    fn a_device_is_no_target() {
+        for device in ["/dev/null", "/dev/stdout"] {
+            assert!(Directory::containing(device.as_ref()).is_err(), "{device}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use crate::output::remark;
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::CustodianId;
+use quorate_deployment::pki::files::check_replaceable;
 use quorate_log::publish::{Checkpoint, Note, PublishedLog, Tile, TileReadError, tiles_of};
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{
@@ -26,8 +27,9 @@ fn make_private_dir(path: &Path) -> std::io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Creates a temporary file with mode 0600 beside `path`.
+/// Creates a temporary file with mode 0600 beside `path`, which it will replace.
 fn private_file_beside(path: &Path) -> std::io::Result<NamedTempFile> {
+    check_replaceable(path)?;
     NamedTempFile::new_in(path.parent().unwrap_or(path))
 }
 

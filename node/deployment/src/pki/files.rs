@@ -122,6 +122,7 @@ pub fn replace(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileErro
     name.push(".new");
     let temp = path.with_file_name(name);
     let write = || -> io::Result<()> {
+        check_replaceable(path)?;
         // A leftover file would keep its mode, and a link would redirect the write.
         let _ = fs::remove_file(&temp);
         let mut file =
@@ -132,8 +133,24 @@ pub fn replace(path: &Path, bytes: &[u8], access: Access) -> Result<(), FileErro
     write().map_err(io_at(path))
 }
 
+/// Checks that a rename to `path` would not replace a device, a pipe or a socket.
+///
+/// Otherwise `--out /dev/null`, run by root, would leave a regular file there for all programs.
+pub fn check_replaceable(path: &Path) -> io::Result<()> {
+    let is_special = fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir());
+    // The link /dev/stdout can lead to a regular file.
+    if is_special || (path.is_symlink() && path.parent() == Some(Path::new("/dev"))) {
+        return Err(io::Error::other("it is a device, a pipe or a socket, not a regular file"));
+    }
+    Ok(())
+}
+
 /// Syncs the file `from`, renames it to `to`, and syncs the directory.
+///
+/// # Errors
+/// Also those of [`check_replaceable`].
 pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    check_replaceable(to)?;
     sync(from)?;
     fs::rename(from, to)?;
     sync_parent(to)
@@ -245,6 +262,18 @@ pub fn read_signing_key(path: &Path) -> Result<SigningKey, FileError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_socket_is_not_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let (socket, file) = (dir.path().join("socket"), dir.path().join("file"));
+        std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        assert!(replace(&socket, b"new", Access::Public).is_err());
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "a temporary file is left");
+        replace(&file, b"old", Access::Public).unwrap();
+        replace(&file, b"new", Access::Public).unwrap();
+        assert!(rename_durably(&file, &socket).is_err() && !socket.is_file());
+    }
 
     #[test]
     fn only_the_access_that_a_volume_gave_to_its_group_is_revoked() {
