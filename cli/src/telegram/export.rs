@@ -407,10 +407,16 @@ type Pages<'a> = LocalBoxStream<'a, Result<FetchedPage, Failure>>;
 
 /// Streams a chat's messages from number `from` on, in order.
 async fn pages<'a>(client: &'a Client, chat: &'a str, from: u64) -> Result<Pages<'a>, Failure> {
-    let to = client.chat(chat, false).await?.messages;
+    let about = client.chat(chat, false).await?;
+    let hidden = about.pending_until_ms.map(|_| {
+        let why = "a pending deletion hides content, which returns if an admin cancels it";
+        Ok((Vec::new(), vec![Skipped::new(format!("chat {chat}"), why)]))
+    });
+    let to = about.messages;
     let starts = (from..=to).step_by(PAGE_MESSAGES as usize);
     let fetch = move |start: u64| range(client, chat, start, to.min(start + PAGE_MESSAGES - 1));
-    Ok(stream::iter(starts).map(fetch).buffered(PAGES_AHEAD).boxed_local())
+    let pages = stream::iter(starts).map(fetch).buffered(PAGES_AHEAD);
+    Ok(stream::iter(hidden).chain(pages).boxed_local())
 }
 
 /// Fetches messages `from..=to`, also if the home answers with shorter pages.

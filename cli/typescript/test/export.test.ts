@@ -461,6 +461,22 @@ describe("an account's export", { timeout: 5 * WAIT_MS }, () => {
     for (const files of await exportTwice(ivy)) assert.match(files[resultOf(id)]!, /half/);
   });
 
+  it("is incomplete while a pending deletion hides messages", async () => {
+    const kim = await world.commandLine("kim");
+    const chat = await kim.me.createGroup("shared", { members: [bo.me.account] });
+    await chat.send({ text: "hidden for now" });
+    const deletion = await chat.clear();
+    assert.match((await exported(kim.me)).files["skipped.json"]!, /deletion_pending/);
+    const dir = join(temporaryDirectory(), "export");
+    await assert.rejects(kim.run("account", "export", dir));
+    assert.match(readFiles(dir)["skipped.json"]!, /pending deletion/);
+    await assert.rejects(exportChat(kim, chat.id));
+
+    await chat.cancelDeletion(deletion!.id);
+    for (const files of await exportTwice(kim))
+      assert.match(files[resultOf(chat.id)]!, /hidden for now/);
+  });
+
   it("lacks an archive that its owner has deleted", async () => {
     await ana.run("chat", "delete", archive, "--yes");
     const { files } = await exported(ana.me);

@@ -73,6 +73,8 @@ export class ChatItems {
     this.#chat = chat;
     this.#row = row;
     this.#restoredMs = source.cx.inbox.restoredMs;
+    // It returns if an admin cancels the deletion.
+    if (chat.pending_until_ms) this.skipped.set("hidden content", "deletion_pending");
   }
 
   about(): Item {

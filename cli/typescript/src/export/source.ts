@@ -62,6 +62,7 @@ const chatShape = s.object({
   public: s.flag,
   ttl_s: s.optional(s.count),
   annotations: s.optional(s.count),
+  pending_until_ms: s.optional(s.count),
   genesis: genesisText,
 });
 export type ListedChat = s.Of<typeof chatShape> & ReturnType<typeof readGenesis>;
