@@ -150,7 +150,9 @@ impl Victim {
             format!("chat removed {id}"),
             "search text".to_owned(),
             format!("message edit {id} {newest} trial"),
+            // The first fails if the home hides the message, and so its files.
             format!("message delete {id} {newest}"),
+            format!("message delete {id} {newest} --keep-files"),
         ] {
             self.run(w, &command);
         }
