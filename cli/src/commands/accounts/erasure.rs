@@ -19,7 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 const WAITS_NEXT: &str = "check the id, and that the account is closed; custodians attest about two days after that, unless a legal hold, a freeze, a fork or their budget for erasures delays them";
-const LIMITS: &str = "This does not cover public chats, or chats that had other members when the account was closed.";
+const LIMITS: &str = "This does not cover public chats, or chats that had other members when the account was closed.\n\
+    It assumes that custodians who are no longer in the charter have destroyed their shares. Only an audit of their logs shows that.";
 
 /// The content of a proof file.
 #[derive(Serialize, Deserialize)]

@@ -101,7 +101,7 @@ pub async fn require_unneeded(home: &Client, custodian: &CustodianId) -> Result<
         (
             "keys still depend on it".into(),
             format!(
-                "run `quorate move start --yes`; if the policy still names {custodian}, first have `quorate setup revise --replace {custodian}=NEW` accepted"
+                "run `quorate move start --yes`; if the policy still names {custodian}, first have `quorate setup revise --replace {custodian}=NEW` accepted. Keys of deleted content under a legal hold do not move, so wait for the end of that hold"
             ),
         )
     };

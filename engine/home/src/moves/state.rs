@@ -2,6 +2,7 @@
 
 use super::rows::{HolderClass, Holders, KeyClass, MoveRow, OldShares, OldSharesRow};
 use crate::deletion::admin_list::admin_key_id;
+use crate::deletion::holds::preserved_policies;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, MoveMark, table};
 use quorate_core::types::kv::{Kv, KvRead};
@@ -200,7 +201,9 @@ pub fn policies_with_old_shares(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>>
 pub fn needed_custodians(kv: &dyn KvRead) -> KvResult<BTreeSet<CustodianId>> {
     let (replaced, lost) =
         latest(kv)?.map(|job| (job.replaced, job.start.lost)).unwrap_or_default();
-    let mut policies = BTreeSet::from_iter(read::meta(kv)?.policy);
+    // No move takes along the keys that a legal hold has preserved.
+    let mut policies = preserved_policies(kv)?;
+    policies.extend(read::meta(kv)?.policy);
     for (class, _) in key_counts(kv)? {
         policies.insert(class.policy);
         policies.extend(replaced.iter().filter(|_| class.unproven));

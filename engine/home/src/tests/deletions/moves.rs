@@ -163,6 +163,23 @@ fn after_a_move_the_former_custodians_hold_only_keys_that_are_already_preserved(
 }
 
 #[test]
+fn the_former_custodians_are_needed_while_they_can_open_a_preserved_key() {
+    let needed = |s: &Scene| state::needed_custodians(&s.shard.kv).unwrap();
+    let mut s = Scene::new(ChatKind::Own);
+    let chat = s.chat;
+    assert!(report(&mut s, chat, &OLD));
+    s.write(1, "evidence");
+    s.delete(1, Clear, &[]);
+    s.start(1);
+    assert!(s.switch(s.batch(5, &OLD)));
+    s.retire(5, &OLD);
+    assert_eq!(s.progress().state, MoveState::Finished);
+    assert_eq!(needed(&s), &policy().custodians() | &new_policy().custodians());
+    report(&mut s, chat, &OLD[..1]);
+    assert_eq!(needed(&s), new_policy().custodians());
+}
+
+#[test]
 fn a_moved_chat_is_queued_for_each_new_custodian() {
     let mut s = started();
     assert!(s.switch(s.batch(5, &OLD)));
