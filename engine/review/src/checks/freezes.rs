@@ -25,7 +25,7 @@ pub struct FreezeSpan {
     pub by: BTreeSet<CustodianId>,
 }
 
-/// Returns the spans that began in `period`, oldest first.
+/// Returns the spans that overlap `period`, oldest first.
 pub(crate) fn spans(
     policies: &[KnownPolicy],
     logs: &ReplayedLogs<'_>,
@@ -40,7 +40,7 @@ pub(crate) fn spans(
     let mut out: Vec<FreezeSpan> = chats
         .iter()
         .flat_map(|chat| spans_of_chat(policies, *chat, &freeze_events))
-        .filter(|d| period.has(d.from_ms))
+        .filter(|d| d.from_ms < period.to_ms && d.to_ms.is_none_or(|ms| period.from_ms <= ms))
         .collect();
     out.sort();
     out.truncate(SPANS_MAX);

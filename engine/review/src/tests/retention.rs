@@ -84,4 +84,8 @@ fn time_to_unavailable_runs_until_enough_have_frozen() {
     assert_eq!(unavailable.to_ms, Some(LATE + 2 * HOUR));
     assert!(unavailable.everything && unavailable.by == [custodian("ch"), custodian("sg")].into());
     assert_eq!((alone.unavailable_ms, alone.to_ms), (None, None));
+
+    let period = crate::input::Period { from_ms: LATE + HOUR, to_ms: LATE + HOUR + 1 };
+    let (inside, _) = w.examine_period(&w.files(), Default::default(), period).unwrap();
+    assert_eq!(inside.unavailable, all[1..2], "a freeze counts in each period that it overlaps");
 }

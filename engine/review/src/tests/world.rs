@@ -701,6 +701,15 @@ impl World {
         files: &dyn Files,
         saved: SavedLogs,
     ) -> Result<(Audit, SavedChanges), String> {
+        self.examine_period(files, saved, Period::ALL)
+    }
+
+    pub(super) fn examine_period(
+        &self,
+        files: &dyn Files,
+        saved: SavedLogs,
+        period: Period,
+    ) -> Result<(Audit, SavedChanges), String> {
         let request = AuditRequest {
             threads: std::thread::available_parallelism().unwrap().get(),
             files,
@@ -708,7 +717,7 @@ impl World {
             trust: &self.trust(),
             results: Some(&[self.result()]),
             registers: &registers(&[]),
-            period: Period::ALL,
+            period,
         };
         examine_after(&request, saved)
     }
