@@ -39,6 +39,9 @@ fn describe(gap: &Gap) -> String {
         Gap::NotAtHome { chat } => {
             format!("the home does not have chat {chat}; it was deleted, or the home has lost it")
         }
+        Gap::MissingFile { chat } => format!(
+            "a message of chat {chat} names a file that this result lacks; it may be deleted or another account's, or its upload began outside the dates. An order for the chat with an earlier start gets it, if it exists"
+        ),
         Gap::ImportedLater { chat } => format!(
             "chat {chat} may have messages of these dates that were imported later; they count under the day of their import, so an order for that day gets them"
         ),

@@ -23,6 +23,7 @@ use quorate_client::accounts::trust::{TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::private_file;
 use quorate_core::crypto::seal::{RecipientKey, RecipientPublic};
+use quorate_core::types::content::ContentView;
 use quorate_core::types::{ChatId, CustodianId, HomeId, OrderId, WallMs};
 use quorate_deployment::pki::charter::Charter;
 use quorate_deployment::pki::files::encrypted::Protection;
@@ -362,6 +363,13 @@ impl<'a> Results<'a> {
         let mut gaps = Gaps::default();
         self.manifests.iter().for_each(|m| gaps.add_records(m));
         self.object_manifests.iter().for_each(|m| gaps.add_objects(m));
+        // A file has the date at which its upload began, so its message can have a later one.
+        let files = BTreeSet::from_iter(self.objects.iter().map(|(_, o)| (o.chat, o.object)));
+        let lacking = self.records.iter().filter(|record| {
+            let mut named = ContentView::new(&record.content).files();
+            named.any(|(_, file)| !files.contains(&(record.chat, file)))
+        });
+        gaps.add(lacking.map(|record| Gap::MissingFile { chat: record.chat }));
         let known = duties.due.values().flatten().copied().collect();
         gaps.add_scope(&order.scope, self.listed_ms, Some(&known));
         let missing = duties.missing(&self.delivered).into_iter();

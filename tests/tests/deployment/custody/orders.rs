@@ -338,6 +338,43 @@ fn an_order_gets_the_last_words_of_a_quiet_chat_and_nothing_that_follows() {
 }
 
 #[test]
+fn a_result_without_the_file_of_a_message_is_incomplete() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let (chat, scratch) = (world.chat("files"), world.scratch().to_owned());
+    let run = |world: &World, line: &str| {
+        world.quorate(&Vec::from_iter(line.replace('@', text(&scratch)).split_whitespace()))
+    };
+    let json = |world: &World, line: &str| -> Value {
+        serde_json::from_str(&done(run(world, &format!("--json {line}")))).unwrap()
+    };
+    ruling_of(&scratch);
+    let file = json(&world, &format!("object put {chat} @/ruling.pdf"))["id"].clone();
+    let after_upload = moment();
+    let content = serde_json::json!({quorate_core::types::content::FILES: {"file": file}});
+    done(run(&world, &format!("message send {chat} --content {content}")));
+    let to = moment();
+    done(run(&world, "order recipient-key --out @/court.key"));
+    done(run(&world, "officer init-key --no-passphrase --out @/clerk.key"));
+
+    let missing = serde_json::json!([{"kind": "missing_file", "chat": chat}]);
+    let cases = [("2020-01-01", serde_json::json!([])), (after_upload.as_str(), missing)];
+    for (n, (from, gaps)) in cases.into_iter().enumerate() {
+        let open = format!(
+            "order open ch is --key @/clerk.key --issuer court --legal-basis law --reason served \
+             --document @/ruling.pdf --recipient @/court.key.pub --chat {chat} \
+             --from {from} --to {to} --out @/order-{n}"
+        );
+        let opened = json(&world, &open);
+        for custodian in ["ch", "is"] {
+            approve(&mut world, custodian, opened["order"].as_str().unwrap());
+        }
+        done(run(&world, &format!("order execute @/order-{n} --out @/result-{n}")));
+        let ran = run(&world, &format!("--json order open-result @/result-{n} --key @/court.key"));
+        assert_eq!(serde_json::from_str::<Value>(&ran.out).unwrap()["gaps"], gaps, "{ran:?}");
+    }
+}
+
+#[test]
 fn a_failed_execution_keeps_the_parts_that_audits_ask_for() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let mut chats = ["one", "two"].map(|title| world.chat(title));

@@ -20,6 +20,8 @@ pub enum Gap {
     HoldChanged { chat: ChatId },
     /// Custodians list the chat for a home that does not have it.
     NotAtHome { chat: ChatId },
+    /// A delivered record names a file that the result lacks. Only the recipient can see that.
+    MissingFile { chat: ChatId },
     /// See [`Manifest::imported_later`].
     ImportedLater { chat: ChatId },
     /// See [`Manifest::restored_ms`].
