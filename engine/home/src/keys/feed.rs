@@ -3,7 +3,7 @@
 //! A custodian whose feed has been silent for [`FEED_GRACE_MS`] counts as unusable.
 
 use crate::limits::FEED_GRACE_MS;
-use quorate_core::types::{ChatId, CustodianId, Mono};
+use quorate_core::types::{ChatId, CustodianId, Mono, WallMs};
 use quorate_protocol::peer::{ChainId, Feed, FreezeScope};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,8 @@ pub const FLOORS_MAX: usize = 16_384;
 #[derive(Debug, Default)]
 struct FeedState {
     heard: Option<Mono>,
+    /// The custodian's last rollback. `position` and `floors` refer to its log since then.
+    rolled_back_ms: WallMs,
     position: u64,
     freezes: BTreeMap<FreezeScope, u64>,
     /// For each scope, the highest log position at which a freeze began.
@@ -29,6 +31,10 @@ impl FreezeView {
     /// Applies a feed. Returns whether the freezes changed, which may end leases.
     pub fn on_feed(&mut self, now: Mono, custodian: &CustodianId, feed: &Feed) -> bool {
         let state = self.custodians.entry(custodian.clone()).or_default();
+        if feed.rolled_back_ms > state.rolled_back_ms {
+            (state.rolled_back_ms, state.position) = (feed.rolled_back_ms, 0);
+            state.floors.clear();
+        }
         // A feed from a lagging replica does not even prove that the custodian is live.
         if feed.position < state.position {
             return false;

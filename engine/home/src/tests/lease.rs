@@ -152,6 +152,19 @@ fn a_lagging_feed_does_not_undo_a_freeze() {
     assert_eq!(t.insert(3, grantee(1, 3, &[])), Err((LeaseRefusal::Unavailable, 1)));
 }
 
+#[test]
+fn positions_from_before_a_rollback_do_not_count_after_it() {
+    let (mut t, ch, chat) = (table(9), id("ch"), key(1).chat);
+    t.on_feed(2, &ch, &feed(900, &[(FreezeScope::All, 800)]));
+    t.on_feed(3, &ch, &feed(901, &[]));
+    t.on_feed(4, &ch, &Feed { rolled_back_ms: 7, ..feed(200, &[(FreezeScope::All, 200)]) });
+    t.on_feed(5, &ch, &feed(199, &[]));
+    assert!(t.view().frozen(&ch, &chat), "a lagging feed has undone the freeze");
+    t.on_feed(6, &ch, &Feed { rolled_back_ms: 7, ..feed(201, &[]) });
+    assert!(t.view().usable(6, &chat).contains(&ch));
+    assert_eq!([199, 201].map(|entry| t.view().before_freeze(&ch, &chat, entry)), [true, false]);
+}
+
 proptest! {
     /// Compares the table with a linearly searched list.
     #[test]
