@@ -25,6 +25,12 @@ pub fn recent_deletions(kv: &dyn KvRead, cursor: &mut Vec<u8>) -> KvResult<Vec<E
     Ok(statements)
 }
 
+/// Returns the cursor before the last page of [`recent_deletions`].
+pub fn before_newest_deletions(kv: &dyn KvRead) -> KvResult<Vec<u8>> {
+    let newest = table::RECENT_DELETION.all().reverse().raw(kv, DELETIONS_PER_PAGE + 1)?;
+    Ok(newest.into_iter().nth(DELETIONS_PER_PAGE).map(|(key, _)| key).unwrap_or_default())
+}
+
 /// Returns the stored key of the last row in each table whose statements custodians must get.
 pub fn last_rows(kv: &dyn KvRead) -> KvResult<Vec<Vec<u8>>> {
     let recent = table::RECENT_DELETION.all().reverse().raw(kv, 1)?;

@@ -9,7 +9,9 @@ use crate::shard::{Shard, sleep_ms};
 use quorate_authz::envelope::Envelope;
 use quorate_core::types::Mono;
 use quorate_core::types::kv::KvRead;
-use quorate_home::deletion::hand_over::{last_rows, recent_deletions, with_keys};
+use quorate_home::deletion::hand_over::{
+    before_newest_deletions, last_rows, recent_deletions, with_keys,
+};
 use quorate_home::deletion::pending::{announced, announced_cancellations};
 use quorate_home::rows::{KvResult, table};
 use quorate_net::workers::Workers;
@@ -29,8 +31,10 @@ const POLL_MS: u64 = 20;
 
 /// Reads the statements after a row, and advances that row.
 type ReadStatements = fn(&dyn KvRead, &mut Vec<u8>) -> KvResult<Vec<Envelope>>;
+/// Finds the row after which a custodian is most likely to lack statements.
+type FindNewest = fn(&dyn KvRead) -> KvResult<Vec<u8>>;
 
-/// A new leader sends all statements again, which changes nothing.
+/// A new leader sends all statements again, which changes nothing. The newest ones go ahead of that.
 ///
 /// A custodian refuses a statement while it lacks the newest members or devices.
 struct Statements {
@@ -39,6 +43,10 @@ struct Statements {
     is_complete: bool,
     /// The last row of the shard's table that was read, and the number of statements up to it.
     read: (Vec<u8>, u64),
+    /// The highest row that was read. The rows between `read` and it are being sent again.
+    newest: Vec<u8>,
+    /// Sets `newest` before the first read.
+    find_newest: Option<FindNewest>,
     /// Those that the custodian has not stored, by number, each with the time it was read.
     unstored: BTreeMap<u64, (Envelope, Mono)>,
 }
@@ -66,13 +74,10 @@ pub(crate) async fn await_hand_over(cx: &Context, shard: &Shard) -> Result<bool>
 
 pub fn start(to: &Recipient, workers: &Workers) {
     let changes = (&[table::RECENT_DELETION.id][..], DELAY_MS);
-    let queue = |source: ReadStatements, is_complete| Statements {
-        source,
-        is_complete,
-        read: (Vec::new(), 0),
-        unstored: BTreeMap::new(),
-    };
-    to.deliver(workers, "hand-over-deletions", changes, queue(recent_deletions, true));
+    let queue = Statements::new;
+    let deletions =
+        Statements { find_newest: Some(before_newest_deletions), ..queue(recent_deletions, true) };
+    to.deliver(workers, "hand-over-deletions", changes, deletions);
     let changes = (&[table::ANNOUNCED.id][..], 0);
     to.deliver(workers, "hand-over-pending", changes, queue(announced, true));
     // A budget or a full disk can hold up that queue, but refuses no cancellation that comes alone.
@@ -80,6 +85,11 @@ pub fn start(to: &Recipient, workers: &Workers) {
 }
 
 impl Statements {
+    fn new(source: ReadStatements, is_complete: bool) -> Self {
+        let (read, newest, unstored) = Default::default();
+        Self { source, is_complete, read, newest, find_newest: None, unstored }
+    }
+
     /// Reads until a page of statements from number `from` on is unstored, or the table ends.
     fn load(
         &mut self,
@@ -87,13 +97,15 @@ impl Statements {
         now: Mono,
         read: impl Fn(&mut Vec<u8>) -> Result<Vec<Envelope>>,
     ) -> Result<()> {
-        let Self { read: (row, count), unstored, .. } = self;
+        let Self { read: (row, count), newest, unstored, .. } = self;
         while unstored.range(from..).nth(Self::PAGE - 1).is_none() {
-            let mut next = row.clone();
-            for statement in read(&mut next)? {
+            let (mut next, mut ahead) = (row.clone(), newest.clone());
+            let early = if next < ahead { read(&mut ahead)? } else { Vec::new() };
+            for statement in early.into_iter().chain(read(&mut next)?) {
                 unstored.insert(*count, (statement, now));
                 *count += 1;
             }
+            *newest = ahead.max(next.clone());
             // A source can leave out all rows of a page, so only its position shows the end.
             if std::mem::replace(row, next) == *row {
                 break;
@@ -117,6 +129,9 @@ impl Queue for Statements {
     }
 
     fn read(&mut self, to: &Recipient, from: &mut u64) -> Result<Page<u64>> {
+        if let Some(find) = self.find_newest {
+            (self.newest, self.find_newest) = (to.shard.view(find)?, None);
+        }
         let source = self.source;
         self.load(*from, to.cx.clock.mono(), |row| to.shard.view(|kv| source(kv, row)))?;
         let page = Vec::from_iter(self.unstored.range(*from..).take(Self::PAGE).map(|(n, _)| *n));
@@ -162,9 +177,35 @@ impl Queue for Statements {
 mod tests {
     use super::*;
     use quorate_authz::deletion::pending::Cancellation;
+    use quorate_core::crypto::labels::SIGN_DELETION;
     use quorate_core::crypto::sign::SigningKey;
     use quorate_core::types::kv::MemKv;
     use quorate_core::types::{AccountId, ChatId, DeploymentId, DeviceId, Secret, StatementHash};
+
+    #[test]
+    fn a_new_statement_does_not_wait_for_those_that_are_sent_again() {
+        let key = SigningKey::from_seed(&Secret::from_slice(&[7; 32]).unwrap());
+        let statement = |n: u64| Envelope::sign(SIGN_DELETION, &DeploymentId([1; 16]), &n, &[&key]);
+        let (mut kv, page) = (MemKv::default(), DELETIONS_PER_PAGE as u64);
+        let old = 10 * page;
+        (0..old).for_each(|n| table::ANNOUNCED.put(&mut kv, n, &statement(n)).unwrap());
+        let mut queue = Statements::new(announced, true);
+        let send = |queue: &mut Statements, kv: &MemKv| {
+            queue.load(0, Mono::default(), |row| Ok(announced(kv, row).unwrap())).unwrap();
+            let sent = std::mem::take(&mut queue.unstored).into_values();
+            Vec::from_iter(sent.map(|(statement, _)| statement))
+        };
+        let count_rest = |queue: &mut Statements, kv: &MemKv| -> u64 {
+            (0..20).map(|_| send(queue, kv).len() as u64).sum()
+        };
+        assert_eq!(count_rest(&mut queue, &kv), old);
+
+        queue.rolled_back();
+        assert_eq!(send(&mut queue, &kv)[0], statement(0));
+        table::ANNOUNCED.put(&mut kv, old, &statement(old)).unwrap();
+        assert_eq!(send(&mut queue, &kv)[0], statement(old));
+        assert_eq!(count_rest(&mut queue, &kv), old + 1 - 2 * page, "the walk leaves out a row");
+    }
 
     #[test]
     fn a_cancellation_is_found_behind_pages_of_other_statements() {
@@ -183,12 +224,7 @@ mod tests {
         (0..last).for_each(|n| table::ANNOUNCED.put(&mut kv, n, &other).unwrap());
         table::ANNOUNCED.put(&mut kv, last, &cancellation).unwrap();
         let source: ReadStatements = announced_cancellations;
-        let mut queue = Statements {
-            source,
-            is_complete: false,
-            read: (Vec::new(), 0),
-            unstored: BTreeMap::new(),
-        };
+        let mut queue = Statements::new(source, false);
         queue.load(0, Mono::default(), |row| Ok(source(&kv, row).unwrap())).unwrap();
         assert!(queue.unstored.into_values().map(|(statement, _)| statement).eq([cancellation]));
     }
