@@ -158,6 +158,11 @@ impl Leases {
         self.table.lock().view().frozen(custodian, chat)
     }
 
+    /// Whether a custodian's release at log position `entry` precedes a known freeze of the chat.
+    pub fn before_freeze(&self, custodian: &CustodianId, chat: &ChatId, entry: u64) -> bool {
+        self.table.lock().view().before_freeze(custodian, chat, entry)
+    }
+
     /// Whether a custodian's feed arrived within the grace period.
     pub fn is_live(&self, custodian: &CustodianId) -> bool {
         self.table.lock().view().live(self.clock.mono(), custodian)

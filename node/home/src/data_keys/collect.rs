@@ -20,8 +20,8 @@ use quorate_home::condition::is_withheld;
 use quorate_home::quorum::{Answer, Ask, Collector, CollectorConfig, Hint, NoQuorum, Quorum};
 use quorate_platform::system_rng;
 use quorate_protocol::peer::{
-    MandateReleaseRequest, OrderReleaseRequest, Reason, ReleaseReply, ReleaseRequest, ShareResult,
-    to_custodian,
+    KeyRef, MandateReleaseRequest, OrderReleaseRequest, Reason, Refusal, ReleaseReply,
+    ReleaseRequest, ShareResult, to_custodian,
 };
 use quorate_protocol::reshare::Generation;
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,8 +167,8 @@ async fn collect(
         let wait = timeout.saturating_sub(cx.clock.mono());
         tokio::select! {
             Some((ask, answer)) = calls.next(), if !calls.is_empty() => match answer {
-                Ok((answers, entry)) => {
-                    let keys: BTreeSet<_> = ask.keys.iter().collect();
+                Ok((mut answers, entry)) => {
+                    let keys = refuse_frozen(cx, &ask, entry, &mut answers);
                     for split in splits.iter_mut().filter(|split| keys.contains(&split.key)) {
                         split.entries.extend(entry.map(|entry| (ask.custodian.clone(), entry)));
                     }
@@ -203,6 +203,26 @@ async fn collect(
     }
     liars.iter().for_each(|custodian| cx.custodians.blame(custodian));
     results
+}
+
+/// Counts a release from before a known freeze as a refusal. Returns the other keys of `ask`.
+///
+/// No lease could rest on it, so a custodian that invents a freeze would spoil every quorum.
+fn refuse_frozen(
+    cx: &Context,
+    ask: &Ask,
+    entry: Option<u64>,
+    answers: &mut [Answer],
+) -> BTreeSet<KeyRef> {
+    let mut others = BTreeSet::new();
+    for (key, answer) in ask.keys.iter().zip(answers) {
+        if entry.is_some_and(|entry| cx.leases.before_freeze(&ask.custodian, &key.chat, entry)) {
+            *answer = Answer::Refused(Refusal::Frozen);
+        } else {
+            others.insert(*key);
+        }
+    }
+    others
 }
 
 fn hints(cx: &Context, splits: &[KeySplit]) -> BTreeMap<CustodianId, (Hint, Option<u64>)> {

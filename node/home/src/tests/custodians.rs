@@ -56,6 +56,8 @@ pub struct Faults {
     pub clock_ahead_ms: u64,
     /// The rollback that feeds report. Only peer custodians can detect a real one.
     pub rolled_back_ms: u64,
+    /// Feeds report a freeze at the highest possible log position.
+    pub invents_freeze: bool,
     /// Adds this many policies to each attestation, and signs it.
     pub pads_attestations: usize,
     /// The number of attestations so far.
@@ -258,7 +260,10 @@ impl TestCustodian {
                 let padding = Envelope { payload: "\0".repeat(16_000), signatures: Vec::new() };
                 chain.statements.extend(vec![padding; 170]);
             }
-            (_, Reply::Feed(feed)) => feed.rolled_back_ms = faults.rolled_back_ms,
+            (_, Reply::Feed(feed)) => {
+                feed.rolled_back_ms = faults.rolled_back_ms;
+                feed.freezes.extend(faults.invents_freeze.then_some((FreezeScope::All, u64::MAX)));
+            }
             (_, Reply::Erased(outcomes)) => {
                 let key = if lies { &officers::key(1) } else { &self.log_key };
                 for outcome in outcomes {

@@ -170,6 +170,26 @@ async fn a_liar_is_blamed_by_name_and_the_read_is_right() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_custodian_that_invents_a_freeze_blocks_no_read() {
+    let w = World::new().await;
+    let chat = w.chat("a").await;
+    w.home().append(caller(), chat, append(&["x"])).await.unwrap();
+    w.wait_for_shares().await;
+    let (liar, cx) = ("br".parse().unwrap(), &w.home().parts.cx);
+    for is_frozen in [true, false] {
+        w.net.get("br").faults().invents_freeze = is_frozen;
+        until("the feed arrives", 20_000, || cx.leases.frozen(&liar, &chat) == is_frozen).await;
+    }
+    // The home asks the fastest custodians first.
+    w.disable_hedging();
+    cx.custodians.state(&liar).latency_ms = Some(0.0);
+    w.drop_leases();
+    let before = w.net.get("br").releases();
+    assert_eq!(w.all(chat).await[0].content, content("x"));
+    assert_eq!(w.net.get("br").releases(), before + 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_custodians_lost_is_under_replicated_and_recovers() {
     let w = World::new().await;
     w.net.set(&["ch", "sg"], Mode::Down);
