@@ -3,7 +3,8 @@
 use super::holds::report;
 use super::scene::Scene;
 use crate::command::{
-    Command, EpochIntent, MoveStep, Reply, SetPolicy, StartMove, SwitchBatch, TimerStep,
+    Command, DeletionStep, EpochIntent, MoveStep, Reply, SetPolicy, StartMove, SwitchBatch,
+    TimerStep,
 };
 use crate::deletion::holds;
 use crate::moves::decide::{KeyVerdict, judge_key, may_leave_out, newer_split, plan};
@@ -173,9 +174,10 @@ fn the_former_custodians_are_needed_while_they_can_open_a_preserved_key() {
     s.start(1);
     assert!(s.switch(s.batch(5, &OLD)));
     s.retire(5, &OLD);
+    s.retire(5, &NEW);
     assert_eq!(s.progress().state, MoveState::Finished);
     assert_eq!(needed(&s), &policy().custodians() | &new_policy().custodians());
-    report(&mut s, chat, &OLD[..1]);
+    s.step(DeletionStep::Hold(chat, set(&OLD[..1])));
     assert_eq!(needed(&s), new_policy().custodians());
 }
 
