@@ -66,20 +66,6 @@ fn load_policies(kv: &dyn KvRead, ids: &BTreeSet<PolicyId>) -> KvResult<Vec<Poli
     found.map(|found| Ok(found?.0)).collect()
 }
 
-/// Returns the policies of the preserved keys that the holders of their chats can still open.
-pub(crate) fn preserved_policies(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>> {
-    let (mut rows, mut found) = (table::HOLD.all(), BTreeSet::new());
-    while let page = rows.next_page(kv, BATCH_ITEMS_MAX)?
-        && !page.is_empty()
-    {
-        for (_, row) in page {
-            let policies = load_policies(kv, &(&row.policies - &found))?;
-            found.extend(policies.iter().filter(|p| p.satisfied_by(&row.holders)).map(Policy::id));
-        }
-    }
-    Ok(found)
-}
-
 /// Returns the chats whose rows differ from what the custodians report, with their new holders.
 ///
 /// `reports` has every trusted custodian, with `None` for one that has not answered. That one keeps

@@ -2,7 +2,6 @@
 
 use super::rows::{HolderClass, Holders, KeyClass, MoveRow, OldShares, OldSharesRow};
 use crate::deletion::admin_list::admin_key_id;
-use crate::deletion::holds::preserved_policies;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, MoveMark, table};
 use quorate_core::types::kv::{Kv, KvRead};
@@ -12,6 +11,7 @@ use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
 use std::collections::BTreeSet;
 
 const CLASSES_MAX: usize = 4096;
+const HOLDS_PER_PAGE: usize = 256;
 
 /// Writes an epoch's row, and counts its key. Nothing else may write such a row.
 pub(crate) fn put_epoch(kv: &mut dyn Kv, key: (ChatId, EpochNo), row: &EpochRow) -> KvResult<()> {
@@ -193,6 +193,22 @@ pub fn policies_with_old_shares(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>>
         all.extend(latest(kv)?.into_iter().flat_map(|job| job.replaced));
     }
     Ok(all)
+}
+
+/// Returns the policies of the preserved keys that the holders of their chats can still open.
+fn preserved_policies(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>> {
+    let (mut rows, mut found) = (table::HOLD.all(), BTreeSet::new());
+    while let page = rows.next_page(kv, HOLDS_PER_PAGE)?
+        && !page.is_empty()
+    {
+        for (_, row) in page {
+            for id in &row.policies - &found {
+                let policy = read::policy(kv, &id)?;
+                found.extend(policy.filter(|(p, _)| p.satisfied_by(&row.holders)).map(|_| id));
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Returns the custodians that keys or the latest move depend on, except those declared lost.
