@@ -345,10 +345,11 @@ fn a_result_without_the_file_of_a_message_is_incomplete() {
         world.quorate(&Vec::from_iter(line.replace('@', text(&scratch)).split_whitespace()))
     };
     let json = |world: &World, line: &str| -> Value {
-        serde_json::from_str(&done(run(world, &format!("--json {line}")))).unwrap()
+        let printed = done(run(world, &format!("--json {line}")));
+        serde_json::from_str(printed.lines().last().unwrap()).unwrap()
     };
     ruling_of(&scratch);
-    let file = json(&world, &format!("object put {chat} @/ruling.pdf"))["id"].clone();
+    let file = json(&world, &format!("object put {chat} @/ruling.pdf --quiet"))["id"].clone();
     let after_upload = moment();
     let content = serde_json::json!({quorate_core::types::content::FILES: {"file": file}});
     done(run(&world, &format!("message send {chat} --content {content}")));
