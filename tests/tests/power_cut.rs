@@ -41,8 +41,9 @@ fn writer(image: &Image, acks: &Path, store: StoreKind) -> Command {
 
 /// Checks the writes in `acks`, in a process of its own.
 ///
-/// In this process, sled's threads could still change files when the next writer starts, and a
-/// child that another test is starting could still hold a copy of the directory's lock.
+/// Opening the store in the test's own process would race with the next writer in two ways. Sled's
+/// threads can change files after the store is closed. And a child that another test is starting
+/// can inherit the lock on the directory.
 fn verify(image: &Image, acks: &Path, store: StoreKind) -> anyhow::Result<()> {
     let ran = writer(image, acks, store).arg("verify").output()?;
     anyhow::ensure!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));

@@ -22,6 +22,7 @@ fn main() -> anyhow::Result<()> {
         Ok("verify") => {
             rt.block_on(verify(&load.dir, load.store, load.groups, &read_acks(&load.acks)?))
         }
-        _ => rt.block_on(run(load)),
+        Ok(other) => anyhow::bail!("unknown mode {other}; the only one is `verify`"),
+        Err(_) => rt.block_on(run(load)),
     }
 }
