@@ -8,7 +8,7 @@
 //! | a number past u64 or f64 | `{"quorate:number": "its text"}` |
 //! | a key twice in one object | the last value in place, earlier ones in `"quorate:duplicates": {key: […]}` |
 //! | a key that begins with `quorate:` or `$serde_json::` | the same behind `quorate:key:` |
-//! | a value that is no JSON at all, or that `serde_json` refuses | `{"quorate:unreadable": {reason, offset, base64}}` |
+//! | a value that is no JSON at all | `{"quorate:unreadable": {reason, offset, base64}}` |
 //!
 //! `\xNN` in a string becomes the character itself, a byte that is not UTF-8 is escaped, and text without
 //! quotes becomes a string. [`JsonWriter`] undoes the first three rows.
@@ -65,12 +65,12 @@ impl Notes {
 pub fn parse(text: &[u8], notes: &mut Notes) -> Result<Value, serde_json::Error> {
     let mut found = Notes::default();
     let text = standard(text, &mut found);
-    let value = match serde_json::from_slice(&text) {
+    let value = match serde_json::from_slice(&escape_keys(&text)) {
         Ok(raw) => keep(raw, 0, &mut found)?,
         Err(_) => {
             found.invalid_bytes = text.utf8_chunks().map(|c| c.invalid().len() as u64).sum();
             let text = add_quotes(&escape(&text), &mut found);
-            keep(serde_json::from_str(&text)?, 0, &mut found)?
+            keep(serde_json::from_slice(&escape_keys(text.as_bytes()))?, 0, &mut found)?
         }
     };
     notes.add(found);
@@ -136,6 +136,36 @@ fn add_quotes(mut rest: &str, notes: &mut Notes) -> String {
     out
 }
 
+/// Puts [`ESCAPED_KEY`] before each key that looks like a reserved one.
+///
+/// This must happen before the text is parsed, because [`RawValue`] refuses one of these keys.
+fn escape_keys(text: &[u8]) -> Cow<'_, [u8]> {
+    let (mut out, mut copied, mut at, mut opened) = (Vec::new(), 0, 0, None);
+    while let Some(&b) = text.get(at) {
+        at += if b == b'\\' { 2 } else { 1 };
+        if b != b'"' {
+            continue;
+        }
+        let Some(start) = opened.take() else {
+            opened = Some(at);
+            continue;
+        };
+        let is_key = text[at..].trim_ascii_start().starts_with(b":");
+        // Any character of a key can be spelled as `\uNNNN`, so the key has to be decoded.
+        let key = || serde_json::from_slice::<String>(&text[start - 1..at]);
+        if is_key && key().is_ok_and(|key| is_reserved(&key)) {
+            out.extend_from_slice(&text[copied..start]);
+            out.extend_from_slice(ESCAPED_KEY.as_bytes());
+            copied = start;
+        }
+    }
+    if copied == 0 {
+        return Cow::Borrowed(text);
+    }
+    out.extend_from_slice(&text[copied..]);
+    Cow::Owned(out)
+}
+
 /// Collects an object's members in order, with repeated keys.
 struct MemberVisitor;
 
@@ -161,7 +191,7 @@ fn keep(raw: &RawValue, depth: usize, notes: &mut Notes) -> Result<Value, serde_
             let mut parser = serde_json::Deserializer::from_str(text);
             for (key, value) in parser.deserialize_map(MemberVisitor)? {
                 let value = keep(value, depth + 1, notes)?;
-                insert(&mut map, keep_key(key), value, notes);
+                insert(&mut map, key, value, notes);
             }
             Ok(Value::Object(map))
         }
@@ -185,11 +215,11 @@ pub fn unreadable(text: &[u8], reason: &str, offset: u64) -> Value {
 
 /// Escapes a key of the file that looks like a reserved one.
 pub fn keep_key(key: String) -> String {
-    if key.starts_with(RESERVED) || key.starts_with(PARSER_KEY_PREFIX) {
-        format!("{ESCAPED_KEY}{key}")
-    } else {
-        key
-    }
+    if is_reserved(&key) { format!("{ESCAPED_KEY}{key}") } else { key }
+}
+
+fn is_reserved(key: &str) -> bool {
+    key.starts_with(RESERVED) || key.starts_with(PARSER_KEY_PREFIX)
 }
 
 /// Inserts a member, and moves an earlier value of the same key to `quorate:duplicates`.
@@ -315,8 +345,6 @@ mod tests {
         assert_eq!(read(r#""a\x01b\u00e9\ud83d\ude00\/""#), json!("a\u{1}bé😀/"));
         assert_eq!(read(r#""\xd0\x96""#), json!("Ж"));
         assert_eq!(read(r#"{"$serde_json::a":1}"#), json!({"quorate:key:$serde_json::a": 1}));
-        let refused = br#"{"a":{"$serde_json::private::RawValue":"1"}}"#;
-        assert!(parse(refused, &mut Notes::default()).is_err());
         let big = read(r#"{"document_id": 123456789012345678901234567890}"#);
         assert_eq!(big, json!({"document_id": {NUMBER: "123456789012345678901234567890"}}));
         let mut notes = Notes::default();
@@ -327,12 +355,30 @@ mod tests {
     }
 
     #[test]
+    fn a_reserved_key_is_escaped_in_every_spelling_and_place() {
+        const KEY: &str = "$serde_json::private::RawValue";
+        let escaped = format!("{ESCAPED_KEY}{KEY}");
+        let expected = json!({"a\\": [{&escaped: KEY}], &escaped: "\"quorate:\":", "b": "x"});
+        for key in
+            [KEY, r"\u0024serde_json::private::RawValue", r"$serde\x5fjson::private::RawValue"]
+        {
+            for last in [r#""x""#, "x"] {
+                let text = format!(
+                    r#"{{"a\\":[{{"{key}" :"{KEY}"}}],"{key}":"\"quorate:\":","b":{last}}}"#
+                );
+                assert_eq!(read(&text), expected, "{text}");
+            }
+        }
+    }
+
+    #[test]
     fn what_was_kept_aside_is_written_back() {
         for text in [
             r#"{"document_id":123456789012345678901234567890,"n":-1.5}"#,
             r#"{"text":"a","text":"b","text":"c","id":1}"#,
             r#"{"quorate:number":"12","quorate:key:x":{"quorate:duplicates":[]}}"#,
             r#"[{},[],{"quorate:number":"1"},1e400]"#,
+            r#"{"a":{"$serde_json::private::RawValue":"1"}}"#,
         ] {
             assert_eq!(compact(&shown(&read(text))), text);
         }
