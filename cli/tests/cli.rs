@@ -206,7 +206,7 @@ fn mistakes_are_told_with_the_way_out() {
         (
             vec!["message", "send", &none, "--content", "[1]"],
             2,
-            "error: the content is not a JSON object: invalid type: sequence, expected a map at line 1 column 0\n  next: give an object such as '{\"text\": \"hello\"}', @FILE, or - for standard input\n",
+            "error: the content is not valid: invalid type: sequence, expected a JSON object at line 1 column 0\n  next: give an object such as '{\"text\": \"hello\"}', @FILE, or - for standard input\n",
         ),
         (
             vec!["message", "send", &none, "--content", "@/dev/zero"],
@@ -238,6 +238,29 @@ fn mistakes_are_told_with_the_way_out() {
         (code, out.as_str(), &error["error"]["code"], &error["error"]["exit"]),
         (5, "", &"not_found".into(), &5.into())
     );
+}
+
+#[test]
+fn content_that_a_parser_would_change_is_refused() {
+    let s = Shell::new();
+    let chat = s.ok(&["chat", "create", "tea"]);
+    let id = s.json(&["message", "send", &chat, "--content", r#"{"a":1}"#])["id"].to_string();
+    let stored = s.home.stored();
+    for (content, why) in [
+        (r#"{"a":{"$serde_json::private::RawValue":"[1,2]"}}"#, "no key may begin"),
+        (r#"{"a":[{"\u0024serde_json::private::RawValue":"true"}]}"#, "no key may begin"),
+        (r#"{"a":1,"a":2}"#, "the same key twice"),
+    ] {
+        for args in [
+            vec!["message", "send", &chat, "--content", content],
+            vec!["message", "edit", &chat, &id, "--content", content],
+            vec!["chat", "create", "--profile", content],
+        ] {
+            let (code, _, err) = s.run(&args);
+            assert!(code == 2 && err.contains(why), "{args:?}: {code} {err}");
+        }
+    }
+    assert_eq!(s.home.stored(), stored);
 }
 
 #[test]

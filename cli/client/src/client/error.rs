@@ -40,6 +40,9 @@ pub enum ClientError {
     /// The deletion statement would be malformed, or exceed a limit.
     #[error("cannot sign this deletion: {0}")]
     Statement(String),
+    /// The request's body cannot be written as JSON, so it was not sent.
+    #[error("the request cannot be written as JSON: {0}")]
+    Body(String),
     /// The genesis of this chat or account has a kind or a requirement that this version lacks.
     #[error("{0} needs a later version of this program")]
     UpdateNeeded(String),
@@ -79,6 +82,7 @@ impl ClientError {
             | Self::NoKeystore
             | Self::Grant(_)
             | Self::Statement(_)
+            | Self::Body(_)
             | Self::UpdateNeeded(_)
             | Self::Closed { .. } => Outcome::NotDone,
             Self::Unknown { .. } | Self::TooLarge { .. } | Self::Malformed { .. } => {
@@ -149,6 +153,7 @@ impl From<ClientError> for Failure {
             ClientError::NoKeystore => Self::no_keystore(e),
             ClientError::Grant(_) => Self::usage(e, "ask for fewer chats at once"),
             ClientError::Statement(_) => Self::usage(e, "delete fewer messages at once"),
+            ClientError::Body(_) => Self::usage(e, "rename keys that begin with `$serde_json::`"),
             ClientError::Closed { first_ms, last_ms } => {
                 let options = options_for(*first_ms, *last_ms);
                 let mut next = format!("to open it to the home, give these dates: `{options}`");

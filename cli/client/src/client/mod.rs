@@ -141,7 +141,7 @@ impl Request {
     }
 
     fn with_json(mut self, body: &impl Serialize) -> Result<Self, ClientError> {
-        let body = serde_json::to_vec(body).map_err(|e| ClientError::malformed(&self.uri, e))?;
+        let body = serde_json::to_vec(body).map_err(|e| ClientError::Body(e.to_string()))?;
         self.body = Some(Bytes::from(body));
         Ok(self)
     }
@@ -574,4 +574,18 @@ fn success(path: &str, reply: Reply) -> Result<Bytes, ClientError> {
 
 fn decode<T: DeserializeOwned>(path: &str, bytes: &[u8]) -> Result<T, ClientError> {
     serde_json::from_slice(bytes).map_err(|e| ClientError::malformed(path, e))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::types::Outcome;
+    use quorate_protocol::api::{Content, ContentText};
+
+    #[test]
+    fn a_body_that_cannot_be_written_is_certainly_not_sent() {
+        let content = Content::from_iter([("$serde_json::private::RawValue".into(), "1".into())]);
+        let request = Request::new(Method::POST, "/", None).with_json(&ContentText::from(content));
+        assert_eq!(request.err().map(|error| error.outcome()), Some(Outcome::NotDone));
+    }
 }

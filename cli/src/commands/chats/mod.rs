@@ -16,7 +16,7 @@ pub(crate) mod timers;
 pub(crate) mod watch;
 pub(crate) mod watch_all;
 use quorate_client::exit::Failure;
-use quorate_protocol::api::{CONTENT_BYTES_MAX, Content};
+use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, ContentText};
 use std::io::Read;
 
 /// Parses content from the command line: JSON itself, `@FILE`, or `-` for standard input.
@@ -33,8 +33,10 @@ fn content(given: &str) -> Result<Content, Failure> {
         let what = format!("{name} is over the limit of 1 MiB for one message");
         return Err(Failure::usage(what, "split it over several messages"));
     }
-    serde_json::from_slice(&text).map_err(|e| {
+    // Parsing a `Content` directly would change what a home refuses, such as a repeated key.
+    let checked = serde_json::from_slice::<ContentText>(&text).map_err(|e| {
         let next = "give an object such as '{\"text\": \"hello\"}', @FILE, or - for standard input";
-        Failure::usage(format!("the content is not a JSON object: {e}"), next)
-    })
+        Failure::usage(format!("the content is not valid: {e}"), next)
+    })?;
+    Ok(checked.to_content())
 }

@@ -12,6 +12,16 @@ use serde_json::value::RawValue;
 /// Prefix of the keys that `serde_json` interprets. Neither documents nor content may have them.
 pub const PARSER_KEY_PREFIX: &str = "$serde_json::";
 
+/// Refuses a key that begins with [`PARSER_KEY_PREFIX`].
+///
+/// An object with such a key could make any JSON around it unreadable.
+pub fn check_json_key<E: serde::de::Error>(key: &str) -> Result<(), E> {
+    match key.starts_with(PARSER_KEY_PREFIX) {
+        true => Err(E::custom(format!("no key may begin with {PARSER_KEY_PREFIX}"))),
+        false => Ok(()),
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum ExactError {
     #[error(transparent)]
@@ -122,10 +132,7 @@ impl<'de> Visitor<'de> for TreeVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Value, A::Error> {
         let mut members = serde_json::Map::new();
         while let Some((key, Tree(value))) = from.next_entry::<String, _>()? {
-            // A document with such a key could make any JSON around it unreadable.
-            if key.starts_with(PARSER_KEY_PREFIX) {
-                return Err(A::Error::custom(format!("no key may begin with {PARSER_KEY_PREFIX}")));
-            }
+            check_json_key::<A::Error>(&key)?;
             members.insert(key, value);
         }
         Ok(Value::Object(members))

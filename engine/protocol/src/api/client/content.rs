@@ -2,11 +2,11 @@
 
 use crate::code::ErrorCode;
 use crate::operation::InvalidRequest;
-use quorate_core::types::exact::PARSER_KEY_PREFIX;
+use quorate_core::types::exact::check_json_key;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
-use serde_json::{Map, Value, json};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 use std::ops::Range;
 
 /// Largest message content, in bytes of its JSON.
@@ -30,13 +30,15 @@ const CONTENT_DEPTH_MAX: usize = 112;
 ///
 /// The parsed form can take 170 times as much memory. Deserializing checks the text without building
 /// that form: it must be an object that every reader can parse, and in which no object repeats a key.
-#[derive(Clone, Debug, Serialize)]
-#[serde(transparent)]
-pub struct ContentText(Box<RawValue>);
+///
+/// A text that a client makes from a [`Content`] is not checked. If it breaks these rules, either
+/// serializing fails, or the home refuses it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContentText(Box<str>);
 
 impl ContentText {
     pub fn as_str(&self) -> &str {
-        self.0.get()
+        &self.0
     }
 
     /// Builds the parsed form.
@@ -48,18 +50,16 @@ impl ContentText {
     }
 }
 
-impl PartialEq for ContentText {
-    fn eq(&self, other: &Self) -> bool {
-        self.as_str() == other.as_str()
+impl From<Content> for ContentText {
+    fn from(content: Content) -> Self {
+        Self(serde_json::to_string(&content).expect("a JSON object can be serialised").into())
     }
 }
 
-impl From<Content> for ContentText {
-    fn from(content: Content) -> Self {
-        // This fails only for one reserved key. A home refuses the substitute for the same reason.
-        let text =
-            to_raw_value(&content).or_else(|_| to_raw_value(&json!({PARSER_KEY_PREFIX: null})));
-        Self(text.expect("the substitute can be serialised"))
+impl Serialize for ContentText {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let raw: &RawValue = serde_json::from_str(&self.0).map_err(serde::ser::Error::custom)?;
+        raw.serialize(out)
     }
 }
 
@@ -67,14 +67,13 @@ impl<'de> Deserialize<'de> for ContentText {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
         let mut out = Vec::new();
         input.deserialize_map(TextWriter { out: &mut out, levels: CONTENT_DEPTH_MAX })?;
-        let text = String::from_utf8(out).map_err(Error::custom)?;
-        RawValue::from_string(text).map(Self).map_err(Error::custom)
+        Ok(Self(String::from_utf8(out).map_err(Error::custom)?.into()))
     }
 }
 
 /// Deserializes untrusted content, and refuses it if readers could not parse it again.
 ///
-/// [`Value`] is not safe for this: it parses the string under one of the [`PARSER_KEY_PREFIX`] keys
+/// [`Value`] is not safe for this: it parses the string under a key that [`check_json_key`] refuses
 /// as JSON with a new depth limit, so nested strings overflow the stack.
 pub fn deserialize_content<'de, D: Deserializer<'de>>(input: D) -> Result<Content, D::Error> {
     let seed = BoundedValue { levels: CONTENT_DEPTH_MAX };
@@ -88,13 +87,6 @@ pub fn deserialize_content<'de, D: Deserializer<'de>>(input: D) -> Result<Conten
 fn descend<E: Error>(levels: usize) -> Result<usize, E> {
     let too_deep = || E::custom(format!("content has more than {CONTENT_DEPTH_MAX} levels"));
     levels.checked_sub(1).ok_or_else(too_deep)
-}
-
-fn check_key<E: Error>(key: &str) -> Result<(), E> {
-    match key.starts_with(PARSER_KEY_PREFIX) {
-        true => Err(E::custom(format!("no key may begin with {PARSER_KEY_PREFIX}"))),
-        false => Ok(()),
-    }
 }
 
 /// Appends a value with at most `levels` levels to `out`, spelled as `serde_json` writes it.
@@ -158,7 +150,7 @@ impl<'de> Visitor<'de> for TextWriter<'_> {
         let (levels, mut keys) = (descend::<A::Error>(self.levels)?, Vec::new());
         self.out.push(b'{');
         while let Some(key) = members.next_key::<String>()? {
-            check_key::<A::Error>(&key)?;
+            check_json_key::<A::Error>(&key)?;
             let start = self.out.len();
             self.write::<A::Error>(&key)?;
             keys.push(start..self.out.len());
@@ -221,7 +213,7 @@ impl<'de> Visitor<'de> for BoundedValue {
         let inner = Self { levels: descend::<A::Error>(self.levels)? };
         let mut map = Map::new();
         while let Some(key) = members.next_key::<String>()? {
-            check_key::<A::Error>(&key)?;
+            check_json_key::<A::Error>(&key)?;
             map.insert(key, members.next_value_seed(inner)?);
         }
         Ok(Value::Object(map))
@@ -273,16 +265,19 @@ mod tests {
         ] {
             let text: ContentText = serde_json::from_str(json).unwrap();
             let parsed: Content = serde_json::from_str(json).unwrap();
+            assert_eq!(serde_json::to_string(&text).unwrap(), text.as_str());
             assert_eq!((text.to_content(), &text), (parsed.clone(), &parsed.into()));
         }
     }
 
     #[test]
-    fn a_client_that_sends_a_reserved_key_is_refused_and_does_not_panic() {
-        let content = Content::from_iter([("$serde_json::private::RawValue".into(), "1".into())]);
-        let sent = ContentText::from(content);
-        let error = serde_json::from_str::<ContentText>(sent.as_str()).unwrap_err().to_string();
-        assert!(error.contains("no key may begin"), "{error}");
+    fn content_with_a_reserved_key_is_kept_unchanged_and_never_arrives() {
+        for key in ["$serde_json::private::RawValue", "$serde_json::a"] {
+            let text = ContentText::from(Content::from_iter([(key.into(), "1".into())]));
+            assert_eq!(text.as_str(), format!(r#"{{"{key}":"1"}}"#));
+            let sent = serde_json::to_string(&text);
+            assert!(sent.and_then(|json| serde_json::from_str::<ContentText>(&json)).is_err());
+        }
     }
 
     #[test]
