@@ -23,6 +23,7 @@ fn cost(grant: &Grant) -> usize {
 struct Row {
     grant: Arc<Grant>,
     signer: Option<[u8; PUBLIC_LEN]>,
+    lease: Option<[u8; 32]>,
 }
 
 #[derive(Default)]
@@ -92,19 +93,33 @@ impl KnownGrants for GrantCache {
         if held.is_some_and(|held| signer.is_none() || held.signer == signer) {
             return;
         }
-        halves.put(Row { grant: grant.clone(), signer });
+        halves.put(Row { grant: grant.clone(), signer, lease: None });
+    }
+
+    fn lease(&self, hash: &GrantHash) -> Option<[u8; 32]> {
+        self.0.lock().get(hash)?.lease
+    }
+
+    fn keep_lease(&self, hash: &GrantHash, digest: [u8; 32]) {
+        if let Some(row) = self.0.lock().young.get_mut(&hash.0) {
+            row.lease = Some(digest);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_authz::grant::{Claims, GrantAction, GrantRefusal};
+    use quorate_authz::grant::{Claims, GrantAction, GrantRefusal, GrantSecret};
     use quorate_core::crypto::sign::SigningKey;
     use quorate_core::types::{AccountId, ChatId, DeploymentId, DeviceId, HomeId, Secret};
 
     fn key(n: u8) -> SigningKey {
         SigningKey::from_seed(&Secret::from_slice(&[n; 32]).unwrap())
+    }
+
+    fn secret(id: u32) -> GrantSecret {
+        GrantSecret(Secret::from_slice(&id.to_le_bytes().repeat(8)).unwrap())
     }
 
     fn grant(id: u32, chats: u8) -> Arc<Grant> {
@@ -118,7 +133,7 @@ mod tests {
             not_before_s: 1_700_000_000 + u64::from(id),
             expires_s: 1_700_000_900 + u64::from(id),
             secret_hash: Default::default(),
-            secret_public: Default::default(),
+            secret_public: secret(id).public(),
         };
         Arc::new(Grant::sign(DeviceId([3; 32]), &key(1), claims).unwrap())
     }
@@ -145,6 +160,32 @@ mod tests {
         let read = memory.read(g.compact(), g.hash()).unwrap();
         assert!(Arc::ptr_eq(&read, &g), "not parsed again");
         assert_eq!(format!("{memory:?}"), "GrantMemory");
+    }
+
+    #[test]
+    fn a_remembered_lease_signature_holds_for_its_own_arguments_alone() {
+        let (memory, grants) = (GrantCache::default(), [grant(0, 1), grant(1, 1)]);
+        let [ch, c] = ["ch", "c"].map(|name| name.parse().unwrap());
+        let good = secret(0).sign_lease(&ch, &[1; 32]);
+        assert!(memory.allows_lease(&grants[0], &ch, &[1; 32], &good));
+        assert!(memory.recall(grants[0].hash()).is_none(), "anybody can make a grant's secret");
+        grants.iter().for_each(|grant| memory.verify(grant, &key(1).public()).unwrap());
+        assert!(memory.allows_lease(&grants[0], &ch, &[1; 32], &good));
+        let remembered = memory.lease(grants[0].hash());
+        assert!(remembered.is_some());
+
+        let (longer, foreign) = ([b"h", &good[..]].concat(), secret(1).sign_lease(&ch, &[1; 32]));
+        // A refusal is not remembered as a success, so each one is tried twice.
+        for _ in 0..2 {
+            assert!(!memory.allows_lease(&grants[1], &ch, &[1; 32], &good));
+            assert!(!memory.allows_lease(&grants[0], &c, &[1; 32], &good));
+            assert!(!memory.allows_lease(&grants[0], &c, &[1; 32], &longer));
+            assert!(!memory.allows_lease(&grants[0], &ch, &[2; 32], &good));
+            assert!(!memory.allows_lease(&grants[0], &ch, &[1; 32], &foreign));
+            assert!(!memory.allows_lease(&grants[0], &ch, &[1; 32], &[]));
+        }
+        assert_eq!(memory.lease(grants[0].hash()), remembered);
+        assert!(memory.allows_lease(&grants[0], &ch, &[1; 32], &good));
     }
 
     #[test]

@@ -60,6 +60,13 @@ fn lease_bytes(custodian: &CustodianId, lease_key: &[u8; 32]) -> Vec<u8> {
     [SIGN_LEASE.as_bytes(), &[0], lease_key, custodian.as_str().as_bytes()].concat()
 }
 
+/// Identifies the arguments of [`Grant::allows_lease`].
+pub(super) fn lease_digest(at: &CustodianId, lease_key: &[u8; 32], signature: &[u8]) -> [u8; 32] {
+    // The signature is hashed first, because both it and the name can have any length.
+    let hasher = Sha256::new_with_prefix(Sha256::digest(signature));
+    hasher.chain_update(lease_bytes(at, lease_key)).finalize().into()
+}
+
 impl Grant {
     /// Whether `signature` is from [`GrantSecret::sign_lease`] with this grant's secret.
     pub fn allows_lease(&self, at: &CustodianId, lease_key: &[u8; 32], signature: &[u8]) -> bool {

@@ -249,15 +249,15 @@ pub fn prepare_release<E: From<RequestError>>(
     }
     let hash = GrantHash::of(&request.grant);
     let grant = known.read(&request.grant, &hash);
-    let is_lease_signed = grant.as_ref().is_ok_and(|grant| {
-        grant.allows_lease(&place.custodian, &lease_key, &request.lease_signature)
-    });
-    let signature_holds = match grant {
+    let signature_holds = match &grant {
         Ok(grant) => device(&grant.claims().account, grant.device())?
             .live()
-            .is_some_and(|public| known.verify(&grant, public).is_ok()),
+            .is_some_and(|public| known.verify(grant, public).is_ok()),
         Err(_) => false,
     };
+    let is_lease_signed = grant.is_ok_and(|grant| {
+        known.allows_lease(&grant, &place.custodian, &lease_key, &request.lease_signature)
+    });
     Ok(Command::Release(Release {
         request: request.request,
         home: request.home.clone(),
