@@ -48,6 +48,11 @@ pub trait Kv: KvRead {
 
     /// Removes `key`, if it is there.
     fn delete(&mut self, key: &[u8]) -> Result<(), KvError>;
+
+    /// Like [`Self::put`], but takes the row over, so that a store need not copy it.
+    fn put_owned(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), KvError> {
+        self.put(&key, &value)
+    }
 }
 
 /// An in-memory [`Kv`] for tests and the simulation.

@@ -135,10 +135,10 @@ impl<'a> Transaction<'a> {
             return Ok(Err(exceeded));
         }
         let value = result?;
-        for (key, row) in changes.iter() {
+        for (key, row) in changes.into_pairs() {
             match row {
-                Some(row) => self.store.put(key, row)?,
-                None => self.store.delete(key)?,
+                Some(row) => self.store.put_owned(key, row)?,
+                None => self.store.delete(&key)?,
             }
         }
         Ok(Ok(value))

@@ -59,7 +59,10 @@ impl View for Txn<'_> {
 
 impl Kv for Txn<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), KvError> {
-        self.rows.insert(key.to_vec(), Some(value.to_vec()));
+        self.put_owned(key.to_vec(), value.to_vec())
+    }
+    fn put_owned(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), KvError> {
+        self.rows.insert(key, Some(value));
         Ok(())
     }
     fn delete(&mut self, key: &[u8]) -> Result<(), KvError> {
