@@ -219,6 +219,7 @@ impl Command {
                 | MoveStep::Pace(_)
                 | MoveStep::Attempt(_)
                 | MoveStep::Switch(_)
+                | MoveStep::SwitchUnproven(_)
                 | MoveStep::Skip { .. }
                 | MoveStep::Proven(_)
                 | MoveStep::Revert(_)
@@ -278,6 +279,8 @@ pub enum MoveStep {
     Revert(MovedKey),
     Retired(Vec<RetireAnswer>),
     Finding(String),
+    /// Like `Switch`, if the batch was dealt from a [doubtful](crate::moves::decide::Source) generation.
+    SwitchUnproven(Box<SwitchBatch>),
 }
 
 /// A custodian, a batch, and the keys of which it attests to keep old shares. `None` if it is lost.

@@ -224,7 +224,7 @@ fn describe(progress: &MoveProgress) -> String {
     };
     if *unproven > 0 {
         text += &format!(
-            "\n{} moved without redundancy. Such a key keeps its old shares until its first read.",
+            "\n{} moved without a full check. Such a key keeps its old shares until its first read.",
             count_keys(*unproven)
         );
     }

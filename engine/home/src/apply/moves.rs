@@ -100,15 +100,17 @@ pub(super) fn step(cx: &mut Context<'_>, step: MoveStep) -> KvResult<Reply> {
         (_, None) => return Ok(Reply::NotFound),
         (step, Some(job)) => (step, job),
     };
-    let number = cx.meta.move_number;
+    let (number, is_doubtful) = (cx.meta.move_number, matches!(step, MoveStep::SwitchUnproven(_)));
     match step {
         MoveStep::Pace(pace) => {
             job.paused = pace.paused;
             job.start.keys_per_second = pace.keys_per_second.unwrap_or(job.start.keys_per_second);
         }
         MoveStep::Attempt(policy) if policy == job.to => _ = job.attempted.insert(policy),
-        MoveStep::Switch(c) if c.move_number == number && !job.paused => {
-            if !switch(cx, &mut job, *c)? {
+        MoveStep::Switch(c) | MoveStep::SwitchUnproven(c)
+            if c.move_number == number && !job.paused =>
+        {
+            if !switch(cx, &mut job, *c, is_doubtful)? {
                 return Ok(Reply::invalid("the batch does not fit the move"));
             }
         }
@@ -117,9 +119,12 @@ pub(super) fn step(cx: &mut Context<'_>, step: MoveStep) -> KvResult<Reply> {
                 row.history.mark = MoveMark { move_number, unmovable: true };
             })?;
         }
-        MoveStep::Proven(keys) => update_all(cx, &keys, |row| row.history.fallback = None)?,
+        MoveStep::Proven(keys) => update_all(cx, &keys, |row| {
+            row.history.fallback.take_if(|old| old.generation < row.history.generation);
+        })?,
+        // The fallback stays, because a batch that was dealt from the wrong shares may be under way.
         MoveStep::Revert(key) => update_all(cx, &[key], |row| {
-            if let Some(SplitRow { policy, generation, leaves }) = row.history.fallback.take() {
+            if let Some(SplitRow { policy, generation, leaves }) = row.history.fallback.clone() {
                 (row.policy, row.history.generation, row.leaves) = (policy, generation, leaves);
                 row.history.mark = MoveMark::default();
             }
@@ -222,7 +227,12 @@ fn enqueue(cx: &mut Context<'_>, batch: Generation, old: &OldSharesRow) -> KvRes
 }
 
 /// Makes readers use a batch's new shares. Returns false, without a change, if it is malformed.
-fn switch(cx: &mut Context<'_>, job: &mut MoveRow, c: SwitchBatch) -> KvResult<bool> {
+fn switch(
+    cx: &mut Context<'_>,
+    job: &mut MoveRow,
+    c: SwitchBatch,
+    is_doubtful: bool,
+) -> KvResult<bool> {
     let SwitchBatch { move_number, batch, confirmations, commitments, cursor } = c;
     let (Ok(from), Ok(to)) = (parse(&batch.from), parse(&batch.to)) else { return Ok(false) };
     let (generation, receivers) = (batch.generation, to.structure().leaves());
@@ -252,7 +262,7 @@ fn switch(cx: &mut Context<'_>, job: &mut MoveRow, c: SwitchBatch) -> KvResult<b
                 replace_split(cx, key, &mut row, SplitRow { policy: job.to, generation, leaves })?;
             policies.insert(former.policy);
             row.history.former_policies.extend(policies.iter().filter(|id| **id != job.to));
-            if !is_redundant {
+            if !is_redundant || is_doubtful {
                 row.history.fallback.get_or_insert(former);
             }
             cx.count_key(&row, 1)?;

@@ -43,9 +43,10 @@ impl Tolerance {
         }
         let reached = MoveMark::reached(read::meta(kv)?.move_number);
         let started_ms = state::latest(kv)?.map_or(0, |job| job.started_ms);
+        let unknown = |id| KvError(format!("policy {id} is missing"));
         for (class, keys) in classes {
-            let unknown = || KvError(format!("policy {} is missing", class.policy));
-            let (policy, _) = read::policy(kv, &class.policy)?.ok_or_else(unknown)?;
+            let (policy, _) =
+                read::policy(kv, &class.policy)?.ok_or_else(|| unknown(class.policy))?;
             let stored_since_ms = if class.mark == reached { started_ms } else { 0 };
             let (mut holders, mut rolled_back) = (BTreeSet::new(), BTreeSet::new());
             for (id, confirmed) in policy.structure().leaves().into_iter().zip(&class.confirmed) {
@@ -65,6 +66,16 @@ impl Tolerance {
                 }
             }
             self.rolled_back.append(&mut rolled_back);
+            if class.mark.unmovable {
+                continue;
+            }
+            // A lost home may have moved these keys on, so their rows do not say where they are.
+            for id in state::missed_policies_at(kv, class.mark, 0)? {
+                let (missed, _) = read::policy(kv, &id)?.ok_or_else(|| unknown(id))?;
+                let mut holders = missed.custodians();
+                holders.retain(|id| available.get(id) == Some(&0));
+                self.lower_to(missed.margin_of(&holders).unwrap_or(0));
+            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, PolicyId};
 use quorate_protocol::api::moves::{MovePlan, PlannedPolicy};
 use quorate_protocol::reshare::{Generation, Holding, KeyRefusal, MovedKey};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 type Set = BTreeSet<CustodianId>;
@@ -87,36 +88,87 @@ pub fn may_leave_out(from: &Policy, dealers: &Set, accused: &Set) -> bool {
     !accused.is_disjoint(dealers) && from.exposes_liars(&(dealers - accused))
 }
 
-/// One generation of a key, as readers need it.
+/// One generation of a key, according to the custodians that claim to hold it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldSplit {
     pub policy: PolicyId,
     pub generation: Generation,
     pub commitments: BTreeMap<CustodianId, [u8; 32]>,
+    /// Whether its holders are enough to expose lying dealers.
+    pub exposes_liars: bool,
 }
 
-/// Finds the newest generation after that of `key` whose holders satisfy one of `policies`.
+/// The generations of a key that custodians claim to hold, beyond the one that the home knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NewerSplits {
+    /// Those whose holders satisfy their policy. Any of them can be wrong.
+    ///
+    /// Those that expose liars come first, because custodians refuse to deal from the others. Among
+    /// equals, the newer one comes first.
+    pub usable: Vec<HeldSplit>,
+    /// Whether custodians that did not answer could make another one usable.
+    pub is_partial: bool,
+}
+
+/// Finds the generations after that of `key` that are under one of `policies`.
 ///
-/// It prefers one with enough holders to expose liars. An interrupted move can leave a generation
-/// that opens the key, but from which custodians refuse to deal.
-pub fn newer_split<'a>(
+/// `silent` has the custodians that gave no answer, and are not lost.
+pub fn newer_splits<'a>(
     key: &MovedKey,
     policies: &[Policy],
     holdings: impl Iterator<Item = (&'a CustodianId, &'a Holding)>,
-) -> Option<HeldSplit> {
+    silent: &Set,
+) -> NewerSplits {
     let mut splits = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (custodian, holding) in holdings.filter(|(_, holding)| holding.origin == key.origin) {
-        for &(generation, policy, commitment) in &holding.shares {
+        for &(generation, policy, commitment) in
+            holding.shares.iter().filter(|s| s.0 > key.generation)
+        {
             splits.entry((generation, policy)).or_default().insert(custodian.clone(), commitment);
         }
     }
-    let usable = splits.into_iter().filter_map(|((generation, policy), commitments)| {
-        let known = policies.iter().find(|known| known.id() == policy)?;
+    let (mut usable, mut is_partial) =
+        (Vec::new(), policies.iter().any(|p| p.satisfied_by(silent)));
+    for ((generation, policy), commitments) in splits {
+        let Some(known) = policies.iter().find(|known| known.id() == policy) else { continue };
         let holders = commitments.keys().cloned().collect();
-        let is_usable = known.satisfied_by(&holders) && generation > key.generation;
-        is_usable
-            .then(|| (known.exposes_liars(&holders), HeldSplit { policy, generation, commitments }))
-    });
-    let best = usable.max_by_key(|(exposes_liars, split)| (*exposes_liars, split.generation));
-    best.map(|(_, split)| split)
+        if known.satisfied_by(&holders) {
+            let exposes_liars = known.exposes_liars(&holders);
+            usable.push(HeldSplit { policy, generation, commitments, exposes_liars });
+        } else {
+            is_partial |= known.satisfied_by(&(&holders | silent));
+        }
+    }
+    usable.sort_by_key(|split| Reverse((split.exposes_liars, split.generation)));
+    NewerSplits { usable, is_partial }
+}
+
+/// The generation that a move deals from, in place of the one in the key's row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Source {
+    pub split: HeldSplit,
+    /// Whether another generation may be the only right one. All must then stay until a first read.
+    pub is_doubtful: bool,
+}
+
+impl NewerSplits {
+    /// Takes out the generation to deal from. Returns `None` if none is better than `own`.
+    ///
+    /// `own` is the present generation, if its holders still satisfy its policy. `opened` is the one
+    /// that opened the key after a move had made wrong shares.
+    pub fn take_source(
+        &mut self,
+        own: Option<Generation>,
+        opened: Option<Generation>,
+    ) -> Option<Source> {
+        if let Some(at) = self.usable.iter().position(|split| Some(split.generation) == opened) {
+            return Some(Source { split: self.usable.remove(at), is_doubtful: false });
+        }
+        let best = self.usable.first()?;
+        if own.is_some() && (own == opened || !best.exposes_liars) {
+            return None;
+        }
+        let has_others = self.usable.len() > 1 || self.is_partial || own.or(opened).is_some();
+        Some(Source { split: self.usable.remove(0), is_doubtful: has_others })
+    }
 }

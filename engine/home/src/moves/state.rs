@@ -6,7 +6,7 @@ use crate::limits::BATCH_ITEMS_MAX;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, MoveMark, table};
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, PolicyId};
+use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, PolicyId, WallMs};
 use quorate_protocol::api::moves::{MoveProgress, MoveState};
 use quorate_protocol::reshare::{Generation, MovedKey, RetireRequest};
 use std::collections::BTreeSet;
@@ -150,12 +150,27 @@ pub fn missed_policies(kv: &dyn KvRead) -> KvResult<Vec<PolicyId>> {
 
 /// Returns those [`missed_policies`] under which a key may have shares that its row does not show.
 pub(crate) fn missed_policies_of(kv: &dyn KvRead, row: &EpochRow) -> KvResult<Vec<PolicyId>> {
-    let MoveMark { move_number, unmovable } = row.history.mark;
+    missed_policies_at(kv, row.history.mark, row.key_id.made_ms())
+}
+
+/// Like [`missed_policies_of`], for any key with this mark that was made at `made_ms` or later.
+pub(crate) fn missed_policies_at(
+    kv: &dyn KvRead,
+    MoveMark { move_number, unmovable }: MoveMark,
+    made_ms: WallMs,
+) -> KvResult<Vec<PolicyId>> {
     let mut all = table::MISSED_POLICY.all().rows(kv, BATCH_ITEMS_MAX)?;
     all.retain(|(_, (restored_ms, number))| {
-        row.key_id.made_ms() < *restored_ms && (move_number <= *number || unmovable)
+        made_ms < *restored_ms && (move_number <= *number || unmovable)
     });
     Ok(all.into_iter().map(|(id, _)| id).collect())
+}
+
+/// Whether shares may have moved after the restored backup, and no move has begun since.
+pub fn needs_refresh(kv: &dyn KvRead) -> KvResult<bool> {
+    let meta = read::meta(kv)?;
+    let missed = missed_policies_at(kv, MoveMark::reached(meta.move_number), 0)?;
+    Ok(meta.backup.missed_move || !missed.is_empty())
 }
 
 /// Returns the policies under which a recent key without a row may have shares.
@@ -232,16 +247,18 @@ fn preserved_policies(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>> {
 
 /// Returns the custodians that keys or the latest move depend on, except those declared lost.
 ///
-/// While a key is unproven, all replaced policies count, to avoid reading every key.
+/// While a key is unproven, all known policies count, to avoid reading every key.
 pub fn needed_custodians(kv: &dyn KvRead) -> KvResult<BTreeSet<CustodianId>> {
-    let (replaced, lost) =
-        latest(kv)?.map(|job| (job.replaced, job.start.lost)).unwrap_or_default();
+    let lost = latest(kv)?.map(|job| job.start.lost).unwrap_or_default();
     // No move takes along the keys that a legal hold has preserved.
     let mut policies = preserved_policies(kv)?;
     policies.extend(read::meta(kv)?.policy);
     for (class, _) in key_counts(kv)? {
         policies.insert(class.policy);
-        policies.extend(replaced.iter().filter(|_| class.unproven));
+        policies.extend(missed_policies_at(kv, class.mark, 0)?);
+        if class.unproven {
+            policies.extend(table::POLICY.all().keys(kv, CLASSES_MAX)?);
+        }
     }
     let mut needed = BTreeSet::from_iter(retiring(kv)?);
     for policy in &policies {

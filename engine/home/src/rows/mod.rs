@@ -338,7 +338,11 @@ pub struct SplitHistory {
     pub batches: Vec<Generation>,
     /// Old disks of their custodians may hold shares, even after an attested destruction.
     pub former_policies: std::collections::BTreeSet<PolicyId>,
-    /// The split before a move without redundancy. It stays until the new one has been opened.
+    /// The split before a move that may have made wrong shares.
+    ///
+    /// It and all later generations stay until a later one has been opened. If that one was wrong,
+    /// readers use this split again, and it stays the fallback of the next move. After a restore, it
+    /// may be long destroyed; readers then ask the custodians for the later ones.
     pub fallback: Option<SplitRow>,
 }
 

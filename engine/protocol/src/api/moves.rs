@@ -93,7 +93,7 @@ pub struct MoveProgress {
     pub policy: String,
     pub moved: u64,
     pub remaining: u64,
-    /// Keys that moved without redundancy. Their old shares stay until their first read.
+    /// Keys that moved without a full check. Their old shares stay until their first read.
     pub unproven: u64,
     /// Keys that stay where they are, because shares of them were shredded or lost.
     pub unmovable: u64,
@@ -111,13 +111,22 @@ pub struct MoveProgress {
 
 impl MoveProgress {
     /// Adds the progress of another shard.
+    ///
+    /// Old shares are awaited only once all keys have moved. Until then, other shards may need them,
+    /// so the advice to give them up would be wrong.
     #[must_use]
-    pub fn merge(mut self, other: Self) -> Self {
-        if self.policy != other.policy {
-            self.state = MoveState::Moving;
+    pub fn merge(mut self, mut other: Self) -> Self {
+        let is_partial = self.policy != other.policy;
+        let state = if is_partial { MoveState::Moving } else { self.state.max(other.state) };
+        for shard in [&mut self, &mut other] {
+            if shard.state == MoveState::Retiring && state != MoveState::Retiring {
+                shard.waits_for.clear();
+            }
+        }
+        if is_partial {
             self.waits_for.insert("the move began in only some shards; repeat its command".into());
         }
-        self.state = self.state.max(other.state);
+        self.state = state;
         self.moved += other.moved;
         self.remaining += other.remaining;
         self.unproven += other.unproven;
@@ -163,4 +172,27 @@ operation! {
     tag: "home",
     body: MovePace,
     reply: 200 MoveProgress, "The progress",
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use MoveState::{Finished, Moving, Paused, Retiring};
+
+    #[test]
+    fn old_shares_are_awaited_only_when_no_shard_has_keys_to_move() {
+        let shard = |state| MoveProgress {
+            state,
+            waits_for: BTreeSet::from_iter((state != Finished).then(|| format!("{state:?}"))),
+            ..MoveProgress::default()
+        };
+        for third in [Finished, Retiring, Paused, Moving] {
+            for place in 0..3 {
+                let mut states = [Retiring, Finished, third];
+                states.swap(place, 2);
+                let all = states.map(shard).into_iter().reduce(MoveProgress::merge).unwrap();
+                assert_eq!(all, shard(third.max(Retiring)), "{states:?}");
+            }
+        }
+    }
 }

@@ -89,7 +89,11 @@ impl Home {
         lost.extend(&(&involved - &trusted) | &charter.lost);
         let mut plan = decide::plan(&from, to, &lost, lower_fault_tolerance);
         let mut questions = Vec::new();
-        for (from, _) in from.iter().filter(|(_, keys)| *keys > 0 || plan.to.keys == 0) {
+        // Nobody will deal under a policy whose custodians are gone. After a restore, its keys may be
+        // under a later one, where the move finds them.
+        let usable = from.iter().filter(|(old, _)| old.satisfied_by(&(&old.custodians() - &lost)));
+        let has_keys = usable.clone().any(|(_, keys)| *keys > 0);
+        for (from, _) in usable.filter(|(_, keys)| *keys > 0 || !has_keys) {
             let asked = &(&from.custodians() | &to.custodians()) - &lost;
             questions.extend(asked.into_iter().map(|id| obstacle(cx, id, from, to, &lost)));
         }
@@ -194,11 +198,11 @@ pub fn warnings(cx: &Context) -> Vec<String> {
             "a move of shares is unfinished (keys left: {remaining}): see `quorate move status`"
         ));
     }
-    if cx.shards.iter().any(|shard| shard.view(read::meta).is_ok_and(|m| m.backup.missed_move)) {
-        all.push("shares moved after the restored backup, and custodians may still hold old ones; run `quorate custodian refresh`".into());
+    if cx.shards.iter().any(|shard| shard.view(state::needs_refresh).unwrap_or(false)) {
+        all.push("shares may have moved after the restored backup, and custodians may still hold old ones; run `quorate custodian refresh`".into());
     }
     if unproven > 0 {
-        all.push(format!("keys that moved without redundancy, and keep their old shares until their first read: {unproven}; only a read that asks the custodians counts, so restart the home's nodes one by one, and have members read these chats in full"));
+        all.push(format!("keys that moved without a full check, and keep their old shares until their first read: {unproven}; only a read that asks the custodians counts, so restart the home's nodes one by one, and have members read these chats in full"));
     }
     all
 }

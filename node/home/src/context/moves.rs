@@ -6,7 +6,7 @@ use crate::error::{Result, not_done};
 use crate::shard::Shard;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
-use quorate_home::moves::decide::{HeldSplit, newer_split};
+use quorate_home::moves::decide::{NewerSplits, newer_splits};
 use quorate_home::moves::pace::RequestSchedule;
 use quorate_home::moves::state;
 use quorate_home::read;
@@ -14,7 +14,7 @@ use quorate_net::workers::Signal;
 use quorate_platform::join_few;
 use quorate_protocol::peer::{KeyRef, ReshareReply, ReshareRequest, reshare_step, to_custodian};
 use quorate_protocol::request::Request;
-use quorate_protocol::reshare::{MoveRefusal, MovedKey};
+use quorate_protocol::reshare::{Generation, MoveRefusal, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -60,9 +60,19 @@ pub struct NotedKeys(BTreeMap<KeyId, MovedKey>);
 
 impl NotedKeys {
     pub fn add(&mut self, key: MovedKey) {
-        if self.0.len() < NOTED_KEYS_MAX {
-            self.0.insert(key.key_id, key);
+        // Another key makes room, so that keys which nobody takes cannot keep out new ones.
+        if self.0.len() >= NOTED_KEYS_MAX && !self.0.contains_key(&key.key_id) {
+            self.0.pop_first();
         }
+        self.0.insert(key.key_id, key);
+    }
+
+    pub fn generation(&self, key: &KeyId) -> Option<Generation> {
+        self.0.get(key).map(|key| key.generation)
+    }
+
+    pub fn remove(&mut self, key: &KeyId) {
+        self.0.remove(key);
     }
 
     pub fn take(&mut self, limit: usize) -> Vec<MovedKey> {
@@ -81,12 +91,14 @@ pub struct MoveNotes {
     pub unretired: BTreeMap<CustodianId, String>,
     /// Keys that were opened, and therefore move first.
     pub in_use: NotedKeys,
-    /// Keys that moved without redundancy, and opened with their new shares.
+    /// Unproven keys that opened with their new shares.
     pub proven: NotedKeys,
     /// Those that opened only with their old shares.
     pub disproven: NotedKeys,
     /// Raised when one of these two gets a key.
     pub first_read: Signal,
+    /// The disproven keys with the generations that opened them, until they have moved again.
+    pub opened: NotedKeys,
 }
 
 impl Context {
@@ -164,20 +176,21 @@ impl Context {
     }
 
     /// Asks for generations that this home does not know, because it was restored from before a move.
-    pub async fn newer_splits(
-        &self,
-        shard: &Shard,
-        keys: &[MovedKey],
-    ) -> Result<Vec<Option<HeldSplit>>> {
+    pub async fn newer_splits(&self, shard: &Shard, keys: &[MovedKey]) -> Result<Vec<NewerSplits>> {
         let job =
             shard.view(state::latest)?.into_iter().flat_map(|job| [job.previous, Some(job.to)]);
         let mut ids = BTreeSet::from_iter(job.chain([shard.view(read::meta)?.policy]).flatten());
         // A key that could not move is still under a policy from before the latest move.
         ids.extend(shard.view(state::key_counts)?.into_iter().map(|(class, _)| class.policy));
         ids.extend(shard.view(state::missed_policies)?);
+        for key in keys {
+            let row = shard.view(|kv| state::live_split(kv, key))?;
+            ids.extend(row.into_iter().flat_map(|row| row.history.former_policies));
+        }
         let policies = ids.iter().map(|id| Ok(Policy::clone(&*self.known_policy(shard, id)?)));
         let policies = policies.collect::<Result<Vec<_>>>()?;
         let mut asked = BTreeSet::from_iter(policies.iter().flat_map(Policy::custodians));
+        let mut silent = &asked - &self.active_policy().lost;
         asked.retain(|id| self.custodians.answers(id));
         let refs = &Vec::from_iter(keys.iter().map(|k| KeyRef { chat: k.chat, key_id: k.key_id }));
         let ask = |id: CustodianId| async move {
@@ -188,9 +201,14 @@ impl Context {
             }
         };
         let answers = join_few(asked.into_iter().map(ask)).await;
+        silent.retain(|id| {
+            let has_answered =
+                answers.iter().any(|(of, held)| of == id && held.len() == keys.len());
+            !has_answered && self.custodians.descriptor(id).is_ok()
+        });
         let find = |(n, key): (usize, &MovedKey)| {
             let held = answers.iter().filter_map(|(id, keys)| Some((id, keys.get(n)?.as_ref()?)));
-            newer_split(key, &policies, held)
+            newer_splits(key, &policies, held, &silent)
         };
         Ok(keys.iter().enumerate().map(find).collect())
     }

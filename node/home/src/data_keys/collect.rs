@@ -31,8 +31,6 @@ use std::sync::Arc;
 const BLOCKING_SHARES_MIN: usize = 8;
 /// Invalid receipts count as silence for this long, because a new log key may be on its way.
 const NEW_KEY_WAIT_MS: u64 = 120_000;
-/// Collections of one key, each with other shares.
-const ROUNDS_MAX: usize = 16;
 /// Keys whose newer generation is searched at once.
 const SEARCHES_MAX: usize = 32;
 
@@ -113,16 +111,12 @@ pub async fn gather(
 ) -> Vec<(KeySplit, Result<Quorum, NoQuorum>)> {
     let (mut places, mut splits): (Vec<usize>, Vec<_>) = splits.into_iter().enumerate().unzip();
     let (mut lease_key, mut done) = (Some(lease_key), BTreeMap::new());
-    for round in 1..=ROUNDS_MAX {
-        if splits.is_empty() {
-            break;
-        }
+    while !splits.is_empty() {
         // A mandate releases a share only once to the same lease key.
         let lease_key = lease_key.take().unwrap_or_else(new_lease_key);
         let results = collect(cx, lease_key, authority.clone(), std::mem::take(&mut splits)).await;
         let judge = |(mut split, result): (KeySplit, _)| async move {
-            let again =
-                round < ROUNDS_MAX && split.try_other_shares(cx, &result).await.unwrap_or(false);
+            let again = split.try_other_shares(cx, &result).await.unwrap_or(false);
             (again, split, result)
         };
         let judged: Vec<_> =

@@ -1,11 +1,15 @@
 //! A key's split as a reader needs it, and what to try next if its shares have moved.
+//!
+//! A reader tries the generation in the key's row, then the row's fallback, and then each later
+//! generation that custodians claim to hold. Only the key's check value says which one is right.
 
 use crate::context::Context;
 use crate::error::{Result, not_done};
 use quorate_core::crypto::subkeys;
 use quorate_core::policy::Policy;
 use quorate_core::sharing;
-use quorate_core::types::{ChatId, CustodianId, DataKey, EpochNo, KeyEpoch};
+use quorate_core::types::{ChatId, CustodianId, DataKey, EpochNo, KeyEpoch, PolicyId};
+use quorate_home::backup::compare::blocks;
 use quorate_home::moves::decide::HeldSplit;
 use quorate_home::moves::state::{describe, live_split};
 use quorate_home::quorum::{NoQuorum, Quorum, WantedKey};
@@ -17,6 +21,8 @@ use std::sync::Arc;
 
 /// Sets of custodians that are tried when shares fit their commitments, but not the key.
 const QUORUMS_MAX: usize = 8;
+/// Collections for one generation. A limit for all together could end before the right one.
+const ROUNDS_MAX: usize = 16;
 
 type Set = BTreeSet<CustodianId>;
 
@@ -37,6 +43,10 @@ pub struct KeySplit {
     /// The key as the shard's row described it.
     stored: MovedKey,
     fallback: Option<SplitRow>,
+    /// The untried generations that custodians hold, the best last. `None` until they are asked.
+    found: Option<Vec<HeldSplit>>,
+    /// The collections that were made for this generation.
+    rounds: usize,
     /// Sets whose shares combined to a wrong key.
     wrong: Vec<Set>,
     /// Custodians that gave no share while another set was tried.
@@ -76,7 +86,9 @@ impl KeySplit {
             undelivered: undelivered.map(|leaf| leaf.custodian.clone()).collect(),
             commitments: commitments(row.leaves),
             check: row.check,
-            fallback: row.history.fallback,
+            fallback: row.history.fallback.filter(|old| old.generation < row.history.generation),
+            found: None,
+            rounds: 0,
             only,
             entries,
             wrong,
@@ -151,6 +163,7 @@ impl KeySplit {
         cx: &Context,
         result: &Result<Quorum, NoQuorum>,
     ) -> Result<bool> {
+        self.rounds += 1;
         match result {
             Ok(quorum) => {
                 let set = quorum.shares.iter().map(|(custodian, _)| custodian.clone()).collect();
@@ -167,13 +180,13 @@ impl KeySplit {
                 self.failed.extend(refusers.chain(&e.lied).chain(&e.unreachable).cloned());
             }
         }
-        if self.next_quorum().is_some() {
+        if self.rounds < ROUNDS_MAX && self.next_quorum().is_some() {
             return Ok(true);
         }
-        let Some(SplitRow { policy, generation, leaves }) = self.fallback.take() else {
-            return Ok(false);
-        };
-        self.change_to(cx, HeldSplit { policy, generation, commitments: commitments(leaves) })
+        match self.fallback.take() {
+            Some(old) => self.change_to(cx, old.policy, old.generation, commitments(old.leaves)),
+            None => self.try_next_found(cx).await,
+        }
     }
 
     /// Finds the generation that replaced this one: in the shard's row, or else at the custodians.
@@ -181,23 +194,49 @@ impl KeySplit {
         let shard = cx.shard(&self.key.chat);
         let Some(row) = shard.view(|kv| live_split(kv, &self.stored))? else { return Ok(false) };
         if row.history.generation != self.stored.generation {
-            *self =
-                Self { only: self.only.clone(), ..Self::of(cx, self.key.chat, self.epoch, row)? };
-            return Ok(true);
+            let (only, rounds) = (self.only.clone(), self.rounds);
+            *self = Self { only, rounds, ..Self::of(cx, self.key.chat, self.epoch, row)? };
+            return Ok(rounds < ROUNDS_MAX);
         }
-        let is_gone = e.refused.iter().any(|(_, why)| *why == Refusal::NotHeld)
-            || !self.policy.satisfied_by(&cx.transport.custodians().into_keys().collect());
-        if !is_gone || self.generation != self.stored.generation {
-            return Ok(false);
-        }
-        let newer = cx.newer_splits(shard, &[self.stored]).await?.pop().flatten();
-        newer.map_or(Ok(false), |split| self.change_to(cx, split))
+        let (lacking, denying): (Vec<_>, Vec<_>) =
+            e.refused.iter().partition(|(_, why)| *why == Refusal::NotHeld);
+        let may_be_elsewhere = match self.found {
+            // One liar can spoil a generation that few hold. But a blocking set's refusal is final.
+            Some(_) => !blocks(&self.policy, &denying.iter().map(|(id, _)| id.clone()).collect()),
+            None => {
+                !lacking.is_empty()
+                    || !self.policy.satisfied_by(&cx.transport.custodians().into_keys().collect())
+            }
+        };
+        Ok(may_be_elsewhere && self.try_next_found(cx).await?)
     }
 
-    fn change_to(&mut self, cx: &Context, split: HeldSplit) -> Result<bool> {
-        self.policy = cx.known_policy(cx.shard(&self.key.chat), &split.policy)?;
-        (self.generation, self.commitments) = (split.generation, split.commitments);
-        (self.wrong, self.failed) = Default::default();
+    /// Changes to the next generation that custodians hold, and that the row does not name.
+    async fn try_next_found(&mut self, cx: &Context) -> Result<bool> {
+        if self.found.is_none() {
+            let after = MovedKey { generation: self.generation, ..self.stored };
+            let found = cx.newer_splits(cx.shard(&self.key.chat), &[after]).await?.pop();
+            let untried = found
+                .unwrap_or_default()
+                .usable
+                .into_iter()
+                .filter(|s| s.generation != self.stored.generation);
+            self.found = Some(untried.rev().collect());
+        }
+        let Some(next) = self.found.as_mut().and_then(Vec::pop) else { return Ok(false) };
+        self.change_to(cx, next.policy, next.generation, next.commitments)
+    }
+
+    fn change_to(
+        &mut self,
+        cx: &Context,
+        policy: PolicyId,
+        generation: Generation,
+        commitments: BTreeMap<CustodianId, [u8; 32]>,
+    ) -> Result<bool> {
+        self.policy = cx.known_policy(cx.shard(&self.key.chat), &policy)?;
+        (self.generation, self.commitments) = (generation, commitments);
+        (self.rounds, self.wrong, self.failed) = Default::default();
         Ok(true)
     }
 
@@ -207,6 +246,7 @@ impl KeySplit {
         let mut notes = cx.move_notes[cx.shard(&self.key.chat).number as usize].lock();
         if self.generation < self.stored.generation {
             notes.disproven.add(self.stored);
+            notes.opened.add(MovedKey { generation: self.generation, ..self.stored });
             notes.first_read.raise();
         } else if self.fallback.is_some() && self.generation == self.stored.generation {
             notes.proven.add(self.stored);

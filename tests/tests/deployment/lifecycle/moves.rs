@@ -1,5 +1,7 @@
 //! Moves of shares, with the commands of `docs/operations/replace.md` and `leave.md`.
 
+mod restored;
+
 use super::guide::Shell;
 use super::restore::lose_home;
 use crate::audits::audit::{auditor, value};
@@ -9,6 +11,7 @@ use quorate_authz::membership::ChatChange;
 use quorate_deployment::pki::Descriptor;
 use quorate_deployment::pki::charter::{Charter, Terms};
 use quorate_deployment::pki::entity::Entity;
+use quorate_home_node::shard::shard_of;
 use quorate_net::failpoints::EXIT_FAILPOINT;
 use quorate_node::embedded::topology::Topology;
 use quorate_protocol::api::drills::{DrilledKey, PostDrill};
@@ -28,6 +31,10 @@ fn four(members: &[&str]) -> Topology {
 
 /// Like [`four`], with these custodians beside the usual three.
 fn with_spares(members: &[&str], spares: &[&str]) -> Topology {
+    Topology::parse("custodians with spares", &text_with_spares(members, spares)).unwrap()
+}
+
+fn text_with_spares(members: &[&str], spares: &[&str]) -> String {
     let mut text =
         topology_text(1, [1; 3], "").replace(&format!("{CUSTODIANS:?}"), &format!("{members:?}"));
     for spare in spares {
@@ -35,7 +42,7 @@ fn with_spares(members: &[&str], spares: &[&str]) -> Topology {
             .map(|f| format!("{f} = \"{spare}\"\n"));
         text += &format!("[[custodian]]\nnodes = 1\n{}", fields.concat());
     }
-    Topology::parse("custodians with spares", &text).unwrap()
+    text
 }
 
 fn start(world: &mut World, custodians: &[&str]) {
@@ -566,11 +573,20 @@ fn restore_from_before_two_moves(second: &str, last: &[&str]) {
 
     restore_from_before(&mut world);
     read_all(&world, &chats, &[]);
-    delete_first(&world, &chats[7]);
-    // The custodian that was being replaced still has shares, and a refresh cannot destroy them.
+    // The second move has not reached the last chat of the larger shard.
+    let (zero, one): (Vec<_>, Vec<_>) =
+        chats.iter().partition(|chat| shard_of(&chat.parse().unwrap(), 2) == 0);
+    delete_first(&world, std::cmp::max_by_key(zero, one, Vec::len).last().unwrap());
     sh(&shell, "quorate custodian refresh --yes --no-wait");
-    // It cannot be given up while keys that have not moved need its shares.
-    wait_for(&world, |p| p.remaining == 0);
+    // The interrupted key had two generations, so both stay until a read without a lease.
+    assert!(wait_for(&world, |p| p.remaining == 0).unproven > 0);
+    restart(&mut world, HOME, &[]);
+    read_all(&world, &chats, &[]);
+    for chat in &chats {
+        until(|| world.wait(world.client().message(chat, 0)).is_ok());
+    }
+    wait_for(&world, |p| p.unproven == 0);
+    // The custodian that was being replaced still has shares, and a refresh cannot destroy them.
     let advice = format!("quorate move start --lost {} --yes", second.split('=').next().unwrap());
     until(|| shell.execute("quorate move status").out.contains(&advice));
     sh(&shell, &advice);

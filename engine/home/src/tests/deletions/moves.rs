@@ -7,7 +7,7 @@ use crate::command::{
     TimerStep,
 };
 use crate::deletion::holds;
-use crate::moves::decide::{KeyVerdict, judge_key, may_leave_out, newer_split, plan};
+use crate::moves::decide::{KeyVerdict, NewerSplits, judge_key, may_leave_out, newer_splits, plan};
 use crate::moves::state;
 use crate::read;
 use crate::rows::table;
@@ -227,6 +227,30 @@ fn without_redundancy_old_shares_stay_until_a_first_read() {
 }
 
 #[test]
+fn no_order_of_reads_and_a_refresh_destroys_the_shares_from_before_a_lie() {
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let mut s = started();
+        let right = s.keys();
+        assert!(s.switch(s.batch(5, &["br", "ch", "is"])));
+        let wrong = s.keys();
+        s.start(2);
+        // All dealers agree on the wrong shares, so this batch has redundancy.
+        let mut refresh = SwitchBatch { move_number: 2, ..s.batch(9, &NEW) };
+        refresh.batch.from = new_policy().canonical();
+        let steps = [
+            MoveStep::Revert(wrong[0]),
+            MoveStep::Proven(right.clone()),
+            MoveStep::Switch(Box::new(refresh)),
+        ];
+        order.iter().for_each(|n| assert_eq!(s.do_move(steps[*n].clone()), Reply::Done));
+        for batch in [5, 9] {
+            let request = state::retire_request(&s.shard.kv, batch).unwrap().unwrap();
+            assert!(request.keep.contains(&right[0].key_id), "{order:?}, batch {batch}");
+        }
+    }
+}
+
+#[test]
 fn a_deletion_counts_every_custodian_that_may_hold_any_generation() {
     let level = |mut s: Scene, erasing: &[&str]| {
         let deletion = s.delete(1, Chat, &[]);
@@ -289,29 +313,122 @@ fn no_single_custodian_is_bypassed_or_believed() {
         shares: all.iter().map(|g| (*g, new_policy().id(), [0; 32])).collect(),
     };
     let newest = |known: Policy| {
-        newer_split(
+        newer_splits(
             &key,
             &[known],
             [(&ca, &holding(&[3, 5, 9])), (&jp, &holding(&[3, 5]))].into_iter(),
+            &BTreeSet::new(),
         )
+        .usable
+        .first()
         .map(|s| s.generation)
     };
     assert_eq!((newest(new_policy()), newest(policy())), (Some(5), None));
 }
 
+/// Returns what a restored home finds of `key`, if the new custodians report these generations.
+fn found(key: &MovedKey, generations: [&[u64]; 3], silent: &[&str]) -> NewerSplits {
+    let held = generations.map(|all| Holding {
+        origin: key.origin,
+        shares: all.iter().map(|g| (*g, new_policy().id(), [0; 32])).collect(),
+    });
+    newer_splits(key, &[new_policy(), policy()], NEW.map(id).iter().zip(&held), &set(silent))
+}
+
 #[test]
 fn a_generation_that_was_stored_in_part_does_not_hide_a_complete_one() {
-    let (key, holders) = (started().keys()[0], NEW.map(id));
-    let chosen = |generations: [&[u64]; 3]| {
-        let held = generations.map(|all| Holding {
-            origin: key.origin,
-            shares: all.iter().map(|g| (*g, new_policy().id(), [0; 32])).collect(),
-        });
-        newer_split(&key, &[new_policy()], holders.iter().zip(&held)).map(|s| s.generation)
+    let key = started().keys()[0];
+    let order =
+        |held| Vec::from_iter(found(&key, held, &[]).usable.iter().map(|split| split.generation));
+    assert_eq!(order([&[3, 5, 9], &[3, 5, 9], &[3, 5]]), [5, 3, 9]);
+    assert_eq!(order([&[3, 5, 9], &[3, 5, 9], &[9]]), [9, 5, 3]);
+    assert_eq!(order([&[3, 5, 9], &[3, 5], &[]]), [5, 3]);
+}
+
+#[test]
+fn a_move_doubts_its_source_whenever_another_generation_could_be_the_right_one() {
+    let key = started().keys()[0];
+    let held: [&[u64]; 4] = [&[], &[3], &[5], &[3, 5]];
+    for n in 0..64 {
+        let whole = found(&key, [held[n % 4], held[n / 4 % 4], held[n / 16]], &[]);
+        let all = &whole.usable;
+        for own in [None, Some(0)] {
+            for opened in [None, Some(0), Some(3), Some(5)] {
+                let (mut rest, case) = (whole.clone(), format!("{all:?} {own:?} {opened:?}"));
+                let is_found = all.iter().any(|split| Some(split.generation) == opened);
+                let Some(source) = rest.take_source(own, opened) else {
+                    let is_none_better = own == opened || all.iter().all(|s| !s.exposes_liars);
+                    assert!(
+                        all.is_empty() || own.is_some() && is_none_better && !is_found,
+                        "{case}"
+                    );
+                    continue;
+                };
+                let is_proven = Some(source.split.generation) == opened;
+                let is_alone = rest.usable.is_empty() && own.is_none() && opened.is_none();
+                assert_eq!((is_proven, rest.usable.len() + 1), (is_found, all.len()), "{case}");
+                assert_eq!(source.is_doubtful, !is_proven && !is_alone, "{case}");
+                assert!(own.is_none() || own != opened, "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_move_doubts_its_source_if_silent_custodians_could_complete_another_generation() {
+    let key = started().keys()[0];
+    let is_doubtful =
+        |held, silent| found(&key, held, silent).take_source(None, None).unwrap().is_doubtful;
+    assert!(is_doubtful([&[3, 5], &[5], &[]], &["nz"]));
+    assert!(is_doubtful([&[5], &[5], &[5]], &OLD));
+    assert!(!is_doubtful([&[5], &[5], &[]], &["nz"]));
+    assert!(!is_doubtful([&[3, 5], &[5], &[5]], &["sg"]));
+}
+
+#[test]
+fn a_doubtful_source_keeps_all_old_shares_until_a_first_read() {
+    let mut s = started();
+    let keep = |s: &Scene| state::retire_request(&s.shard.kv, 5).unwrap().unwrap().keep.len();
+    assert_eq!(s.do_move(MoveStep::SwitchUnproven(Box::new(s.batch(5, &OLD)))), Reply::Done);
+    assert_eq!((s.progress().unproven, keep(&s)), (2, 2));
+    s.do_move(MoveStep::Proven(s.keys()));
+    assert_eq!((s.progress().unproven, keep(&s)), (0, 0));
+}
+
+#[test]
+fn a_policy_that_only_a_lost_home_used_counts_until_the_keys_have_moved_again() {
+    use crate::command::{BackupStep, RestoreStep};
+    use crate::rows::ShardPhase;
+    const MISSED: [&str; 3] = ["au", "fi", "za"];
+    let mut s = Scene::with_profile_only(ChatKind::Own);
+    let set_phase = |s: &mut Scene, phase| {
+        let mut meta = read::meta(&s.shard.kv).unwrap();
+        let before = std::mem::replace(&mut meta.backup.phase, phase);
+        table::META.put(&mut s.shard.kv, (), &meta).unwrap();
+        before
     };
-    assert_eq!(chosen([&[3, 5, 9], &[3, 5, 9], &[3, 5]]), Some(5));
-    assert_eq!(chosen([&[3, 5, 9], &[3, 5, 9], &[9]]), Some(9));
-    assert_eq!(chosen([&[3, 5, 9], &[3, 5], &[]]), Some(5));
+    let (backup, serving) = (s.shard.kv.0.clone(), set_phase(&mut s, ShardPhase::Restoring));
+    let restore = |step| Command::Backup(BackupStep::Restore(1, step));
+    s.shard = Shard::new(MARGINS);
+    s.apply(restore(RestoreStep::Begin));
+    s.shard.kv.0.extend(backup);
+    set_phase(&mut s, ShardPhase::Restoring);
+    let missed = RestoreStep::MissedPolicy(setting(&policy_of(flat(2, &MISSED))));
+    assert_eq!(s.apply(restore(missed)), Reply::Done);
+    set_phase(&mut s, serving);
+
+    // Whether a refresh is advised, whether `za` is needed, and the fault tolerance without it.
+    let state = |s: &Scene| {
+        let (kv, others) = (&s.shard.kv, [&OLD[..], &NEW, &MISSED[..2]].concat());
+        let is_needed = state::needed_custodians(kv).unwrap().contains(&id("za"));
+        (state::needs_refresh(kv).unwrap(), is_needed, s.tolerance(&others, 0).lowest)
+    };
+    assert_eq!(state(&s), (true, true, Some(0)));
+    s.start(1);
+    assert_eq!(state(&s), (false, true, Some(0)));
+    assert!(s.switch(s.batch(5, &OLD)));
+    s.retire(5, &MISSED);
+    assert_eq!(state(&s), (false, false, Some(1)));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
 use quorate_home::Command;
 use quorate_home::command::{MoveStep, Reply, SwitchBatch};
-use quorate_home::moves::decide::{KeyVerdict, judge_key, may_leave_out};
+use quorate_home::moves::decide::{KeyVerdict, NewerSplits, Source, judge_key, may_leave_out};
 use quorate_home::moves::rows::MoveRow;
 use quorate_home::moves::state;
 use quorate_home::quorum::join_names;
@@ -33,8 +33,8 @@ const STORE_PAUSE_MS: u64 = 250;
 const ATTEMPTS_MAX: usize = 16;
 
 type Set = BTreeSet<CustodianId>;
-/// Keys by their policy, and by the custodians that lack their shares.
-type Groups = BTreeMap<(PolicyId, Set), Vec<Candidate>>;
+/// Keys by their policy, the custodians that lack their shares, and whether they are doubtful.
+type Groups = BTreeMap<(PolicyId, Set, bool), Vec<Candidate>>;
 
 /// A key that has to move.
 pub struct Candidate {
@@ -44,13 +44,28 @@ pub struct Candidate {
     commitments: Vec<[u8; 32]>,
     /// The custodians that have confirmed their shares.
     holders: Set,
+    /// The other generations that custodians hold. `None` until they are asked.
+    others: Option<NewerSplits>,
+    /// See [`Source::is_doubtful`].
+    is_doubtful: bool,
 }
 
 impl Candidate {
     pub fn new(key: MovedKey, row: &EpochRow) -> Self {
         let leaves = row.leaves.iter().filter(|_| key.generation == 0);
         let commitments = leaves.map(|leaf| leaf.commitment).collect();
-        Self { key, policy: row.policy, commitments, holders: row.acked() }
+        let (policy, holders) = (row.policy, row.acked());
+        Self { key, policy, commitments, holders, others: None, is_doubtful: false }
+    }
+
+    fn change_to(&mut self, Source { split, is_doubtful }: Source) {
+        (self.key.generation, self.policy) = (split.generation, split.policy);
+        (self.commitments, self.holders) = (Vec::new(), split.commitments.into_keys().collect());
+        self.is_doubtful |= is_doubtful;
+    }
+
+    fn add_to(self, groups: &mut Groups, lacking: Set) {
+        groups.entry((self.policy, lacking, self.is_doubtful)).or_default().push(self);
     }
 }
 
@@ -107,15 +122,18 @@ impl<'a> Mover<'a> {
     /// Moves as many of the keys as it can now. Returns whether there was any progress.
     pub async fn move_keys(&self, keys: Vec<Candidate>, cursor: &[u8]) -> bool {
         let (mut groups, mut progressed) = (Groups::new(), false);
-        for one in keys {
-            groups.entry((one.policy, Set::new())).or_default().push(one);
-        }
+        keys.into_iter().for_each(|one| one.add_to(&mut groups, Set::new()));
         for _ in 0..ATTEMPTS_MAX {
-            let Some(((from, lacking), keys)) = groups.pop_first() else { break };
+            let Some(((from, lacking, _), keys)) = groups.pop_first() else { break };
             match self.move_group(from, &lacking, keys, cursor, &mut groups).await {
                 Ok(done) => progressed |= done,
                 Err(e) => self.wait_for(&e),
             }
+        }
+        let refusers = Set::from_iter(groups.into_keys().flat_map(|(_, lacking, _)| lacking));
+        if !progressed && !refusers.is_empty() {
+            let names = join_names(&refusers);
+            self.wait_for(&not_done(format!("each attempt has other keys refused by {names}")));
         }
         progressed
     }
@@ -151,7 +169,20 @@ impl<'a> Mover<'a> {
             return Err(not_done(format!("no answer from {}", join_names(&absent))));
         }
         if !suffice {
-            return self.find_elsewhere(keys, &(&from.custodians() - &holders), groups).await;
+            let (missing, lacking) =
+                (self.find_elsewhere(keys, false, groups).await?, &from.custodians() - &holders);
+            let why = format!(
+                "some keys have too few shares: {} cannot give theirs",
+                join_names(&lacking)
+            );
+            return self.skip(missing.into_iter().map(|one| one.key).collect(), why).await;
+        }
+        // A lost home may have begun to destroy this generation. Its custodians have then lost nothing.
+        if !lacking.is_empty() && !from.exposes_liars(&holders) {
+            keys = self.find_elsewhere(keys, true, groups).await?;
+            if keys.is_empty() {
+                return Ok(false);
+            }
         }
         if lacking.is_empty() {
             self.repair_first(&dealers, &keys).await;
@@ -167,7 +198,7 @@ impl<'a> Mover<'a> {
                 refusals.iter().filter_map(|(id, all)| Some((id, *all.get(&one.key.key_id)?)));
             match judge_key(of_key) {
                 KeyVerdict::Without(more) if more.is_subset(&holders) => {
-                    groups.entry((from.id(), lacking | &more)).or_default().push(one);
+                    one.add_to(groups, lacking | &more);
                 }
                 KeyVerdict::Without(more) => self.wait_for(&not_done(format!(
                     "{} cannot store key {}",
@@ -225,30 +256,34 @@ impl<'a> Mover<'a> {
         all
     }
 
-    /// Handles keys whose known generation too few custodians hold.
+    /// Adds the keys of which custodians hold a better generation to `groups`, and returns the others.
+    ///
+    /// `is_usable` says whether the holders of the present generation satisfy its policy.
     async fn find_elsewhere(
         &self,
-        keys: Vec<Candidate>,
-        lacking: &Set,
+        mut keys: Vec<Candidate>,
+        is_usable: bool,
         groups: &mut Groups,
-    ) -> Result<bool> {
-        let (keys, mut missing) = (Vec::from_iter(keys.iter().map(|one| one.key)), Vec::new());
-        let found = self.cx.newer_splits(self.shard, &keys).await?;
-        for (key, split) in keys.into_iter().zip(found) {
-            let Some(split) = split else {
-                missing.push(key);
-                continue;
-            };
-            let key = MovedKey { generation: split.generation, ..key };
-            let holders = split.commitments.into_keys().collect();
-            let one = Candidate { key, policy: split.policy, commitments: Vec::new(), holders };
-            groups.entry((split.policy, Set::new())).or_default().push(one);
+    ) -> Result<Vec<Candidate>> {
+        let unasked = Vec::from_iter(keys.iter_mut().filter(|one| one.others.is_none()));
+        if !unasked.is_empty() {
+            let asked = Vec::from_iter(unasked.iter().map(|one| one.key));
+            let found = self.cx.newer_splits(self.shard, &asked).await?;
+            unasked.into_iter().zip(found).for_each(|(one, found)| one.others = Some(found));
         }
-        self.skip(
-            missing,
-            format!("some keys have too few shares: {} cannot give theirs", join_names(lacking)),
-        )
-        .await
+        let (notes, mut rest) = (self.cx.move_notes[self.shard.number as usize].lock(), Vec::new());
+        for mut one in keys {
+            let own = is_usable.then_some(one.key.generation);
+            let opened = notes.opened.generation(&one.key.key_id);
+            match one.others.get_or_insert_default().take_source(own, opened) {
+                Some(source) => {
+                    one.change_to(source);
+                    one.add_to(groups, Set::new());
+                }
+                None => rest.push(one),
+            }
+        }
+        Ok(rest)
     }
 
     /// Gives up keys, except those that a deletion or their expiry has just ended.
@@ -336,8 +371,12 @@ impl<'a> Mover<'a> {
         let (context, shard) = (cx.clone(), self.shard.clone());
         let refs =
             Vec::from_iter(keys.iter().map(|k| KeyRef { chat: k.key.chat, key_id: k.key.key_id }));
+        let step = match keys.iter().any(|one| one.is_doubtful) {
+            true => MoveStep::SwitchUnproven(Box::new(stored)),
+            false => MoveStep::Switch(Box::new(stored)),
+        };
         let switch = tokio::spawn(async move {
-            let reply = shard.propose(Command::Move(MoveStep::Switch(Box::new(stored)))).await;
+            let reply = shard.propose(Command::Move(step)).await;
             quorate_net::failpoint!("home::move_switched");
             refs.iter()
                 .filter(|key| context.leases.get_for_search(key).is_some())
@@ -351,7 +390,9 @@ impl<'a> Mover<'a> {
             other => return Err(rejected("switch to the new shares", other).into()),
         }
         keys.iter().for_each(|one| _ = self.unfinished.lock().remove(&one.key.key_id));
-        cx.move_notes[self.shard.number as usize].lock().waits_for = None;
+        let mut notes = cx.move_notes[self.shard.number as usize].lock();
+        keys.iter().for_each(|one| notes.opened.remove(&one.key.key_id));
+        notes.waits_for = None;
         Ok(())
     }
 

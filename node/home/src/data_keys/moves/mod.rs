@@ -199,14 +199,14 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Records how keys opened that had moved without redundancy.
+/// Records with which shares unproven keys opened.
 async fn record_first_reads((cx, shard): LedShard) -> WorkResult {
     let notes = &cx.move_notes[shard.number as usize];
     let proven = notes.lock().proven.take(BATCH_ITEMS_MAX);
     let disproven = notes.lock().disproven.take(BATCH_ITEMS_MAX);
     let mut steps = Vec::from_iter(disproven.into_iter().map(MoveStep::Revert));
     if !steps.is_empty() {
-        let text = "keys that moved without redundancy opened only with their old shares: a custodian lied";
+        let text = "keys that moved without a full check opened only with their old shares: a custodian lied";
         tracing::error!(keys = steps.len(), "{text}");
         steps.push(MoveStep::Finding(text.into()));
     }

@@ -1,0 +1,150 @@
+//! A restored home finds its keys in generations that only the lost home knew.
+
+use super::{
+    NEXT, accept, chats, company, is_finished, read_all, replace, restart, restore_from_before,
+    revise, sh, start, text_with_spares, until, wait_for,
+};
+use crate::audits::audit::auditor;
+use crate::lifecycle::guide::Shell;
+use crate::world::{CUSTODIANS, HOME, World, node};
+use quorate_net::failpoints::EXIT_FAILPOINT;
+use quorate_node::embedded::topology::Topology;
+
+const REFRESH: &str = "quorate custodian refresh --yes";
+const WITH_SPARES: [&str; 5] = ["br", "ch", "is", "nz", "sg"];
+
+/// Starts a deployment with one chat, and backs it up. With one shard, a move has one batch.
+fn backed_up(spares: &[&str]) -> (World, Shell, [String; 1]) {
+    let text = text_with_spares(&CUSTODIANS, spares).replace("shards = 2", "shards = 1");
+    let mut world = World::lay_out(&Topology::parse("one shard", &text).unwrap());
+    start(&mut world, &[&CUSTODIANS, spares].concat());
+    let (chats, shell) = (chats(&world), Shell::at(&world, HOME, 1));
+    until(|| shell.execute("quorate status").out.contains("fault tolerance: 1"));
+    sh(&shell, "quorate home backup before");
+    (world, shell, chats)
+}
+
+/// Starts a refresh in which these custodians crash, after they have logged `steps` of its steps.
+fn crash_in_refresh(world: &mut World, shell: &Shell, names: &[&str], steps: usize) {
+    let point = format!("custodian-move-before-propose={steps}*off->panic");
+    names.iter().for_each(|name| restart(world, name, &[("FAILPOINTS", &point)]));
+    world.wait_ready();
+    until(|| shell.execute(&format!("{REFRESH} --no-wait")).code == Some(0));
+    for name in names {
+        let process = world.d.running.get_mut(&node(name, 1)).unwrap();
+        assert_eq!(process.wait(super::WAIT).unwrap(), Some(EXIT_FAILPOINT));
+    }
+}
+
+/// Accepts a revision whose policy is any two of `members`.
+fn accept_policy(world: &World, members: [&str; 3]) {
+    let text =
+        format!("[policy.default]\nthreshold = 2\nmembers = {members:?}\nwrite_margin = 1\n");
+    std::fs::write(world.dir().join("next.toml"), text).unwrap();
+    sh(&Shell::at(world, HOME, 1), &format!("rm -f {NEXT}"));
+    revise(world, "--policy next.toml");
+    accept(world, &[&[HOME], &WITH_SPARES[..]].concat(), NEXT);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_refresh_after_a_restore_keeps_the_shares_from_before_an_undetected_lie() {
+    let (mut world, shell, chats) = backed_up(&["nz"]);
+    until(|| shell.execute(REFRESH).code == Some(0));
+    world.d.kill(&node("sg", 1));
+    restart(&mut world, "ch", &[("QUORATE_PLANTED", "dealer-lies")]);
+    until(|| shell.execute("quorate custodian status ch").code == Some(0));
+    replace(&world, &["ch", "is", "nz"], "sg=nz --lost sg", "");
+    assert_eq!(wait_for(&world, is_finished).unproven, 2);
+    restart(&mut world, "ch", &[]);
+
+    // The custodians now hold a right generation, and a newer, wrong one that looks better.
+    restore_from_before(&mut world);
+    // Each refresh adds another wrong one, which a read has to get past.
+    for _ in 0..4 {
+        until(|| shell.execute(REFRESH).code == Some(0));
+        assert_eq!(wait_for(&world, is_finished).unproven, 2);
+    }
+    read_all(&world, &chats, &[]);
+    wait_for(&world, |p| p.moved == 3 && p.findings.iter().any(|f| f.contains("a custodian lied")));
+    read_all(&world, &chats, &["is", "nz"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_custodian_that_hides_a_generation_cannot_keep_a_restored_home_from_reading() {
+    let (mut world, shell, chats) = backed_up(&[]);
+    let key = auditor(&world);
+    until(|| shell.execute(REFRESH).code == Some(0));
+    // `is` then has only the second refresh's generation, and `sg` only that of the first.
+    restart(&mut world, "is", &[("QUORATE_PLANTED", "destroyed-too-early")]);
+    crash_in_refresh(&mut world, &shell, &["sg"], 1);
+    for name in ["ch", "is"] {
+        let show = format!("quorate --json log show {name} --key {} --count 1000", key.display());
+        until(|| shell.execute(&show).out.matches(r#""move_store""#).count() == 2);
+    }
+    world.d.kill(&node(HOME, 1));
+    restart(&mut world, "sg", &[]);
+    restart(&mut world, "is", &[("QUORATE_PLANTED", "share-altered")]);
+
+    restore_from_before(&mut world);
+    read_all(&world, &chats, &[]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restored_home_refreshes_keys_whose_old_shares_are_half_destroyed() {
+    let (mut world, shell, chats) = backed_up(&[]);
+    crash_in_refresh(&mut world, &shell, &["is", "sg"], 2);
+    wait_for(&world, |p| p.remaining == 0 && !p.waits_for.iter().any(|w| w.starts_with("ch")));
+    world.d.kill(&node(HOME, 1));
+    ["is", "sg"].iter().for_each(|name| restart(&mut world, name, &[]));
+
+    restore_from_before(&mut world);
+    until(|| shell.execute(&format!("{REFRESH} --no-wait")).code == Some(0));
+    assert_eq!(wait_for(&world, is_finished).moved, 2);
+    read_all(&world, &chats, &["ch", "is"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restored_home_needs_the_custodians_that_only_the_lost_home_used() {
+    let (mut world, shell, chats) = backed_up(&["br", "nz"]);
+    accept_policy(&world, ["br", "ch", "nz"]);
+    until(|| shell.execute("quorate move start --yes").code == Some(0));
+    accept_policy(&world, CUSTODIANS);
+
+    restore_from_before(&mut world);
+    let status = || shell.execute("quorate status").out;
+    until(|| status().contains("fault tolerance: 1"));
+    assert!(status().contains("may have moved after the restored backup"));
+    let removal =
+        company(&world, HOME, "last.charter").set("OLD", "br").try_run("leave#end-the-trust");
+    assert!(removal.err.contains("keys still depend on it"), "{removal:?}");
+    world.d.kill(&node("br", 1));
+    until(|| status().contains("fault tolerance: 0"));
+
+    restart(&mut world, "br", &[]);
+    until(|| shell.execute(&format!("{REFRESH} --no-wait")).code == Some(0));
+    wait_for(&world, |p| p.remaining == 0 && p.unmovable == 0);
+    read_all(&world, &chats, &["is", "sg"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restored_home_refreshes_keys_although_the_custodians_of_its_backup_have_left() {
+    let (mut world, shell, chats) = backed_up(&["br", "nz"]);
+    accept_policy(&world, ["br", "ch", "nz"]);
+    until(|| shell.execute("quorate move start --yes").code == Some(0));
+    for (gone, staying) in [("is", &["br", "ch", "nz", "sg"][..]), ("sg", &["br", "ch", "nz"])] {
+        sh(&shell, &format!("rm {NEXT}"));
+        revise(&world, &format!("--remove {gone}"));
+        accept(&world, &[&[HOME], staying].concat(), NEXT);
+    }
+    ["is", "sg"].iter().for_each(|name| world.d.kill(&node(name, 1)));
+
+    restore_from_before(&mut world);
+    until(|| shell.execute(&format!("{REFRESH} --no-wait")).code == Some(0));
+    assert_eq!(wait_for(&world, is_finished).moved, 2);
+    read_all(&world, &chats, &["br", "nz"]);
+}
