@@ -6,7 +6,7 @@ use crate::world::{CUSTODIANS, HOME, World, content, eventually, node, offline, 
 use anyhow::ensure;
 use futures::future::select;
 use quorate_cli::local::attacks::home_node::HomeNode;
-use quorate_client::client::NewChat;
+use quorate_client::client::{Inbox, NewChat};
 use quorate_client::operation::Access;
 use quorate_custody::Held;
 use quorate_deployment::config::{Config, Limits};
@@ -36,7 +36,8 @@ fn a_node_keeps_the_limits_that_are_set_and_names_the_one_that_it_reaches() {
     world.d.start_all().unwrap();
     world.wait_ready();
     let client = world.client();
-    let stream = || client.sync(world.wait(client.inbox()).unwrap());
+    // `Client::inbox` would open further streams, whose places the node frees only a moment later.
+    let stream = || client.sync(Inbox::default());
     let mut streams = [stream(), stream(), stream()];
     for allowed in &mut streams[..2] {
         world.wait(allowed.until_synced()).unwrap();
