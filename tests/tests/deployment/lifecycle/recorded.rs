@@ -219,11 +219,20 @@ fn record(archive: &Path, libfaketime: &str) {
     execute(&shell, pack).unwrap();
 }
 
+/// Unpacks a recording into `dir`, and returns its index. The nodes will start at the recorded time.
+fn unpack(archive: &Path, dir: &Path, libfaketime: &str) -> (Shell, Deployment, Value) {
+    let shell = shell_in(dir, archive);
+    execute(&shell, "tar -xzf \"$ARCHIVE\" --no-same-owner").unwrap();
+    let index: Value = serde_json::from_str(&read(&dir.join("index.json"))).unwrap();
+    let offset_s = (index["time_ms"].as_i64().unwrap() - now_ms() as i64) / 1_000 + 60;
+    let mut deployment = Deployment::of(Layout::load(&dir.join("d")).unwrap());
+    shift_clocks(&mut deployment, &shell, libfaketime, offset_s);
+    (shell, deployment, index)
+}
+
 fn open(archive: &Path, libfaketime: &str) {
     let dir = tempfile::tempdir().unwrap();
-    let shell = shell_in(dir.path(), archive);
-    execute(&shell, "tar -xzf \"$ARCHIVE\" --no-same-owner").unwrap();
-    let index: Value = serde_json::from_str(&read(&dir.path().join("index.json"))).unwrap();
+    let (shell, mut deployment, index) = unpack(archive, dir.path(), libfaketime);
     assert!(items(&index["exchanges"]).len() >= 20);
     for line in items(&index["exchanges"]).iter().filter_map(Value::as_str) {
         check_exchange(line).context(line.to_owned()).unwrap();
@@ -239,10 +248,7 @@ fn open(archive: &Path, libfaketime: &str) {
         );
     }
 
-    let offset_s = (index["time_ms"].as_i64().unwrap() - now_ms() as i64) / 1_000 + 60;
-    let mut deployment = Deployment::of(Layout::load(&dir.path().join("d")).unwrap());
-    shift_clocks(&mut deployment, &shell, libfaketime, offset_s);
-    execute(&shell, &format!("cp -r backup recorded-backup\n{}", script("verify"))).unwrap();
+    execute(&shell, &script("verify")).unwrap();
     deployment.start_all().unwrap();
     deployment.wait_ready(READY_WAIT).unwrap();
     eventually(READY_WAIT, || execute(&shell, &(script("check") + CHECK_BACKUP))).unwrap();
@@ -254,14 +260,21 @@ fn open(archive: &Path, libfaketime: &str) {
         eventually(READY_WAIT, equal).unwrap();
     }
     assert_eq!(breaking_changes(&index["api"], &api_document(&shell, &deployment)), [""; 0]);
+}
 
+/// Restores the recorded backup, in a copy of its own.
+///
+/// The new backup in [`open`] lets custodians destroy an old key that the recorded one needs.
+fn restore(archive: &Path, libfaketime: &str) {
+    let dir = tempfile::tempdir().unwrap();
+    let (shell, mut deployment, _) = unpack(archive, dir.path(), libfaketime);
     for name in [1, 2].map(|id| node(HOME, id)) {
-        deployment.kill(&name);
         super::restore::empty_for_restore(&deployment.node(&name).config);
     }
     deployment.start_all().unwrap();
     // The report lists what was written after the backup, and the exit code is then 6.
-    let restore = "quorate home restore recorded-backup --identity-key d/ae/identity.key --yes || (($? == 6))";
+    let restore =
+        "quorate home restore backup --identity-key d/ae/identity.key --yes || (($? == 6))";
     eventually(READY_WAIT, || execute(&shell, restore)).unwrap();
     eventually(READY_WAIT, || execute(&shell, &script("check"))).unwrap();
 }
@@ -284,7 +297,10 @@ fn recordings_of_released_versions_still_open() {
         archives.push(scratch.path().join("unreleased.tar.gz"));
         record(&archives[0], &library);
     }
-    archives.iter().for_each(|archive| open(&root().join(archive), &library));
+    for archive in archives.iter().map(|archive| root().join(archive)) {
+        open(&archive, &library);
+        restore(&archive, &library);
+    }
 }
 
 #[test]
