@@ -77,7 +77,7 @@ pub enum VersionMismatch {
     )]
     Preview,
     #[error(
-        "it is from a version before 0.2.0-rc.4, which this version cannot read; export the chats \
+        "it is from a version before 0.2.0-rc.8, which this version cannot read; export the chats \
          with that program (`quorate export telegram`), and import them into a new deployment \
          (`quorate import telegram`), as docs/operations/upgrade.md describes"
     )]

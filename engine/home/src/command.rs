@@ -219,10 +219,9 @@ impl Command {
                 | MoveStep::Pace(_)
                 | MoveStep::Attempt(_)
                 | MoveStep::Switch(_)
-                | MoveStep::SwitchUnproven(_)
                 | MoveStep::Skip { .. }
                 | MoveStep::Proven(_)
-                | MoveStep::Revert(_)
+                | MoveStep::Revert { .. }
                 | MoveStep::Retired(_)
                 | MoveStep::Finding(_),
             )
@@ -275,12 +274,13 @@ pub enum MoveStep {
     },
     /// These keys were opened with their new shares.
     Proven(Vec<MovedKey>),
-    /// The key opened only with its old shares, so it has to move again.
-    Revert(MovedKey),
+    /// The key opened only with the older generation `opened`, so it has to move again.
+    Revert {
+        key: MovedKey,
+        opened: Generation,
+    },
     Retired(Vec<RetireAnswer>),
     Finding(String),
-    /// Like `Switch`, if the batch was dealt from a [doubtful](crate::moves::decide::Source) generation.
-    SwitchUnproven(Box<SwitchBatch>),
 }
 
 /// A custodian, a batch, and the keys of which it attests to keep old shares. `None` if it is lost.
@@ -310,6 +310,10 @@ pub struct SwitchBatch {
     /// For each of them, the commitments to its shares, concatenated.
     pub commitments: Vec<ByteBuf>,
     pub cursor: Vec<u8>,
+    /// Whether another generation than the one that was dealt may be the only right one.
+    ///
+    /// The keys are then unproven: they keep all their old shares until a first read.
+    pub is_doubtful: bool,
 }
 
 /// An account statement that a quorum has vouched for.

@@ -24,8 +24,8 @@ use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType};
 
 /// Format version of all files.
 pub const BACKUP_VERSION: u8 = 1;
-/// Format version of a [`Manifest`] within its file. Versions before 0.2.0-rc.4 wrote 1.
-pub const MANIFEST_VERSION: u8 = 2;
+/// Format version of a [`Manifest`] within its file. Versions before 0.2.0-rc.8 wrote 1 or 2.
+pub const MANIFEST_VERSION: u8 = 3;
 /// Limit for one file, and for one request.
 pub const BACKUP_FILE_BYTES_MAX: usize = 8 << 20;
 /// Chats that one request lists or compares.

@@ -100,17 +100,15 @@ pub(super) fn step(cx: &mut Context<'_>, step: MoveStep) -> KvResult<Reply> {
         (_, None) => return Ok(Reply::NotFound),
         (step, Some(job)) => (step, job),
     };
-    let (number, is_doubtful) = (cx.meta.move_number, matches!(step, MoveStep::SwitchUnproven(_)));
+    let number = cx.meta.move_number;
     match step {
         MoveStep::Pace(pace) => {
             job.paused = pace.paused;
             job.start.keys_per_second = pace.keys_per_second.unwrap_or(job.start.keys_per_second);
         }
         MoveStep::Attempt(policy) if policy == job.to => _ = job.attempted.insert(policy),
-        MoveStep::Switch(c) | MoveStep::SwitchUnproven(c)
-            if c.move_number == number && !job.paused =>
-        {
-            if !switch(cx, &mut job, *c, is_doubtful)? {
+        MoveStep::Switch(c) if c.move_number == number && !job.paused => {
+            if !switch(cx, &mut job, *c)? {
                 return Ok(Reply::invalid("the batch does not fit the move"));
             }
         }
@@ -123,10 +121,10 @@ pub(super) fn step(cx: &mut Context<'_>, step: MoveStep) -> KvResult<Reply> {
             row.history.fallback.take_if(|old| old.generation < row.history.generation);
         })?,
         // The fallback stays, because a batch that was dealt from the wrong shares may be under way.
-        MoveStep::Revert(key) => update_all(cx, &[key], |row| {
+        MoveStep::Revert { key, opened } => update_all(cx, &[key], |row| {
             if let Some(SplitRow { policy, generation, leaves }) = row.history.fallback.clone() {
                 (row.policy, row.history.generation, row.leaves) = (policy, generation, leaves);
-                row.history.mark = MoveMark::default();
+                (row.history.mark, row.history.opened) = (MoveMark::default(), Some(opened));
             }
         })?,
         MoveStep::Retired(answers) => {
@@ -227,13 +225,8 @@ fn enqueue(cx: &mut Context<'_>, batch: Generation, old: &OldSharesRow) -> KvRes
 }
 
 /// Makes readers use a batch's new shares. Returns false, without a change, if it is malformed.
-fn switch(
-    cx: &mut Context<'_>,
-    job: &mut MoveRow,
-    c: SwitchBatch,
-    is_doubtful: bool,
-) -> KvResult<bool> {
-    let SwitchBatch { move_number, batch, confirmations, commitments, cursor } = c;
+fn switch(cx: &mut Context<'_>, job: &mut MoveRow, c: SwitchBatch) -> KvResult<bool> {
+    let SwitchBatch { move_number, batch, confirmations, commitments, cursor, is_doubtful } = c;
     let (Ok(from), Ok(to)) = (parse(&batch.from), parse(&batch.to)) else { return Ok(false) };
     let (generation, receivers) = (batch.generation, to.structure().leaves());
     let fits = to.id() == job.to
@@ -306,7 +299,7 @@ fn replace_split(
     for batch in std::mem::replace(&mut row.history.batches, vec![new.generation]) {
         row.history.batches.extend(table::OLD_SHARES.contains(cx.kv, batch)?.then_some(batch));
     }
-    row.history.mark = MoveMark::reached(cx.meta.move_number);
+    (row.history.mark, row.history.opened) = (MoveMark::reached(cx.meta.move_number), None);
     Ok(SplitRow {
         policy: std::mem::replace(&mut row.policy, new.policy),
         generation: std::mem::replace(&mut row.history.generation, new.generation),

@@ -344,6 +344,10 @@ pub struct SplitHistory {
     /// readers use this split again, and it stays the fallback of the next move. After a restore, it
     /// may be long destroyed; readers then ask the custodians for the later ones.
     pub fallback: Option<SplitRow>,
+    /// The generation that opened the key after a move had made wrong shares, until it moves again.
+    ///
+    /// That move deals from it. It is later than the fallback only after a restore.
+    pub opened: Option<Generation>,
 }
 
 impl SplitHistory {

@@ -55,28 +55,20 @@ impl ActivePolicy {
     }
 }
 
+/// Keys that readers have noted for a worker, each with the generation that opened it.
 #[derive(Default)]
-pub struct NotedKeys(BTreeMap<KeyId, MovedKey>);
+pub struct NotedKeys(BTreeMap<KeyId, (MovedKey, Generation)>);
 
 impl NotedKeys {
-    pub fn add(&mut self, key: MovedKey) {
-        // Another key makes room, so that keys which nobody takes cannot keep out new ones.
-        if self.0.len() >= NOTED_KEYS_MAX && !self.0.contains_key(&key.key_id) {
-            self.0.pop_first();
+    /// Does nothing if too many keys wait already.
+    pub fn add(&mut self, key: MovedKey, opened: Generation) {
+        if self.0.len() < NOTED_KEYS_MAX {
+            self.0.insert(key.key_id, (key, opened));
         }
-        self.0.insert(key.key_id, key);
     }
 
-    pub fn generation(&self, key: &KeyId) -> Option<Generation> {
-        self.0.get(key).map(|key| key.generation)
-    }
-
-    pub fn remove(&mut self, key: &KeyId) {
-        self.0.remove(key);
-    }
-
-    pub fn take(&mut self, limit: usize) -> Vec<MovedKey> {
-        std::iter::from_fn(|| self.0.pop_first()).take(limit).map(|(_, key)| key).collect()
+    pub fn take(&mut self, limit: usize) -> Vec<(MovedKey, Generation)> {
+        std::iter::from_fn(|| self.0.pop_first()).take(limit).map(|(_, noted)| noted).collect()
     }
 }
 
@@ -97,8 +89,6 @@ pub struct MoveNotes {
     pub disproven: NotedKeys,
     /// Raised when one of these two gets a key.
     pub first_read: Signal,
-    /// The disproven keys with the generations that opened them, until they have moved again.
-    pub opened: NotedKeys,
 }
 
 impl Context {
@@ -175,7 +165,10 @@ impl Context {
         }
     }
 
-    /// Asks for generations that this home does not know, because it was restored from before a move.
+    /// Asks the custodians which generations of `keys` they hold, beyond those that `keys` name.
+    ///
+    /// Such generations exist after a restore from before a move, and after a move that was interrupted
+    /// or made wrong shares.
     pub async fn newer_splits(&self, shard: &Shard, keys: &[MovedKey]) -> Result<Vec<NewerSplits>> {
         let job =
             shard.view(state::latest)?.into_iter().flat_map(|job| [job.previous, Some(job.to)]);

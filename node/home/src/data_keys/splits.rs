@@ -245,15 +245,14 @@ impl KeySplit {
         Set::from_iter(suspects.flatten()).iter().for_each(|liar| cx.custodians.blame(liar));
         let mut notes = cx.move_notes[cx.shard(&self.key.chat).number as usize].lock();
         if self.generation < self.stored.generation {
-            notes.disproven.add(self.stored);
-            notes.opened.add(MovedKey { generation: self.generation, ..self.stored });
+            notes.disproven.add(self.stored, self.generation);
             notes.first_read.raise();
         } else if self.fallback.is_some() && self.generation == self.stored.generation {
-            notes.proven.add(self.stored);
+            notes.proven.add(self.stored, self.generation);
             notes.first_read.raise();
         }
         if notes.since.is_some() {
-            notes.in_use.add(self.stored);
+            notes.in_use.add(self.stored, self.generation);
         }
     }
 }

@@ -41,6 +41,8 @@ pub use quorate_deployment::pki::credentials::VAULT_FILE;
 const FORMAT_FILE: &str = "FORMAT";
 const OWNER_FILE: &str = "OWNER";
 const LOCK_FILE: &str = "LOCK";
+/// The number of the first release candidate of 0.2.0 whose data this version reads.
+const FIRST_READABLE_CANDIDATE: u32 = 8;
 const FORMAT_TITLE: &str = "quorate data directory";
 
 #[derive(Debug, thiserror::Error)]
@@ -272,8 +274,12 @@ pub fn read_format(dir: &Path) -> Result<Option<(FeatureLevel, String)>, Storage
     let supported = Build::current().check(level);
     supported.map_err(|mismatch| StorageError::Version { dir: dir.to_owned(), mismatch })?;
     let store = field(lines.next(), "store ")?;
-    // Candidates with other formats had the same level as 0.2.0, and did not write this line.
-    if field(lines.next(), "written by ").is_err() {
+    // Candidates with other formats had the same level as 0.2.0. The first ones did not write this line.
+    let is_early = |writer: &str| {
+        let number = writer.strip_prefix("0.2.0-rc.").and_then(|n| n.parse::<u32>().ok());
+        number.is_some_and(|number| number < FIRST_READABLE_CANDIDATE)
+    };
+    if field(lines.next(), "written by ").map_or(true, |writer| is_early(&writer)) {
         let mismatch = VersionMismatch::Candidate;
         return Err(StorageError::Version { dir: dir.to_owned(), mismatch });
     }
@@ -374,9 +380,18 @@ mod tests {
             .unwrap();
         let e = open(dir.path(), StoreKind::Redb).err().unwrap();
         assert!(e.to_string().ends_with("too old for feature level 99; use version 7.1.0"), "{e}");
-        for level in [2, 3] {
+        let write = |level: u32, last_line: &str| {
             let text = format!("quorate data directory\nlevel {level}\nsince 0.2.0\nstore redb\n");
-            std::fs::write(&mark, text).unwrap();
+            std::fs::write(&mark, text + last_line).unwrap();
+        };
+        for writer in ["0.2.0-rc.8", "0.2.0-rc.10", "0.2.0", "0.2.1-rc.1"] {
+            write(3, &format!("written by {writer}\n"));
+            assert!(read_format(dir.path()).is_ok(), "{writer}");
+        }
+        for (level, last_line) in
+            [(2, ""), (3, ""), (3, "written by 0.2.0-rc.4\n"), (3, "written by 0.2.0-rc.7\n")]
+        {
+            write(level, last_line);
             let e = open(dir.path(), StoreKind::Redb).err().unwrap();
             assert!(matches!(
                 e,

@@ -251,7 +251,7 @@ fn data_and_backups_of_earlier_versions_are_refused_with_the_way_over() {
         assert!(ran.code == Some(code) && words.iter().all(|w| ran.err.contains(w)), "{ran:?}");
     };
 
-    let candidate = "before 0.2.0-rc.4";
+    let candidate = "before 0.2.0-rc.8";
     let target = world.scratch().join("backup");
     let target = target.to_str().unwrap();
     world.chat("backed up");
@@ -261,8 +261,8 @@ fn data_and_backups_of_earlier_versions_are_refused_with_the_way_over() {
     for path in std::fs::read_dir(&manifests).unwrap().map(|entry| entry.unwrap().path()) {
         let bytes = std::fs::read(&path).unwrap();
         let mut file: SignedFile = codec::decode("file", BACKUP_VERSION, &bytes).unwrap();
-        // The version byte of all earlier manifests.
-        file.payload.0[0] = 1;
+        // The version byte of the manifests of rc.4 to rc.7.
+        file.payload.0[0] = 2;
         let signed = certs.attest(&file.signed_bytes(&config.deployment, None)).unwrap();
         file.signature.0 = signed.signature;
         std::fs::write(path, codec::encode(BACKUP_VERSION, &file)).unwrap();
@@ -272,9 +272,12 @@ fn data_and_backups_of_earlier_versions_are_refused_with_the_way_over() {
     }
 
     world.d.stop(&home).unwrap();
-    for (level, version) in [(1, "0.1.0"), (2, candidate), (3, candidate)] {
+    let rc_7 = "written by 0.2.0-rc.7\n";
+    for (level, last_line, version) in
+        [(1, "", "0.1.0"), (2, "", candidate), (3, "", candidate), (3, rc_7, candidate)]
+    {
         let format = format!("quorate data directory\nlevel {level}\nsince 0.2.0\nstore redb\n");
-        std::fs::write(config.data_dir.join("FORMAT"), format).unwrap();
+        std::fs::write(config.data_dir.join("FORMAT"), format + last_line).unwrap();
         assert_refused(crate::world::run_node(&world.d.node(&home).config), 73, version);
     }
 }

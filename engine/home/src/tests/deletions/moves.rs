@@ -97,6 +97,7 @@ impl Scene {
                 keys,
             },
             cursor: Vec::new(),
+            is_doubtful: false,
         }
     }
 
@@ -216,7 +217,7 @@ fn without_redundancy_old_shares_stay_until_a_first_read() {
     assert_eq!(s.progress().unproven, 2, "reads of the old generation prove nothing");
 
     s.do_move(MoveStep::Proven(vec![s.keys()[0]]));
-    s.do_move(MoveStep::Revert(s.keys()[1]));
+    s.do_move(MoveStep::Revert { key: s.keys()[1], opened: 0 });
     assert_eq!((s.keys()[1], s.progress().remaining), (before[1], 1));
     assert_eq!(
         state::retire_request(&s.shard.kv, 5).unwrap().unwrap().keep,
@@ -238,7 +239,7 @@ fn no_order_of_reads_and_a_refresh_destroys_the_shares_from_before_a_lie() {
         let mut refresh = SwitchBatch { move_number: 2, ..s.batch(9, &NEW) };
         refresh.batch.from = new_policy().canonical();
         let steps = [
-            MoveStep::Revert(wrong[0]),
+            MoveStep::Revert { key: wrong[0], opened: 0 },
             MoveStep::Proven(right.clone()),
             MoveStep::Switch(Box::new(refresh)),
         ];
@@ -389,10 +390,24 @@ fn a_move_doubts_its_source_if_silent_custodians_could_complete_another_generati
 fn a_doubtful_source_keeps_all_old_shares_until_a_first_read() {
     let mut s = started();
     let keep = |s: &Scene| state::retire_request(&s.shard.kv, 5).unwrap().unwrap().keep.len();
-    assert_eq!(s.do_move(MoveStep::SwitchUnproven(Box::new(s.batch(5, &OLD)))), Reply::Done);
+    assert!(s.switch(SwitchBatch { is_doubtful: true, ..s.batch(5, &OLD) }));
     assert_eq!((s.progress().unproven, keep(&s)), (2, 2));
     s.do_move(MoveStep::Proven(s.keys()));
     assert_eq!((s.progress().unproven, keep(&s)), (0, 0));
+}
+
+#[test]
+fn a_reverted_key_names_the_generation_that_opened_it_until_it_has_moved_again() {
+    let mut s = started();
+    let opened = |s: &Scene| {
+        let row = |key| state::live_split(&s.shard.kv, &key).unwrap().unwrap();
+        Vec::from_iter(s.keys().into_iter().map(|key| row(key).history.opened))
+    };
+    assert!(s.switch(SwitchBatch { is_doubtful: true, ..s.batch(5, &OLD) }));
+    s.do_move(MoveStep::Revert { key: s.keys()[0], opened: 3 });
+    assert_eq!(opened(&s), [Some(3), None]);
+    assert!(s.switch(s.batch(9, &OLD)));
+    assert_eq!(opened(&s), [None, None]);
 }
 
 #[test]

@@ -46,6 +46,8 @@ pub struct Candidate {
     holders: Set,
     /// The other generations that custodians hold. `None` until they are asked.
     others: Option<NewerSplits>,
+    /// The generation that opened the key, if a move had made wrong shares.
+    opened: Option<Generation>,
     /// See [`Source::is_doubtful`].
     is_doubtful: bool,
 }
@@ -54,8 +56,8 @@ impl Candidate {
     pub fn new(key: MovedKey, row: &EpochRow) -> Self {
         let leaves = row.leaves.iter().filter(|_| key.generation == 0);
         let commitments = leaves.map(|leaf| leaf.commitment).collect();
-        let (policy, holders) = (row.policy, row.acked());
-        Self { key, policy, commitments, holders, others: None, is_doubtful: false }
+        let (policy, holders, opened) = (row.policy, row.acked(), row.history.opened);
+        Self { key, policy, commitments, holders, others: None, opened, is_doubtful: false }
     }
 
     fn change_to(&mut self, Source { split, is_doubtful }: Source) {
@@ -271,11 +273,10 @@ impl<'a> Mover<'a> {
             let found = self.cx.newer_splits(self.shard, &asked).await?;
             unasked.into_iter().zip(found).for_each(|(one, found)| one.others = Some(found));
         }
-        let (notes, mut rest) = (self.cx.move_notes[self.shard.number as usize].lock(), Vec::new());
+        let mut rest = Vec::new();
         for mut one in keys {
             let own = is_usable.then_some(one.key.generation);
-            let opened = notes.opened.generation(&one.key.key_id);
-            match one.others.get_or_insert_default().take_source(own, opened) {
+            match one.others.get_or_insert_default().take_source(own, one.opened) {
                 Some(source) => {
                     one.change_to(source);
                     one.add_to(groups, Set::new());
@@ -359,7 +360,8 @@ impl<'a> Mover<'a> {
             self.propose(MoveStep::Attempt(self.to.id())).await?;
         }
         self.note_store(keys);
-        let stored = self.store(batch, &dealt, &checks, cursor).await?;
+        let is_doubtful = keys.iter().any(|one| one.is_doubtful);
+        let stored = self.store(batch, &dealt, &checks, cursor, is_doubtful).await?;
         quorate_net::failpoint!("home::move_stored");
         self.load_rows(keys).await?;
         for id in self.freezers(from) {
@@ -371,12 +373,8 @@ impl<'a> Mover<'a> {
         let (context, shard) = (cx.clone(), self.shard.clone());
         let refs =
             Vec::from_iter(keys.iter().map(|k| KeyRef { chat: k.key.chat, key_id: k.key.key_id }));
-        let step = match keys.iter().any(|one| one.is_doubtful) {
-            true => MoveStep::SwitchUnproven(Box::new(stored)),
-            false => MoveStep::Switch(Box::new(stored)),
-        };
         let switch = tokio::spawn(async move {
-            let reply = shard.propose(Command::Move(step)).await;
+            let reply = shard.propose(Command::Move(MoveStep::Switch(Box::new(stored)))).await;
             quorate_net::failpoint!("home::move_switched");
             refs.iter()
                 .filter(|key| context.leases.get_for_search(key).is_some())
@@ -390,9 +388,7 @@ impl<'a> Mover<'a> {
             other => return Err(rejected("switch to the new shares", other).into()),
         }
         keys.iter().for_each(|one| _ = self.unfinished.lock().remove(&one.key.key_id));
-        let mut notes = cx.move_notes[self.shard.number as usize].lock();
-        keys.iter().for_each(|one| notes.opened.remove(&one.key.key_id));
-        notes.waits_for = None;
+        cx.move_notes[self.shard.number as usize].lock().waits_for = None;
         Ok(())
     }
 
@@ -490,6 +486,7 @@ impl<'a> Mover<'a> {
         dealt: &[Dealt],
         checks: &[Signed<Check>],
         cursor: &[u8],
+        is_doubtful: bool,
     ) -> Result<SwitchBatch, BatchError> {
         let request = |id: &CustodianId| {
             reshare_step::Store(Delivery::new(&batch, dealt, id), checks.to_vec())
@@ -517,6 +514,7 @@ impl<'a> Mover<'a> {
             confirmations,
             commitments,
             cursor: cursor.to_vec(),
+            is_doubtful,
         })
     }
 }

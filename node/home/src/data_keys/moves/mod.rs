@@ -174,7 +174,7 @@ impl<'a> Walk<'a> {
     ) -> Result<()> {
         let Mover { cx, shard, .. } = self.mover;
         let in_use = cx.move_notes[shard.number as usize].lock().in_use.take(size - keys.len());
-        for key in in_use {
+        for (key, _) in in_use {
             if let Some(row) = shard.view(|kv| state::live_split(kv, &key))? {
                 keys.extend(self.claim(state::describe(key.chat, key.epoch, &row), &row));
             }
@@ -204,13 +204,16 @@ async fn record_first_reads((cx, shard): LedShard) -> WorkResult {
     let notes = &cx.move_notes[shard.number as usize];
     let proven = notes.lock().proven.take(BATCH_ITEMS_MAX);
     let disproven = notes.lock().disproven.take(BATCH_ITEMS_MAX);
-    let mut steps = Vec::from_iter(disproven.into_iter().map(MoveStep::Revert));
+    let mut steps =
+        Vec::from_iter(disproven.into_iter().map(|(key, opened)| MoveStep::Revert { key, opened }));
     if !steps.is_empty() {
         let text = "keys that moved without a full check opened only with their old shares: a custodian lied";
         tracing::error!(keys = steps.len(), "{text}");
         steps.push(MoveStep::Finding(text.into()));
     }
-    steps.extend((!proven.is_empty()).then_some(MoveStep::Proven(proven)));
+    if !proven.is_empty() {
+        steps.push(MoveStep::Proven(proven.into_iter().map(|(key, _)| key).collect()));
+    }
     // The notes no longer have these steps, so one failure must not drop the others.
     let mut result = Ok(Next::Idle);
     for step in steps {
