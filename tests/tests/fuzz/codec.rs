@@ -412,7 +412,13 @@ pub(crate) fn deletion_proof() -> Target {
     let check = move |bytes: &[u8]| {
         let Ok(proof) = serde_json::from_slice::<api::DeletionProof>(bytes) else { return false };
         let verified = proof.verify(&deployment, &log_keys, std::slice::from_ref(&policy));
-        verified.inspect(|shown| assert_eq!(shown.level, api::DeletionLevel::Hidden)).is_ok()
+        // These two dates are not signed, so they may only lower the level.
+        let expected = match (proof.deletion.cancelled_ms, proof.deletion.pending_until_ms) {
+            (Some(_), _) => api::DeletionLevel::Cancelled,
+            (None, Some(_)) => api::DeletionLevel::Pending,
+            (None, None) => api::DeletionLevel::Hidden,
+        };
+        verified.inspect(|shown| assert_eq!(shown.level, expected)).is_ok()
     };
     Target {
         corpus: vec![serde_json::to_vec(&proof).expect("proofs serialise")],
