@@ -108,6 +108,7 @@ impl World {
                     let policy = self.model.charters.revisions[0].policy().policy.id();
                     is_about(home) && what.contains(&policy.to_string()[..16])
                 }
+                Citation::Acceptance(of) => what.contains(&format!("log of {of} was accepted")),
                 Citation::Checkpoint(custodian, sizes) => {
                     let size = what.split(' ').find_map(|word| word.parse().ok());
                     whom == custodian && size.is_some_and(|size| sizes.contains(&size))

@@ -332,6 +332,8 @@ pub enum Citation {
     FirstPolicy(&'static str),
     /// This custodian, and an earlier checkpoint of its log with one of these sizes.
     Checkpoint(&'static str, Range<u64>),
+    /// Another custodian's acceptance of a rollback of this custodian's log.
+    Acceptance(&'static str),
 }
 
 /// A breach of the rules that an audit must report.

@@ -349,6 +349,11 @@ pub(super) fn revise_policy(w: &mut World, is_lost: bool) -> Option<&'static str
         w.wait_for_calm(MINUTE_MS);
         w.check_releases_are_logged();
         w.remove_cluster(old);
+        // If no audit has read its record of a rollback, only the witnesses' logs will show that.
+        let is_rollback = |m: &Misdeed| m.witness == old && m.codes == ["log_rolled_back"];
+        if w.model.misdeeds.iter().any(is_rollback) {
+            w.excuse(&["log_rolled_back"], Citation::Acceptance(old));
+        }
         w.model.forget_misdeeds_of(old);
         w.tell(format!("{old} is lost for good"));
         w.model.incidents.insert("a custodian was lost");
