@@ -186,6 +186,9 @@ mod tests {
         }
         assert_eq!(memory.lease(grants[0].hash()), remembered);
         assert!(memory.allows_lease(&grants[0], &ch, &[1; 32], &good));
+
+        memory.keep_lease(grants[1].hash(), remembered.unwrap());
+        assert!(memory.allows_lease(&grants[1], &ch, &[1; 32], &good), "a hit verifies nothing");
     }
 
     #[test]
