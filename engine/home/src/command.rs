@@ -822,7 +822,7 @@ pub enum RestoreStep {
     Hold(ChatId, BTreeSet<CustodianId>),
     /// Reports that too few custodians answered to decide on a deletion or a cancellation.
     Undecided(ChatId),
-    /// Names a policy to which the lost home may have moved keys, before the one that it used last.
+    /// Names a policy to which the lost home may have moved keys after the backup.
     MissedPolicy(SetPolicy),
     /// Names a replaced policy that the charter has adopted again since the backup.
     Readopted(PolicyId),

@@ -63,7 +63,18 @@ pub(super) fn note_missed_policy(cx: &mut Context<'_>, c: SetPolicy) -> KvResult
         Err(reply) => return Ok(reply),
     };
     table::POLICY.put(cx.kv, id, &PolicyRow { canonical: c.canonical, margins: c.margins })?;
-    table::MISSED_POLICY.put(cx.kv, id, &(cx.now, cx.meta.move_number)).map(|()| Reply::Done)
+    // If the backup has an unfinished move to this policy, that move is enough to find the shares.
+    let number = state::last_move_outside(cx.kv, id)?.unwrap_or(cx.meta.move_number);
+    table::MISSED_POLICY.put(cx.kv, id, &(cx.now, number)).map(|()| Reply::Done)
+}
+
+/// Removes the missed policies that all keys have left.
+///
+/// They would count again for any key that a later move has to give up.
+fn forget_missed_policies(cx: &mut Context<'_>) -> KvResult<()> {
+    let in_use = state::missed_policies_in_use(cx.kv)?;
+    let mut unused = state::missed_policies(cx.kv)?.into_iter().filter(|id| !in_use.contains(id));
+    unused.try_for_each(|id| table::MISSED_POLICY.delete(cx.kv, id))
 }
 
 /// Lets a restore bring back a policy that a move has replaced.
@@ -96,7 +107,10 @@ pub(super) fn adopt_policy(cx: &mut Context<'_>, policy: SetPolicy) -> KvResult<
 pub(super) fn step(cx: &mut Context<'_>, step: MoveStep) -> KvResult<Reply> {
     let latest = state::latest(cx.kv)?;
     let (step, mut job) = match (step, latest) {
-        (MoveStep::Start(c), latest) => return start(cx, c, latest),
+        (MoveStep::Start(c), latest) => {
+            forget_missed_policies(cx)?;
+            return start(cx, c, latest);
+        }
         (_, None) => return Ok(Reply::NotFound),
         (step, Some(job)) => (step, job),
     };

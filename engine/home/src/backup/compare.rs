@@ -307,9 +307,10 @@ pub fn unknown_keys(
     Ok(unknown)
 }
 
-/// Whether a lost home may have used `policy` between its backup and the policy that it used last.
+/// Whether a lost home may have put shares under `policy` that the backup's rows do not show.
 ///
-/// `charter` lists the charter's policies in the order of their last adoption.
+/// `last` is the policy that it used last. `charter` lists the charter's policies in the order of
+/// their last adoption.
 pub fn is_missed(
     kv: &dyn KvRead,
     policy: PolicyId,
@@ -317,8 +318,12 @@ pub fn is_missed(
     charter: &[PolicyId],
 ) -> KvResult<bool> {
     let place = |id: Option<PolicyId>| charter.iter().position(|listed| Some(*listed) == id);
-    let (own, restored) = (place(Some(policy)), place(read::meta(kv)?.policy));
-    Ok(own < place(Some(last)) && (own > restored || read::policy(kv, &policy)?.is_none()))
+    let (own, last) = (place(Some(policy)), place(Some(last)));
+    let restored = place(read::meta(kv)?.policy);
+    let is_between = own < last && (own > restored || read::policy(kv, &policy)?.is_none());
+    // The backup's policy and the last one count too, because later moves can replace both.
+    let is_target = own == last || own == restored;
+    Ok(is_between || is_target && crate::moves::state::last_move_outside(kv, policy)?.is_some())
 }
 
 /// The comparison of one chat.

@@ -156,6 +156,8 @@ pub struct RetiredRow {
     /// A lost home split it, so this one does not know which deletions it covers.
     pub is_orphan: bool,
     pub retired_ms: WallMs,
+    /// When it was retired, or a later deletion relied on its destruction. It stays for a year from then.
+    pub needed_ms: WallMs,
 }
 
 /// One part of a list of record keys.

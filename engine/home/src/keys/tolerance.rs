@@ -47,6 +47,16 @@ impl Tolerance {
         for (class, keys) in classes {
             let (policy, _) =
                 read::policy(kv, &class.policy)?.ok_or_else(|| unknown(class.policy))?;
+            // A lost home may have moved these keys on, so their rows do not say where they are.
+            for id in state::missed_policies_at(kv, class.mark, 0)? {
+                let (missed, _) = read::policy(kv, &id)?.ok_or_else(|| unknown(id))?;
+                let mut holders = missed.custodians();
+                holders.retain(|id| available.get(id) == Some(&0));
+                match missed.margin_of(&holders) {
+                    None if class.mark.unmovable => {}
+                    tolerance => self.lower_to(tolerance.unwrap_or(0)),
+                }
+            }
             let stored_since_ms = if class.mark == reached { started_ms } else { 0 };
             let (mut holders, mut rolled_back) = (BTreeSet::new(), BTreeSet::new());
             for (id, confirmed) in policy.structure().leaves().into_iter().zip(&class.confirmed) {
@@ -66,16 +76,6 @@ impl Tolerance {
                 }
             }
             self.rolled_back.append(&mut rolled_back);
-            if class.mark.unmovable {
-                continue;
-            }
-            // A lost home may have moved these keys on, so their rows do not say where they are.
-            for id in state::missed_policies_at(kv, class.mark, 0)? {
-                let (missed, _) = read::policy(kv, &id)?.ok_or_else(|| unknown(id))?;
-                let mut holders = missed.custodians();
-                holders.retain(|id| available.get(id) == Some(&0));
-                self.lower_to(missed.margin_of(&holders).unwrap_or(0));
-            }
         }
         Ok(())
     }

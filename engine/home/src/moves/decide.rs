@@ -106,8 +106,8 @@ pub struct NewerSplits {
     /// Those that expose liars come first, because custodians refuse to deal from the others. Among
     /// equals, the newer one comes first.
     pub usable: Vec<HeldSplit>,
-    /// Whether custodians that did not answer could make another one usable.
-    pub is_partial: bool,
+    /// The custodians that did not answer, and whose answers could make another one usable.
+    pub awaited: Set,
 }
 
 /// Finds the generations after that of `key` that are under one of `policies`.
@@ -127,20 +127,22 @@ pub fn newer_splits<'a>(
             splits.entry((generation, policy)).or_default().insert(custodian.clone(), commitment);
         }
     }
-    let (mut usable, mut is_partial) =
-        (Vec::new(), policies.iter().any(|p| p.satisfied_by(silent)));
+    let (mut usable, mut awaited) = (Vec::new(), Set::new());
+    for policy in policies.iter().filter(|policy| policy.satisfied_by(silent)) {
+        awaited.extend(&policy.custodians() & silent);
+    }
     for ((generation, policy), commitments) in splits {
         let Some(known) = policies.iter().find(|known| known.id() == policy) else { continue };
         let holders = commitments.keys().cloned().collect();
         if known.satisfied_by(&holders) {
             let exposes_liars = known.exposes_liars(&holders);
             usable.push(HeldSplit { policy, generation, commitments, exposes_liars });
-        } else {
-            is_partial |= known.satisfied_by(&(&holders | silent));
+        } else if known.satisfied_by(&(&holders | silent)) {
+            awaited.extend(&known.custodians() & silent);
         }
     }
     usable.sort_by_key(|split| Reverse((split.exposes_liars, split.generation)));
-    NewerSplits { usable, is_partial }
+    NewerSplits { usable, awaited }
 }
 
 /// The generation that a move deals from, in place of the one in the key's row.
@@ -168,7 +170,8 @@ impl NewerSplits {
         if own.is_some() && (own == opened || !best.exposes_liars) {
             return None;
         }
-        let has_others = self.usable.len() > 1 || self.is_partial || own.or(opened).is_some();
+        let has_others =
+            self.usable.len() > 1 || !self.awaited.is_empty() || own.or(opened).is_some();
         Some(Source { split: self.usable.remove(0), is_doubtful: has_others })
     }
 }

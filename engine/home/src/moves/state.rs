@@ -143,7 +143,14 @@ pub(crate) fn custodians(kv: &dyn KvRead, policy: &PolicyId) -> KvResult<BTreeSe
     Ok(read::policy(kv, policy)?.map(|(policy, _)| policy.custodians()).unwrap_or_default())
 }
 
-/// Returns the policies that only a lost home has used, as far as a restore could tell.
+/// Returns the last move that can have moved a key whose row names another policy, if there is one.
+pub(crate) fn last_move_outside(kv: &dyn KvRead, policy: PolicyId) -> KvResult<Option<u32>> {
+    let others = key_counts(kv)?.into_iter().filter(|(class, _)| class.policy != policy);
+    let last_move = |mark: MoveMark| mark.move_number.saturating_sub(mark.unmovable.into());
+    Ok(others.map(|(class, _)| last_move(class.mark)).max())
+}
+
+/// Returns the policies to which a lost home may have moved keys after the restored backup.
 pub fn missed_policies(kv: &dyn KvRead) -> KvResult<Vec<PolicyId>> {
     table::MISSED_POLICY.all().keys(kv, BATCH_ITEMS_MAX)
 }
@@ -154,7 +161,7 @@ pub(crate) fn missed_policies_of(kv: &dyn KvRead, row: &EpochRow) -> KvResult<Ve
 }
 
 /// Like [`missed_policies_of`], for any key with this mark that was made at `made_ms` or later.
-pub(crate) fn missed_policies_at(
+pub fn missed_policies_at(
     kv: &dyn KvRead,
     MoveMark { move_number, unmovable }: MoveMark,
     made_ms: WallMs,
@@ -164,6 +171,15 @@ pub(crate) fn missed_policies_at(
         made_ms < *restored_ms && (move_number <= *number || unmovable)
     });
     Ok(all.into_iter().map(|(id, _)| id).collect())
+}
+
+/// Returns those [`missed_policies`] under which any live key may still have its shares.
+pub fn missed_policies_in_use(kv: &dyn KvRead) -> KvResult<BTreeSet<PolicyId>> {
+    let mut all = BTreeSet::new();
+    for (class, _) in key_counts(kv)? {
+        all.extend(missed_policies_at(kv, class.mark, 0)?);
+    }
+    Ok(all)
 }
 
 /// Whether shares may have moved after the restored backup, and no move has begun since.
@@ -253,9 +269,9 @@ pub fn needed_custodians(kv: &dyn KvRead) -> KvResult<BTreeSet<CustodianId>> {
     // No move takes along the keys that a legal hold has preserved.
     let mut policies = preserved_policies(kv)?;
     policies.extend(read::meta(kv)?.policy);
+    policies.extend(missed_policies_in_use(kv)?);
     for (class, _) in key_counts(kv)? {
         policies.insert(class.policy);
-        policies.extend(missed_policies_at(kv, class.mark, 0)?);
         if class.unproven {
             policies.extend(table::POLICY.all().keys(kv, CLASSES_MAX)?);
         }

@@ -91,11 +91,11 @@ quorate_core::tables! {
         backup: Backup::included(),
         expiry: Expiry::never(),
     };
-    /// Policies that a lost home may have used after its backup, with the restore's time and move number.
+    /// Policies that a lost home may have moved keys to, with the restore's time and those keys' last move number.
     pub MISSED_POLICY: Table<PolicyId, (WallMs, u32)> = Table::new(0xb9, "missed-policy"), {
         owner: Owner::shard("it names no chat or account"),
         backup: Backup::included(),
-        expiry: Expiry::never(),
+        expiry: Expiry::custom("the start of a move, once those keys have moved again"),
     };
     /// Service credentials, including revoked ones.
     pub SERVICE: Table<ServiceId, ServiceRow> = Table::new(0x17, "service").up_to(256 << 10), {
@@ -423,7 +423,7 @@ quorate_core::tables! {
     pub EPOCH: Table<(ChatId, EpochNo), EpochRow> = Table::new(0x05, "epoch").up_to(256 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
-        expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
+        expiry: Expiry::custom("`erasure::forget`, a year after the retired key was last needed"),
     };
     /// The chats in which an epoch is being opened.
     pub INTENT: Table<ChatId, Nothing> = Table::new(0x06, "intent"), {
@@ -690,7 +690,7 @@ quorate_core::tables! {
     pub REKEY: Table<(ChatId, EpochNo), RekeyRow> = Table::new(0x60, "rekey").up_to(256 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
-        expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
+        expiry: Expiry::custom("`erasure::forget`, a year after the retired key was last needed"),
     };
     /// When collection windows end.
     pub REKEY_DUE: Table<(WallMs, ChatId, EpochNo), Nothing> = Table::new(0x61, "rekey-due"), {
@@ -720,7 +720,7 @@ quorate_core::tables! {
     pub RETIRED: Table<RetiredKeyId, RetiredRow> = Table::new(0x68, "retired").up_to(256 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
-        expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
+        expiry: Expiry::custom("`erasure::forget`, a year after the retired key was last needed"),
     };
     /// The time of each retirement that a voter may lack.
     pub UNREPLICATED: Table<(LogIndex, RetiredKeyId), WallMs> = Table::new(0x69, "unreplicated"), {
@@ -747,7 +747,7 @@ quorate_core::tables! {
         Table::new(0x6b, "erase-answer").up_to(64 << 10), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
-        expiry: Expiry::custom("`erasure::forget`, a year after the key was retired"),
+        expiry: Expiry::custom("`erasure::forget`, a year after the retired key was last needed"),
     };
     /// Keys that a lost or replaced cluster split, with the policies that their shares may have.
     pub ORPHAN: Table<(ChatId, EpochNo, KeyId), Vec<PolicyId>> =

@@ -19,6 +19,7 @@ use quorate_protocol::api::moves::{
 };
 use quorate_protocol::peer::reshare_step;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 const READY_MS_MAX: u64 = 3_000;
 
@@ -76,7 +77,9 @@ impl Home {
             .into_iter()
             .map(|(bytes, keys)| Ok((Policy::from_canonical(bytes).map_err(not_done)?, keys)));
         let from = from.collect::<Result<Vec<_>>>()?;
-        let involved = BTreeSet::from_iter(from.iter().flat_map(|(policy, _)| policy.custodians()));
+        let missed = missed_policies(cx)?;
+        let policies = from.iter().map(|(policy, _)| policy).chain(missed.iter().map(Arc::as_ref));
+        let involved = BTreeSet::from_iter(policies.flat_map(Policy::custodians));
         let trusted = cx.transport.custodians().into_keys().collect();
         let known = &(&involved | &trusted) | &first.progress.lost;
         if let Some(unknown) = lost.difference(&known).next() {
@@ -88,17 +91,27 @@ impl Home {
         let mut lost = &lost | &(&first.progress.lost - &to.custodians());
         lost.extend(&(&involved - &trusted) | &charter.lost);
         let mut plan = decide::plan(&from, to, &lost, lower_fault_tolerance);
-        let mut questions = Vec::new();
-        // Nobody will deal under a policy whose custodians are gone. After a restore, its keys may be
-        // under a later one, where the move finds them.
-        let usable = from.iter().filter(|(old, _)| old.satisfied_by(&(&old.custodians() - &lost)));
+        // Nobody will deal under a policy whose custodians are gone.
+        let is_usable = |old: &Policy| old.satisfied_by(&(&old.custodians() - &lost));
+        let usable = from.iter().filter(|(old, _)| is_usable(old));
         let has_keys = usable.clone().any(|(_, keys)| *keys > 0);
-        for (from, _) in usable.filter(|(_, keys)| *keys > 0 || !has_keys) {
-            let asked = &(&from.custodians() | &to.custodians()) - &lost;
-            questions.extend(asked.into_iter().map(|id| obstacle(cx, id, from, to, &lost)));
+        let known = usable.filter(|(_, keys)| *keys > 0 || !has_keys);
+        let known = join_all(known.map(|(from, _)| obstacles(cx, from, to, &lost)));
+        let possible = missed.iter().filter(|old| is_usable(old) && old.id() != to.id());
+        let possible = join_all(
+            possible.map(async |old| (charter.in_words(old), obstacles(cx, old, to, &lost).await)),
+        );
+        let (known, possible) = tokio::join!(known, possible);
+        plan.obstacles.extend(BTreeSet::from_iter(known.into_iter().flatten()));
+        if from.iter().any(|(old, _)| !is_usable(old)) && needs_refresh(cx) {
+            plan.warnings.push("these numbers of keys are from the restored backup: the move also looks for the keys under each later policy".into());
         }
-        let obstacles = BTreeSet::from_iter(join_all(questions).await.into_iter().flatten());
-        plan.obstacles.extend(obstacles);
+        // Nothing shows whether any key is under such a policy, so it does not prevent the start.
+        for (text, reasons) in possible {
+            plan.warnings.extend(reasons.iter().map(|why| {
+                format!("keys may have moved to {text} after the restored backup, and would have to wait: {why}")
+            }));
+        }
         let (text, refresh) = (charter.in_words(to), target == MoveTarget::Refresh);
         plan.to.text.clone_from(&text);
         Ok((plan, StartMove { id, policy, text, refresh, lost, keys_per_second }))
@@ -139,6 +152,33 @@ fn target_policy(
     }
 }
 
+/// Returns the policies to which a lost home may have moved keys that have not moved since.
+fn missed_policies(cx: &Context) -> Result<Vec<Arc<Policy>>> {
+    let mut all = BTreeMap::new();
+    for shard in &cx.shards {
+        for id in shard.view(state::missed_policies_in_use)? {
+            all.insert(id, cx.known_policy(shard, &id)?);
+        }
+    }
+    Ok(all.into_values().collect())
+}
+
+fn needs_refresh(cx: &Context) -> bool {
+    cx.shards.iter().any(|shard| shard.view(state::needs_refresh).unwrap_or(false))
+}
+
+/// Asks the custodians of both policies what would stop a move between them.
+async fn obstacles(
+    cx: &Context,
+    from: &Policy,
+    to: &Policy,
+    lost: &BTreeSet<CustodianId>,
+) -> Vec<String> {
+    let asked = &(&from.custodians() | &to.custodians()) - lost;
+    let answers = join_all(asked.into_iter().map(|id| obstacle(cx, id, from, to, lost))).await;
+    answers.into_iter().flatten().collect()
+}
+
 async fn obstacle(
     cx: &Context,
     id: CustodianId,
@@ -151,7 +191,6 @@ async fn obstacle(
     match cx.ask_reshare(&id, request, READY_MS_MAX).await {
         Ok(Ok(())) => None,
         Ok(Err(why)) => Some(format!("{id} refuses: {why}")),
-
         Err(e) if to.identities().contains_key(&id) => Some(e.to_string()),
         Err(e) => Some(format!(
             "{e}; if it will not come back, declare that with `quorate setup revise --lost {id}`"
@@ -198,7 +237,7 @@ pub fn warnings(cx: &Context) -> Vec<String> {
             "a move of shares is unfinished (keys left: {remaining}): see `quorate move status`"
         ));
     }
-    if cx.shards.iter().any(|shard| shard.view(state::needs_refresh).unwrap_or(false)) {
+    if needs_refresh(cx) {
         all.push("shares may have moved after the restored backup, and custodians may still hold old ones; run `quorate custodian refresh`".into());
     }
     if unproven > 0 {

@@ -46,6 +46,7 @@ use quorate_protocol::api::registry::Statement;
 use quorate_protocol::peer::StatementRefused;
 use quorate_protocol::peer::{CustodianRequest, FreezeScope, KeyRef, Receipt, Refusal};
 use quorate_protocol::request::Request;
+use quorate_protocol::reshare::Generation;
 use receipts::ReceiptQueue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -305,7 +306,8 @@ impl Context {
     /// Moves a key into locked memory and leases it. On failure the key is wiped.
     ///
     /// Only a shard's leader learns that a key is retired, so no other node may lease one.
-    pub fn lease(&self, lease: NewLease<DataKey>) -> Result<LeasedKey> {
+    /// `opened` is the generation of the shares that opened the key.
+    pub fn lease(&self, lease: NewLease<DataKey>, opened: Generation) -> Result<LeasedKey> {
         let (key, policy) = (lease.key, lease.policy.clone());
         let facts = self.key_facts(&key.chat, lease.epoch)?;
         let leased = self.leases.insert(lease, facts)?.map_err(|why| {
@@ -319,17 +321,18 @@ impl Context {
             self.why_unavailable(&policy, &key.chat).into()
         })?;
         // Check after inserting: a later switch or change of leader then finds the lease.
-        self.check_lease(&key, Some(policy.id())).map(|()| leased)
+        self.check_lease(&key, opened).map(|()| leased)
     }
 
     /// Drops the lease of a key that is not in use here, or updates its policy after a move.
-    pub fn check_lease(&self, key: &KeyRef, leased_under: Option<PolicyId>) -> Result<()> {
+    ///
+    /// The lease keeps its policy unless the key's row has a later generation than `opened`. After a
+    /// restore, the row can be older than the shares that opened the key.
+    pub fn check_lease(&self, key: &KeyRef, opened: Generation) -> Result<()> {
         let shard = self.shard(&key.chat);
         let in_use = shard.led().and_then(|shard| shard.epoch_of(key));
         let (_, row) = in_use.inspect_err(|_| self.leases.remove_retired(&key.key_id))?;
-        // After a restore, the lease may have a newer policy than the row.
-        if leased_under.is_none_or(|id| id != row.policy && id != self.active_policy().policy.id())
-        {
+        if row.history.generation > opened {
             self.leases.set_policy(key, self.known_policy(shard, &row.policy)?);
         }
         Ok(())

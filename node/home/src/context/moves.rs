@@ -124,29 +124,33 @@ impl Context {
             }
             active.text = active.charter.in_words(&policy);
             (active.policy, active.margins) = (Arc::new(policy), margins);
-            let Some(job) = job else { continue };
-            (previous, moved) = (job.previous, moved + job.moved);
-            active.lost = &job.start.lost - &active.policy.custodians();
-            for id in shard.view(state::policies_with_old_shares)? {
+            let with_old_shares = shard.view(state::policies_with_old_shares)?;
+            for id in &with_old_shares | &shard.view(state::missed_policies_in_use)? {
                 unretired.extend(shard.view(|kv| self.policy(kv, &id))?.map(|policy| (id, policy)));
             }
             for (class, _) in shard.view(state::key_counts)? {
+                // After a restore, the keys may have left the policy in their rows, and so may its custodians.
+                let missed = shard.view(|kv| state::missed_policies_at(kv, class.mark, 0))?;
+                let listed = if missed.is_empty() { &mut in_use } else { &mut unretired };
                 if !class.mark.unmovable {
-                    in_use.insert(class.policy, self.known_policy(shard, &class.policy)?);
+                    listed.insert(class.policy, self.known_policy(shard, &class.policy)?);
                 }
             }
+            let Some(job) = job else { continue };
+            (previous, moved) = (job.previous, moved + job.moved);
+            active.lost = &job.start.lost - &active.policy.custodians();
         }
         in_use.remove(&active.policy.id());
-        let previous = previous.filter(|_| moved == 0).and_then(|id| in_use.get(&id).cloned());
-        active.consulted = previous.filter(|p| p.satisfied_by(&(&p.custodians() - &active.lost)));
         for (id, policy) in unretired {
             // Statements must not wait for a policy whose custodians are gone.
-            let mut left = &policy.custodians() - &active.lost;
+            let mut left = &(&policy.custodians() - &active.lost) - &active.charter.lost;
             left.retain(|custodian| self.custodians.descriptor(custodian).is_ok());
             if id != active.policy.id() && policy.satisfied_by(&left) {
                 in_use.insert(id, policy);
             }
         }
+        let previous = previous.filter(|_| moved == 0).and_then(|id| in_use.get(&id).cloned());
+        active.consulted = previous.filter(|p| p.satisfied_by(&(&p.custodians() - &active.lost)));
         active.former = in_use.into_values().collect();
         *self.active_policy.write() = Arc::new(active);
         Ok(())
@@ -168,18 +172,20 @@ impl Context {
     /// Asks the custodians which generations of `keys` they hold, beyond those that `keys` name.
     ///
     /// Such generations exist after a restore from before a move, and after a move that was interrupted
-    /// or made wrong shares.
-    pub async fn newer_splits(&self, shard: &Shard, keys: &[MovedKey]) -> Result<Vec<NewerSplits>> {
+    /// or made wrong shares. `former` has the former policies in the keys' rows.
+    pub async fn newer_splits(
+        &self,
+        shard: &Shard,
+        keys: &[MovedKey],
+        former: &BTreeSet<PolicyId>,
+    ) -> Result<Vec<NewerSplits>> {
         let job =
             shard.view(state::latest)?.into_iter().flat_map(|job| [job.previous, Some(job.to)]);
         let mut ids = BTreeSet::from_iter(job.chain([shard.view(read::meta)?.policy]).flatten());
         // A key that could not move is still under a policy from before the latest move.
         ids.extend(shard.view(state::key_counts)?.into_iter().map(|(class, _)| class.policy));
         ids.extend(shard.view(state::missed_policies)?);
-        for key in keys {
-            let row = shard.view(|kv| state::live_split(kv, key))?;
-            ids.extend(row.into_iter().flat_map(|row| row.history.former_policies));
-        }
+        ids.extend(former);
         let policies = ids.iter().map(|id| Ok(Policy::clone(&*self.known_policy(shard, id)?)));
         let policies = policies.collect::<Result<Vec<_>>>()?;
         let mut asked = BTreeSet::from_iter(policies.iter().flat_map(Policy::custodians));

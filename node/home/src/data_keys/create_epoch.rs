@@ -240,7 +240,7 @@ async fn open_next(
                 is_for_search: false,
                 holder,
             };
-            Ok(Some((key, cx.lease(lease)?)))
+            Ok(Some((key, cx.lease(lease, 0)?)))
         }
         End::Superseded => Ok(None),
         End::Abandoned { acked, refused, silent } => {

@@ -139,17 +139,11 @@ async fn fetch_batch(cx: Arc<Context>, lease_key: Arc<LeaseKey>, batch: Batch) -
             Ok(quorum) => split.combine(&cx, &quorum).await,
             Err(e) => Err(classify_failure(&split.policy, e).into()),
         };
-        let KeySplit { key, policy, .. } = split;
+        let KeySplit { key, policy, generation, .. } = split;
         let result = opened.and_then(|UnleasedKey { epoch, data_key, releases }| {
-            cx.lease(NewLease {
-                key,
-                epoch,
-                policy,
-                releases,
-                asked,
-                is_for_search,
-                holder: data_key,
-            })
+            let lease =
+                NewLease { key, epoch, policy, releases, asked, is_for_search, holder: data_key };
+            cx.lease(lease, generation)
         });
         let outcome = if result.is_ok() { "leased" } else { "failed" };
         metrics::counter!("quorate_home_keys_total", "outcome" => outcome).increment(1);

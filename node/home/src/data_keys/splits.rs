@@ -11,9 +11,9 @@ use quorate_core::sharing;
 use quorate_core::types::{ChatId, CustodianId, DataKey, EpochNo, KeyEpoch, PolicyId};
 use quorate_home::backup::compare::blocks;
 use quorate_home::moves::decide::HeldSplit;
-use quorate_home::moves::state::{describe, live_split};
+use quorate_home::moves::state::{describe, live_split, missed_policies_at};
 use quorate_home::quorum::{NoQuorum, Quorum, WantedKey};
-use quorate_home::rows::{EpochRow, LeafRow, LeafState, SplitRow};
+use quorate_home::rows::{EpochRow, LeafRow, LeafState, MoveMark, SplitRow};
 use quorate_protocol::peer::{KeyRef, Refusal};
 use quorate_protocol::reshare::{Generation, MovedKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +42,8 @@ pub struct KeySplit {
     check: [u8; 32],
     /// The key as the shard's row described it.
     stored: MovedKey,
+    mark: MoveMark,
+    former_policies: BTreeSet<PolicyId>,
     fallback: Option<SplitRow>,
     /// The untried generations that custodians hold, the best last. `None` until they are asked.
     found: Option<Vec<HeldSplit>>,
@@ -86,6 +88,8 @@ impl KeySplit {
             undelivered: undelivered.map(|leaf| leaf.custodian.clone()).collect(),
             commitments: commitments(row.leaves),
             check: row.check,
+            mark: row.history.mark,
+            former_policies: row.history.former_policies,
             fallback: row.history.fallback.filter(|old| old.generation < row.history.generation),
             found: None,
             rounds: 0,
@@ -192,19 +196,25 @@ impl KeySplit {
     /// Finds the generation that replaced this one: in the shard's row, or else at the custodians.
     async fn follow_move(&mut self, cx: &Context, e: &NoQuorum) -> Result<bool> {
         let shard = cx.shard(&self.key.chat);
-        let Some(row) = shard.view(|kv| live_split(kv, &self.stored))? else { return Ok(false) };
-        if row.history.generation != self.stored.generation {
+        // A key that a legal hold preserves has no live row.
+        let row = shard.view(|kv| live_split(kv, &self.stored))?;
+        if let Some(row) = row.filter(|row| row.history.generation != self.stored.generation) {
             let (only, rounds) = (self.only.clone(), self.rounds);
             *self = Self { only, rounds, ..Self::of(cx, self.key.chat, self.epoch, row)? };
             return Ok(rounds < ROUNDS_MAX);
         }
         let (lacking, denying): (Vec<_>, Vec<_>) =
             e.refused.iter().partition(|(_, why)| *why == Refusal::NotHeld);
+        let is_denied = blocks(&self.policy, &denying.iter().map(|(id, _)| id.clone()).collect());
         let may_be_elsewhere = match self.found {
             // One liar can spoil a generation that few hold. But a blocking set's refusal is final.
-            Some(_) => !blocks(&self.policy, &denying.iter().map(|(id, _)| id.clone()).collect()),
+            Some(_) => !is_denied,
             None => {
+                // After a restore, the row's custodians may be switched off because they were replaced.
+                let made_ms = self.key.key_id.made_ms();
+                let missed = shard.view(|kv| missed_policies_at(kv, self.mark, made_ms))?;
                 !lacking.is_empty()
+                    || !missed.is_empty() && !is_denied
                     || !self.policy.satisfied_by(&cx.transport.custodians().into_keys().collect())
             }
         };
@@ -215,7 +225,8 @@ impl KeySplit {
     async fn try_next_found(&mut self, cx: &Context) -> Result<bool> {
         if self.found.is_none() {
             let after = MovedKey { generation: self.generation, ..self.stored };
-            let found = cx.newer_splits(cx.shard(&self.key.chat), &[after]).await?.pop();
+            let shard = cx.shard(&self.key.chat);
+            let found = cx.newer_splits(shard, &[after], &self.former_policies).await?.pop();
             let untried = found
                 .unwrap_or_default()
                 .usable

@@ -269,6 +269,30 @@ fn a_restore_keeps_preserved_content_and_obeys_a_hold_that_is_newer_than_its_bac
 
 #[test]
 #[ignore = "slow"]
+fn a_court_gets_a_preserved_key_whose_shares_have_moved_since_the_restored_backup() {
+    let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
+    let chat = own_chat(&world);
+    world.send(&chat, &["deleted".into(), "stays".into()]);
+    let target = world.scratch().join("backups");
+    std::fs::create_dir(&target).unwrap();
+    ok(&world, "home backup @/backups --keep-days 7");
+    ok(&world, "custodian refresh --yes");
+    decide(&world, &["ch", "is", "sg"], &chat, 1.0);
+
+    lose_home(&mut world);
+    start(&mut world);
+    let restored = restore(&world, text(&target), &[]);
+    assert!(matches!(restored.code, Some(0 | 6)), "{restored:?}");
+    world.wait_ready();
+    // The preserved row names shares that the refresh has destroyed.
+    succeeds(|| run(&world, &format!("message delete {chat} 1 --now")));
+    sleep(Duration::from_secs(30));
+    order(&world, "moved", &format!("--chat {chat}"), &["ch", "is"]);
+    assert_eq!(result(&world, ("moved", "moved"), 6).1, json!(["deleted*", "stays"]));
+}
+
+#[test]
+#[ignore = "slow"]
 fn the_revisions_of_one_message_can_fill_several_parts() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = own_chat(&world);

@@ -16,7 +16,7 @@ use crate::read;
 use crate::rows::rules::LogIndex;
 use crate::rows::{EpochRow, KvResult, table};
 use quorate_authz::deletion::{Deletion, Mandate, MandateRefusal};
-use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyId, PolicyId, WallMs};
+use quorate_core::types::{ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, PolicyId, WallMs};
 use quorate_protocol::backup::RECENT_KEYS_MAX;
 use quorate_protocol::erasure::{EraseOutcome, KeptReason};
 use quorate_protocol::peer::KeyRef;
@@ -58,9 +58,14 @@ pub fn retire_with_list(
     let key = KeyRef { chat: id.chat, key_id: id.key_id };
     epochs::stop_delivery(cx, &key, id.epoch, split, &holders)?;
     if let Some(Hold { chat, row: mut hold }) = hold {
-        let preserved = Preserved { era: hold.era, row: split.clone() };
+        // No move will find this key, so its own row must name each policy that it may be under.
+        let missed = state::missed_policies_of(cx.kv, split)?;
+        let mut preserved = Preserved { era: hold.era, row: split.clone() };
+        preserved.row.history.former_policies.extend(&missed);
         table::PRESERVED_KEY.put(cx.kv, (chat, hold.first_ms, id.key_id), &preserved)?;
-        if hold.policies.insert(split.policy) {
+        let policies = BTreeSet::from_iter(missed.into_iter().chain([split.policy]));
+        if !policies.is_subset(&hold.policies) {
+            hold.policies.extend(policies);
             table::HOLD.put(cx.kv, chat, &hold)?;
         }
     }
@@ -86,6 +91,7 @@ fn mark_retired(
         expired,
         is_orphan,
         retired_ms: cx.now,
+        needed_ms: cx.now,
     };
     Timer::Retired(id).start(cx.kv, cx.now.saturating_add(METADATA_MS_MAX))?;
     table::RETIRED.put(cx.kv, id, &row)?;
@@ -288,7 +294,21 @@ fn cancel_retirement(cx: &mut Context<'_>, id: &RetiredKeyId, row: &RetiredRow) 
     Ok(())
 }
 
-/// Removes the rows of a key that was retired a year ago, and with the last one an ended epoch's.
+/// Keeps an epoch's newest retired key, up to `removals`, as long as a deletion that is recorded now.
+///
+/// A deletion's proof needs attestations for each epoch that it names, also if it replaces no key there.
+pub(super) fn keep_for_proof(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    (epoch, removals): (EpochNo, u64),
+) -> KvResult<()> {
+    let epoch = KeyEpoch::Content(epoch);
+    let retired = table::RETIRED.between((chat, epoch), (chat, epoch, removals));
+    let Some((id, row)) = retired.reverse().first(cx.kv)? else { return Ok(()) };
+    table::RETIRED.put(cx.kv, id, &RetiredRow { needed_ms: cx.now, ..row })
+}
+
+/// Removes the rows of a key that was last needed a year ago, and with the last one an ended epoch's.
 ///
 /// A key that is not purged stays, without its causes, because later deletions must still report it.
 pub fn forget(cx: &mut Context<'_>, id: RetiredKeyId) -> KvResult<()> {
@@ -300,11 +320,15 @@ pub fn forget(cx: &mut Context<'_>, id: RetiredKeyId) -> KvResult<()> {
         cx.put_rekey(&chat, epoch, &RekeyRow { ended_by: None, ..cx.rekey(&chat, epoch)? })?;
     }
     let custodians = custodians(cx, &row)?;
+    let needed_until_ms = row.needed_ms.saturating_add(METADATA_MS_MAX);
+    let mut is_kept = cx.now < needed_until_ms;
     for custodian in &custodians {
-        if EraseQueue::of(answer(cx.kv, &key_id, custodian)?.as_ref()).is_some() {
-            table::RETIRED.put(cx.kv, id, &RetiredRow { causes: Vec::new(), ..row })?;
-            return Timer::Retired(id).start(cx.kv, cx.now.saturating_add(RECHECK_MS));
-        }
+        is_kept |= EraseQueue::of(answer(cx.kv, &key_id, custodian)?.as_ref()).is_some();
+    }
+    if is_kept {
+        table::RETIRED.put(cx.kv, id, &RetiredRow { causes: Vec::new(), ..row })?;
+        let next_ms = needed_until_ms.max(cx.now.saturating_add(RECHECK_MS));
+        return Timer::Retired(id).start(cx.kv, next_ms);
     }
     let retired_keys = table::RETIRED.under((chat, epoch)).keys(cx.kv, 2)?;
     if retired_keys.len() == 1

@@ -2,7 +2,7 @@
 
 use super::{erasure, id_of, rekey};
 use crate::apply::context::Context;
-use crate::deletion::rows::{ALL_REMOVED, DeletionRow};
+use crate::deletion::rows::{ALL_REMOVED, DeletionRow, RetiredRow};
 use crate::read;
 use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{DeletionScope, Mandate};
@@ -51,8 +51,8 @@ fn join_retirements(cx: &mut Context<'_>, mandate: &Mandate) -> KvResult<BTreeSe
             if row.is_orphan {
                 // Custodians may refuse the earlier statement, for example after a revocation.
                 rekey::add_cause(&mut row.causes, id_of(mandate));
-                table::RETIRED.put(cx.kv, id, &row)?;
             }
+            table::RETIRED.put(cx.kv, id, &RetiredRow { needed_ms: cx.now, ..row })?;
         }
     }
     Ok(lost)

@@ -316,6 +316,7 @@ fn schedule_keys(
         } else if !plan.out_of_reach.contains(&epoch) {
             // Round 0: only keys that were replaced before the statement have the content.
             removals = removals.min(row.covers);
+            erasure::keep_for_proof(cx, &d.chat, (epoch, removals))?;
         } else if row.pending.map_or(row.covers, |pending| pending.removals) < removals {
             cx.await_statement(&d.chat, epoch)?;
         }

@@ -5,8 +5,8 @@
 
 use super::lost_epochs::{add_lost_epochs, retire_lost_epochs};
 use super::{
-    Checked, carry_out, count_old, id_of, price, put_deletion, refused, rekey, remove, rounds,
-    signer_context,
+    Checked, carry_out, count_old, erasure, id_of, price, put_deletion, refused, rekey, remove,
+    rounds, signer_context,
 };
 use crate::apply::context::Context;
 use crate::command::{RecordDeletion, Reply};
@@ -137,6 +137,9 @@ pub(in crate::apply) fn begin(
         return Ok(());
     }
     rounds::hold(cx, mandate)?;
+    for &(epoch, _) in d.epochs.iter().filter(|(_, round)| *round == 0) {
+        erasure::keep_for_proof(cx, &chat, (epoch, cx.rekey(&chat, epoch)?.covers))?;
+    }
     let mut messages = Vec::from_iter(runs(&row.messages));
     messages.extend(closed.filter(|closed| closed.next > 1).map(|closed| (1, closed.next - 1)));
     let removal = Removal { messages, objects: row.objects, only_for: None };

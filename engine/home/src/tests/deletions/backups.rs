@@ -886,7 +886,11 @@ fn a_deletion_after_a_restore_reaches_the_policies_that_only_the_lost_home_used(
         charter
             .map(|id| crate::backup::compare::is_missed(&s.shard.kv, id, until, &charter).unwrap())
     };
-    assert_eq!([missed(middle.id()), missed(last.id())], [[false; 3], [false, true, false]]);
+    assert_eq!(
+        charter.map(missed),
+        [[false; 3], [false, true, false], [false, true, true]],
+        "all policies up to the last one, except that of the rows"
+    );
 
     reload(&mut s);
     let setting = crate::command::SetPolicy { canonical: middle.canonical(), margins: MARGINS };

@@ -4,6 +4,7 @@ use super::scene::Scene;
 use crate::command::{Command, DeletionStep, KeySplitState, Reply};
 use crate::deletion::read as deleted;
 use crate::moves::repair::missing_shares;
+use crate::rows::table;
 use crate::tests::fixtures::*;
 use crate::{
     COLLECTION_MS_MIN, METADATA_MS_MAX, REKEY_BURST_MAX, REKEY_INTERVAL_MS, REKEY_WAIT_MS_MAX, read,
@@ -185,6 +186,24 @@ fn a_statement_names_no_epoch_whose_old_keys_are_purged_and_forgotten() {
     assert_eq!(s.statement(1, Anyone, &[1]).epochs, [(0, 0), (1, 1)]);
     pass(&mut s, METADATA_MS_MAX + 1);
     assert_eq!(s.statement(1, Anyone, &[1]).epochs, [(1, 1)]);
+}
+
+#[test]
+fn a_deletion_reports_a_key_of_each_named_epoch_for_as_long_as_it_is_kept() {
+    const DAY_MS: u64 = 86_400_000;
+    for age_ms in [0, METADATA_MS_MAX / 2, METADATA_MS_MAX - DAY_MS] {
+        let mut s = two_messages();
+        s.next_epoch();
+        s.edit(&s.statement(1, Former, &[1]), (1, 0), "edited").unwrap();
+        s.finish();
+        pass(&mut s, age_ms);
+        let id = s.delete(1, Anyone, &[1]);
+        pass(&mut s, METADATA_MS_MAX - DAY_MS);
+        let epochs = Vec::from_iter(s.old_keys(&id).iter().map(|key| key.epoch.content()));
+        assert_eq!(epochs, [Some(0), Some(1)], "edited {age_ms} ms before");
+        pass(&mut s, METADATA_MS_MAX / 2);
+        assert!(!table::RETIRED.all().any(&s.shard.kv).unwrap(), "edited {age_ms} ms before");
+    }
 }
 
 #[test]

@@ -2,15 +2,16 @@
 
 use super::holds::report;
 use super::scene::Scene;
+use crate::backup::compare::is_missed;
 use crate::command::{
-    Command, DeletionStep, EpochIntent, MoveStep, Reply, SetPolicy, StartMove, SwitchBatch,
-    TimerStep,
+    BackupStep, Command, DeletionStep, EpochIntent, MoveStep, Reply, RestoreStep, SetPolicy,
+    StartMove, SwitchBatch, TimerStep,
 };
 use crate::deletion::holds;
 use crate::moves::decide::{KeyVerdict, NewerSplits, judge_key, may_leave_out, newer_splits, plan};
 use crate::moves::state;
 use crate::read;
-use crate::rows::table;
+use crate::rows::{ShardPhase, table};
 use crate::tests::fixtures::*;
 use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear};
 use quorate_authz::membership::ChatKind;
@@ -387,6 +388,16 @@ fn a_move_doubts_its_source_if_silent_custodians_could_complete_another_generati
 }
 
 #[test]
+fn a_move_awaits_exactly_the_silent_custodians_that_could_complete_a_generation() {
+    let key = started().keys()[0];
+    let awaited = |held, silent| found(&key, held, silent).awaited;
+    assert_eq!(awaited([&[5], &[], &[]], &["nz", "sg"]), set(&["nz"]));
+    assert_eq!(awaited([&[], &[], &[]], &OLD), set(&OLD));
+    assert_eq!(awaited([&[], &[], &[]], &["nz"]), set(&[]));
+    assert_eq!(awaited([&[5], &[], &[]], &["sg"]), set(&[]));
+}
+
+#[test]
 fn a_doubtful_source_keeps_all_old_shares_until_a_first_read() {
     let mut s = started();
     let keep = |s: &Scene| state::retire_request(&s.shard.kv, 5).unwrap().unwrap().keep.len();
@@ -410,27 +421,55 @@ fn a_reverted_key_names_the_generation_that_opened_it_until_it_has_moved_again()
     assert_eq!(opened(&s), [None, None]);
 }
 
-#[test]
-fn a_policy_that_only_a_lost_home_used_counts_until_the_keys_have_moved_again() {
-    use crate::command::{BackupStep, RestoreStep};
-    use crate::rows::ShardPhase;
-    const MISSED: [&str; 3] = ["au", "fi", "za"];
-    let mut s = Scene::with_profile_only(ChatKind::Own);
+/// Restores the shard's present state into a new shard, and applies `steps` during that restore.
+fn restore_with(s: &mut Scene, steps: impl IntoIterator<Item = RestoreStep>) {
     let set_phase = |s: &mut Scene, phase| {
         let mut meta = read::meta(&s.shard.kv).unwrap();
         let before = std::mem::replace(&mut meta.backup.phase, phase);
         table::META.put(&mut s.shard.kv, (), &meta).unwrap();
         before
     };
-    let (backup, serving) = (s.shard.kv.0.clone(), set_phase(&mut s, ShardPhase::Restoring));
+    let (backup, serving) = (s.shard.kv.0.clone(), set_phase(s, ShardPhase::Restoring));
     let restore = |step| Command::Backup(BackupStep::Restore(1, step));
     s.shard = Shard::new(MARGINS);
     s.apply(restore(RestoreStep::Begin));
     s.shard.kv.0.extend(backup);
-    set_phase(&mut s, ShardPhase::Restoring);
-    let missed = RestoreStep::MissedPolicy(setting(&policy_of(flat(2, &MISSED))));
-    assert_eq!(s.apply(restore(missed)), Reply::Done);
-    set_phase(&mut s, serving);
+    set_phase(s, ShardPhase::Restoring);
+    steps.into_iter().for_each(|step| assert_eq!(s.apply(restore(step)), Reply::Done));
+    set_phase(s, serving);
+}
+
+#[test]
+fn the_target_of_a_restored_move_counts_for_the_unmoved_keys_and_needs_no_refresh() {
+    let (mut s, charter) = (started(), [policy().id(), new_policy().id()]);
+    let missed =
+        |s: &Scene| charter.map(|id| is_missed(&s.shard.kv, id, charter[1], &charter).unwrap());
+    assert_eq!(missed(&s), [false, true]);
+    restore_with(&mut s, [RestoreStep::MissedPolicy(setting(&new_policy()))]);
+    let in_use = |s: &Scene| state::missed_policies_in_use(&s.shard.kv).unwrap();
+    assert_eq!(in_use(&s), [charter[1]].into());
+    assert!(!state::needs_refresh(&s.shard.kv).unwrap());
+    assert!(s.switch(s.batch(5, &OLD)));
+    assert_eq!((in_use(&s), missed(&s)), ([].into(), [false, false]));
+}
+
+#[test]
+fn a_restore_adopts_a_replaced_policy_only_if_the_charter_has_gone_back_to_it() {
+    let adopted = |steps: &[RestoreStep]| {
+        let (mut s, adopt) = (started(), RestoreStep::AdoptPolicy(setting(&policy())));
+        restore_with(&mut s, steps.iter().cloned().chain([adopt]));
+        (read::meta(&s.shard.kv).unwrap().policy, state::latest(&s.shard.kv).unwrap().unwrap().to)
+    };
+    let (old, new) = (policy().id(), new_policy().id());
+    assert_eq!(adopted(&[]), (Some(new), new));
+    assert_eq!(adopted(&[RestoreStep::Readopted(old)]), (Some(old), old));
+}
+
+#[test]
+fn a_policy_that_only_a_lost_home_used_counts_until_the_keys_have_moved_again() {
+    const MISSED: [&str; 3] = ["au", "fi", "za"];
+    let mut s = Scene::with_profile_only(ChatKind::Own);
+    restore_with(&mut s, [RestoreStep::MissedPolicy(setting(&policy_of(flat(2, &MISSED))))]);
 
     // Whether a refresh is advised, whether `za` is needed, and the fault tolerance without it.
     let state = |s: &Scene| {
@@ -441,9 +480,23 @@ fn a_policy_that_only_a_lost_home_used_counts_until_the_keys_have_moved_again() 
     assert_eq!(state(&s), (true, true, Some(0)));
     s.start(1);
     assert_eq!(state(&s), (false, true, Some(0)));
-    assert!(s.switch(s.batch(5, &OLD)));
+    s.do_move(MoveStep::Skip { move_number: 1, keys: s.keys() });
+    assert_eq!(state(&s), (false, true, Some(0)), "one liar can have a move give keys up");
+    s.start(2);
+    assert!(s.switch(SwitchBatch { move_number: 2, ..s.batch(5, &OLD) }));
     s.retire(5, &MISSED);
     assert_eq!(state(&s), (false, false, Some(1)));
+    s.start(3);
+    s.do_move(MoveStep::Skip { move_number: 3, keys: s.keys() });
+    assert_eq!(state(&s), (false, false, Some(1)), "the keys have left that policy for good");
+}
+
+#[test]
+fn an_unmovable_key_in_a_backup_is_no_reason_for_a_refresh() {
+    let mut s = started();
+    s.do_move(MoveStep::Skip { move_number: 1, keys: s.keys() });
+    restore_with(&mut s, [RestoreStep::MissedPolicy(setting(&new_policy()))]);
+    assert!(!state::needs_refresh(&s.shard.kv).unwrap());
 }
 
 #[test]
@@ -495,7 +548,6 @@ fn a_move_finds_every_live_key_in_the_order_of_ids_and_then_the_admin_keys() {
 #[test]
 fn a_restore_notes_a_later_move_that_a_blocking_set_reports_until_the_next_one_starts() {
     use crate::backup::compare::newer_holders;
-    use crate::command::{BackupStep, RestoreStep};
     let mut s = Scene::dialogue();
     let rows = [state::live_split(&s.shard.kv, &s.keys()[0]).unwrap().unwrap()];
     let is_reported = |by: &[&str]| {
@@ -539,7 +591,6 @@ fn a_restore_takes_the_charters_policy_only_if_keys_have_left_the_backups() {
 
 #[test]
 fn a_restored_move_goes_to_todays_policy_but_never_back_to_a_replaced_one() {
-    use crate::command::{BackupStep, RestoreStep};
     use quorate_core::types::Structure;
     let leaves = OLD.map(|name| Structure::Leaf(id(name))).to_vec();
     let gate = Structure::Gate { threshold: 4, children: leaves };

@@ -290,7 +290,7 @@ impl Restore<'_> {
         Ok(self.holdings(keys).await)
     }
 
-    /// Stores the policies between the backup's and `last`. Some keys may not have moved beyond them.
+    /// Stores the policies up to `last` under which keys may be, although their rows name another one.
     async fn note_missed_policies(&self, last: &Policy) -> Result<()> {
         let cx = &self.home.parts.cx;
         let charter = cx.config.charter.policies();

@@ -11,7 +11,7 @@ use quorate_home::METADATA_MS_MAX;
 use quorate_home::backup::compare::{ForeignKeys, known_chats, page_of_chats};
 use quorate_home::backup::restore_row;
 use quorate_home::command::{BackupStep, RestoreStep};
-use quorate_home::moves::state::{key_counts, next_splits};
+use quorate_home::moves::state::{key_counts, missed_policies_in_use, next_splits};
 use quorate_home::quorum::join_names;
 use quorate_home::rows::{Incarnation, ShardPhase};
 use quorate_http::home_api::HomeError;
@@ -256,12 +256,15 @@ async fn check_keys(home: &Home, number: u32, mut cursor: Vec<u8>) -> Result<Che
         BTreeMap::from_iter(join_few(trusted.into_iter().map(ask)).await.into_iter().flatten());
     let (mut lost, active) = (BTreeSet::new(), cx.active_policy());
     let charter = cx.config.charter.policies();
+    let missed = shard.view(missed_policies_in_use)?;
+    let missed = missed.iter().map(|id| cx.known_policy(shard, id)).collect::<Result<Vec<_>>>()?;
     for (at, (key, row)) in splits.iter().enumerate() {
         let holders = answers.iter().filter(|(_, held)| held.get(at).is_some_and(Option::is_some));
         let holders = BTreeSet::from_iter(holders.map(|(id, _)| id.clone()));
         let policy = cx.known_policy(shard, &row.policy)?;
         let possible = [&*policy, &*active.policy, &charter.target.policy];
-        if !possible.iter().any(|policy| policy.satisfied_by(&holders)) {
+        let mut possible = possible.into_iter().chain(missed.iter().map(Arc::as_ref));
+        if !possible.any(|policy| policy.satisfied_by(&holders)) {
             lost.insert(key.chat);
         }
     }

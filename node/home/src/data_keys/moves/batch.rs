@@ -33,13 +33,14 @@ const STORE_PAUSE_MS: u64 = 250;
 const ATTEMPTS_MAX: usize = 16;
 
 type Set = BTreeSet<CustodianId>;
-/// Keys by their policy, the custodians that lack their shares, and whether they are doubtful.
+/// Keys by their policy, the custodians that lack their shares, and [`Source::is_doubtful`].
 type Groups = BTreeMap<(PolicyId, Set, bool), Vec<Candidate>>;
 
 /// A key that has to move.
 pub struct Candidate {
     pub key: MovedKey,
     policy: PolicyId,
+    former_policies: BTreeSet<PolicyId>,
     /// Only for generation 0.
     commitments: Vec<[u8; 32]>,
     /// The custodians that have confirmed their shares.
@@ -56,8 +57,16 @@ impl Candidate {
     pub fn new(key: MovedKey, row: &EpochRow) -> Self {
         let leaves = row.leaves.iter().filter(|_| key.generation == 0);
         let commitments = leaves.map(|leaf| leaf.commitment).collect();
-        let (policy, holders, opened) = (row.policy, row.acked(), row.history.opened);
-        Self { key, policy, commitments, holders, others: None, opened, is_doubtful: false }
+        Self {
+            key,
+            policy: row.policy,
+            former_policies: row.history.former_policies.clone(),
+            commitments,
+            holders: row.acked(),
+            others: None,
+            opened: row.history.opened,
+            is_doubtful: false,
+        }
     }
 
     fn change_to(&mut self, Source { split, is_doubtful }: Source) {
@@ -86,6 +95,10 @@ pub struct Mover<'a> {
 
 fn frozen_at(id: &CustodianId) -> OperationError {
     not_done(format!("{id} refuses some keys: {}", KeyRefusal::Frozen))
+}
+
+fn no_answer_from(custodians: &Set) -> OperationError {
+    not_done(format!("no answer from {}", join_names(custodians)))
 }
 
 impl<'a> Mover<'a> {
@@ -135,7 +148,9 @@ impl<'a> Mover<'a> {
         let refusers = Set::from_iter(groups.into_keys().flat_map(|(_, lacking, _)| lacking));
         if !progressed && !refusers.is_empty() {
             let names = join_names(&refusers);
-            self.wait_for(&not_done(format!("each attempt has other keys refused by {names}")));
+            self.wait_for(&not_done(format!(
+                "no batch succeeds, because each attempt gets new refusals from {names}"
+            )));
         }
         progressed
     }
@@ -168,16 +183,11 @@ impl<'a> Mover<'a> {
         // Custodians would refuse, and advise officers to declare the silent ones lost.
         let lacks_dealers = suffice && dealers != holders && !from.exposes_liars(&dealers);
         if lacks_dealers || self.receivers.iter().any(|id| absent.contains(id)) {
-            return Err(not_done(format!("no answer from {}", join_names(&absent))));
+            return Err(no_answer_from(&absent));
         }
         if !suffice {
-            let (missing, lacking) =
-                (self.find_elsewhere(keys, false, groups).await?, &from.custodians() - &holders);
-            let why = format!(
-                "some keys have too few shares: {} cannot give theirs",
-                join_names(&lacking)
-            );
-            return self.skip(missing.into_iter().map(|one| one.key).collect(), why).await;
+            let missing = self.find_elsewhere(keys, false, groups).await?;
+            return self.skip_unless_awaited(missing, &(&from.custodians() - &holders)).await;
         }
         // A lost home may have begun to destroy this generation. Its custodians have then lost nothing.
         if !lacking.is_empty() && !from.exposes_liars(&holders) {
@@ -270,7 +280,8 @@ impl<'a> Mover<'a> {
         let unasked = Vec::from_iter(keys.iter_mut().filter(|one| one.others.is_none()));
         if !unasked.is_empty() {
             let asked = Vec::from_iter(unasked.iter().map(|one| one.key));
-            let found = self.cx.newer_splits(self.shard, &asked).await?;
+            let former = unasked.iter().flat_map(|one| &one.former_policies).copied().collect();
+            let found = self.cx.newer_splits(self.shard, &asked, &former).await?;
             unasked.into_iter().zip(found).for_each(|(one, found)| one.others = Some(found));
         }
         let mut rest = Vec::new();
@@ -285,6 +296,24 @@ impl<'a> Mover<'a> {
             }
         }
         Ok(rest)
+    }
+
+    /// Gives up keys with too few shares, unless custodians that did not answer may have enough.
+    ///
+    /// A key that is given up no longer counts in the fault tolerance, so silence must not cause that.
+    async fn skip_unless_awaited(&self, keys: Vec<Candidate>, lacking: &Set) -> Result<bool> {
+        let (mut awaited, mut hopeless) = (Set::new(), Vec::new());
+        for Candidate { key, others, .. } in keys {
+            let silent = others.unwrap_or_default().awaited;
+            hopeless.extend(silent.is_empty().then_some(key));
+            awaited.extend(silent);
+        }
+        if !awaited.is_empty() {
+            self.wait_for(&no_answer_from(&awaited));
+        }
+        let names = join_names(lacking);
+        self.skip(hopeless, format!("some keys have too few shares: {names} cannot give theirs"))
+            .await
     }
 
     /// Gives up keys, except those that a deletion or their expiry has just ended.
@@ -371,14 +400,16 @@ impl<'a> Mover<'a> {
         }
         // A task of its own, because a pause must not end this between the switch and the leases.
         let (context, shard) = (cx.clone(), self.shard.clone());
-        let refs =
-            Vec::from_iter(keys.iter().map(|k| KeyRef { chat: k.key.chat, key_id: k.key.key_id }));
+        let dealt = stored.batch.keys.clone();
         let switch = tokio::spawn(async move {
             let reply = shard.propose(Command::Move(MoveStep::Switch(Box::new(stored)))).await;
             quorate_net::failpoint!("home::move_switched");
-            refs.iter()
-                .filter(|key| context.leases.get_for_search(key).is_some())
-                .for_each(|key| _ = context.check_lease(key, None));
+            for MovedKey { chat, key_id, generation, .. } in dealt {
+                let key = KeyRef { chat, key_id };
+                if context.leases.get_for_search(&key).is_some() {
+                    _ = context.check_lease(&key, generation);
+                }
+            }
             reply
         });
         match switch.await.map_err(not_done)??.1 {

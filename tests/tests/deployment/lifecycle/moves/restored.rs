@@ -124,8 +124,17 @@ fn a_restored_home_needs_the_custodians_that_only_the_lost_home_used() {
     world.d.kill(&node("br", 1));
     until(|| status().contains("fault tolerance: 0"));
 
-    restart(&mut world, "br", &[]);
-    until(|| shell.execute(&format!("{REFRESH} --no-wait")).code == Some(0));
+    // `ch` alone claims the moved shares now. That must not count as their loss.
+    world.d.kill(&node("nz", 1));
+    let refresh = shell.execute(&format!("{REFRESH} --no-wait"));
+    assert_eq!(refresh.code, Some(0), "{refresh:?}");
+    let waiting = wait_for(&world, |p| {
+        p.unmovable > 0 || p.waits_for.iter().any(|why| why.contains("no answer from br, nz"))
+    });
+    assert_eq!((waiting.remaining, waiting.unmovable), (2, 0), "{waiting:?}");
+    assert!((refresh.out + &refresh.err).contains("would have to wait"));
+
+    ["br", "nz"].iter().for_each(|name| restart(&mut world, name, &[]));
     wait_for(&world, |p| p.remaining == 0 && p.unmovable == 0);
     read_all(&world, &chats, &["is", "sg"]);
 }
@@ -144,7 +153,69 @@ fn a_restored_home_refreshes_keys_although_the_custodians_of_its_backup_have_lef
     ["is", "sg"].iter().for_each(|name| world.d.kill(&node(name, 1)));
 
     restore_from_before(&mut world);
-    until(|| shell.execute(&format!("{REFRESH} --no-wait")).code == Some(0));
+    until(|| {
+        let ran = shell.execute(&format!("{REFRESH} --no-wait"));
+        ran.code == Some(0) && (ran.out + &ran.err).contains("under each later policy")
+    });
     assert_eq!(wait_for(&world, is_finished).moved, 2);
     read_all(&world, &chats, &["br", "nz"]);
+}
+
+/// Loses a home after its keys have moved to `members`, and restores it from before that move.
+fn restored_from_before_move_to(members: [&str; 3]) -> (World, Shell, [String; 1]) {
+    let (mut world, shell, chats) = backed_up(&["br", "nz"]);
+    accept_policy(&world, members);
+    until(|| shell.execute("quorate move start --yes").code == Some(0));
+    restore_from_before(&mut world);
+    (world, shell, chats)
+}
+
+/// Starts a move to `members` that cannot finish, because `liar` signs wrong checks.
+fn start_stuck_move(world: &mut World, shell: &Shell, members: [&str; 3], liar: &str) {
+    accept_policy(world, members);
+    restart(world, liar, &[("QUORATE_PLANTED", "receiver-lies")]);
+    until(|| shell.execute("quorate move start --yes --no-wait").code == Some(0));
+    wait_for(world, |p| p.findings.iter().any(|f| f.contains("signed a wrong check")));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restored_home_remembers_the_last_policy_of_the_lost_one_through_further_moves() {
+    let (mut world, shell, chats) = restored_from_before_move_to(["br", "ch", "nz"]);
+    start_stuck_move(&mut world, &shell, CUSTODIANS, "sg");
+    // Neither the rows nor the move's target name `br`, but the keys need it.
+    let status = || shell.execute("quorate status").out;
+    until(|| status().contains("fault tolerance: 1"));
+    world.d.kill(&node("br", 1));
+    until(|| status().contains("fault tolerance: 0"));
+    restart(&mut world, "br", &[]);
+
+    accept_policy(&world, ["ch", "is", "nz"]);
+    until(|| shell.execute("quorate move start --yes --no-wait").code == Some(0));
+    assert_eq!(wait_for(&world, |p| p.remaining == 0).unmovable, 0);
+    read_all(&world, &chats, &["is", "nz"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_freeze_ends_a_restored_homes_lease_of_a_key_whose_row_is_outdated() {
+    let (mut world, shell, chats) = restored_from_before_move_to(["ch", "is", "nz"]);
+    start_stuck_move(&mut world, &shell, ["br", "ch", "nz"], "br");
+    restart(&mut world, HOME, &[]);
+    let is_readable = || world.wait(world.client().message(&chats[0], 1)).is_ok();
+    until(is_readable);
+    // These two block the policy that the shares are under, but not the one in the key's row.
+    for name in ["ch", "nz"] {
+        sh(&shell, &format!("quorate custodian freeze {name} --chat {} --reason test", chats[0]));
+    }
+    until(|| !is_readable());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_restored_home_reads_although_all_custodians_of_its_backup_are_down() {
+    let (mut world, _, chats) = restored_from_before_move_to(["br", "ch", "nz"]);
+    CUSTODIANS.iter().for_each(|name| world.d.kill(&node(name, 1)));
+    restart(&mut world, HOME, &[]);
+    until(|| world.wait(world.client().message(&chats[0], 1)).is_ok());
 }
