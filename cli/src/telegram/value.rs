@@ -22,6 +22,7 @@ use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
+use std::ops::Range;
 
 const NUMBER: &str = "quorate:number";
 const DUPLICATES: &str = "quorate:duplicates";
@@ -69,101 +70,125 @@ pub fn parse(text: &[u8], notes: &mut Notes) -> Result<Value, serde_json::Error>
         Ok(raw) => keep(raw, 0, &mut found)?,
         Err(_) => {
             found.invalid_bytes = text.utf8_chunks().map(|c| c.invalid().len() as u64).sum();
-            let text = add_quotes(&escape(&text), &mut found);
-            keep(serde_json::from_slice(&escape_keys(text.as_bytes()))?, 0, &mut found)?
+            let text = escape(&text);
+            let text = add_quotes(&text, &mut found);
+            keep(serde_json::from_slice(&escape_keys(&text))?, 0, &mut found)?
         }
     };
     notes.add(found);
     Ok(value)
 }
 
+/// Finds the strings of a text, each with its quotes. The last one can lack its closing quote.
+fn strings(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        let start = at + text[at..].iter().position(|b| *b == b'"')?;
+        at = start + 1;
+        while let Some(&b) = text.get(at) {
+            at = text.len().min(at + if b == b'\\' { 2 } else { 1 });
+            if b == b'"' {
+                break;
+            }
+        }
+        Some(start..at)
+    })
+}
+
+/// A text in which some parts are replaced, from its start to its end.
+struct Rewrite<'a> {
+    text: &'a [u8],
+    out: Vec<u8>,
+    /// The length of the part of `text` that `out` stands for.
+    done: usize,
+}
+
+impl<'a> Rewrite<'a> {
+    fn of(text: &'a [u8]) -> Self {
+        Self { text, out: Vec::new(), done: 0 }
+    }
+
+    fn replace(&mut self, part: Range<usize>, new: &[u8]) {
+        self.out.extend_from_slice(&self.text[self.done..part.start]);
+        self.out.extend_from_slice(new);
+        self.done = part.end;
+    }
+
+    fn finish(mut self) -> Cow<'a, [u8]> {
+        if self.out.is_empty() {
+            return Cow::Borrowed(self.text);
+        }
+        self.out.extend_from_slice(&self.text[self.done..]);
+        Cow::Owned(self.out)
+    }
+}
+
 /// Rewrites `\xNN` and bare control bytes in strings as standard JSON.
 fn standard<'a>(text: &'a [u8], notes: &mut Notes) -> Cow<'a, [u8]> {
-    let digit = |b: u8| char::from(b).to_digit(16);
-    let (mut out, mut copied, mut at, mut string) = (Vec::new(), 0, 0, false);
-    while let Some(&b) = text.get(at) {
-        let (used, byte) = match (string, b, text.get(at + 1..at + 4)) {
-            (true, b'\\', Some(&[b'x', high, low])) => match (digit(high), digit(low)) {
-                (Some(high), Some(low)) => (4, Some((high * 16 + low) as u8)),
-                _ => (2, None),
-            },
-            (true, b'\\', _) => (2, None),
-            (true, ..0x20, _) => (1, Some(b)),
-            _ => (1, None),
-        };
-        string ^= b == b'"';
-        if let Some(byte) = byte {
-            notes.control_bytes += 1;
-            out.extend_from_slice(&text[copied..at]);
-            match byte {
-                ..0x20 | b'"' | b'\\' => out.extend(format!("\\u{byte:04x}").bytes()),
-                _ => out.push(byte),
+    let (digit, mut rewrite) = (|b: u8| char::from(b).to_digit(16), Rewrite::of(text));
+    for Range { start: mut at, end } in strings(text) {
+        while at < end {
+            let (used, byte) = match text[at..end] {
+                [b'\\', b'x', high, low, ..] => match (digit(high), digit(low)) {
+                    (Some(high), Some(low)) => (4, Some((high * 16 + low) as u8)),
+                    _ => (2, None),
+                },
+                [b'\\', ..] => (2, None),
+                [control @ ..0x20, ..] => (1, Some(control)),
+                _ => (1, None),
+            };
+            if let Some(byte) = byte {
+                notes.control_bytes += 1;
+                match byte {
+                    ..0x20 | b'"' | b'\\' => {
+                        rewrite.replace(at..at + used, format!("\\u{byte:04x}").as_bytes())
+                    }
+                    _ => rewrite.replace(at..at + used, &[byte]),
+                }
             }
-            copied = at + used;
+            at += used;
         }
-        at += used;
     }
-    if copied == 0 {
-        return Cow::Borrowed(text);
-    }
-    out.extend_from_slice(&text[copied..]);
-    Cow::Owned(out)
+    rewrite.finish()
 }
 
 /// Quotes bare text after a key. Telegram Desktop 4.1 writes `"document_id": stickers/a (2).webp`.
-fn add_quotes(mut rest: &str, notes: &mut Notes) -> String {
-    let (mut out, mut string, mut escaped) = (String::new(), false, false);
-    while let Some(c) = rest.chars().next() {
-        out.push(c);
-        rest = &rest[c.len_utf8()..];
-        match c {
-            _ if escaped => escaped = false,
-            '"' => string = !string,
-            '\\' => escaped = string,
-            ':' if !string && !rest.trim_ascii_start().starts_with(['"', '{', '[']) => {
-                rest = rest.trim_ascii_start();
-                let line = rest.split(['\n', '"', '}']).next().unwrap_or_default().trim_ascii_end();
-                let bare = line.strip_suffix(',').unwrap_or(line);
-                if serde_json::from_str::<&RawValue>(bare).is_err() {
-                    notes.unquoted_values += 1;
-                    out += &Value::from(bare).to_string();
-                    rest = &rest[bare.len()..];
-                }
+fn add_quotes<'a>(text: &'a str, notes: &mut Notes) -> Cow<'a, [u8]> {
+    let (mut rewrite, mut at) = (Rewrite::of(text.as_bytes()), 0);
+    for string in strings(text.as_bytes()).chain(std::iter::once(text.len()..text.len())) {
+        while let Some(colon) = text[at..string.start].find(':') {
+            let rest = text[at + colon + 1..].trim_ascii_start();
+            at = text.len() - rest.len();
+            if rest.starts_with(['"', '{', '[']) {
+                continue;
             }
-            _ => {}
+            let line = rest.split(['\n', '"', '}']).next().unwrap_or_default().trim_ascii_end();
+            let bare = line.strip_suffix(',').unwrap_or(line);
+            if serde_json::from_str::<&RawValue>(bare).is_err() {
+                notes.unquoted_values += 1;
+                rewrite.replace(at..at + bare.len(), Value::from(bare).to_string().as_bytes());
+                at += bare.len();
+            }
         }
+        at = string.end;
     }
-    out
+    rewrite.finish()
 }
 
 /// Puts [`ESCAPED_KEY`] before each key that looks like a reserved one.
 ///
 /// This must happen before the text is parsed, because [`RawValue`] refuses one of these keys.
 fn escape_keys(text: &[u8]) -> Cow<'_, [u8]> {
-    let (mut out, mut copied, mut at, mut opened) = (Vec::new(), 0, 0, None);
-    while let Some(&b) = text.get(at) {
-        at += if b == b'\\' { 2 } else { 1 };
-        if b != b'"' {
-            continue;
-        }
-        let Some(start) = opened.take() else {
-            opened = Some(at);
-            continue;
-        };
-        let is_key = text[at..].trim_ascii_start().starts_with(b":");
+    let mut rewrite = Rewrite::of(text);
+    for Range { start, end } in strings(text) {
+        let is_key = text[end..].trim_ascii_start().starts_with(b":");
         // Any character of a key can be spelled as `\uNNNN`, so the key has to be decoded.
-        let key = || serde_json::from_slice::<String>(&text[start - 1..at]);
+        let key = || serde_json::from_slice::<String>(&text[start..end]);
         if is_key && key().is_ok_and(|key| is_reserved(&key)) {
-            out.extend_from_slice(&text[copied..start]);
-            out.extend_from_slice(ESCAPED_KEY.as_bytes());
-            copied = start;
+            rewrite.replace(start + 1..start + 1, ESCAPED_KEY.as_bytes());
         }
     }
-    if copied == 0 {
-        return Cow::Borrowed(text);
-    }
-    out.extend_from_slice(&text[copied..]);
-    Cow::Owned(out)
+    rewrite.finish()
 }
 
 /// Collects an object's members in order, with repeated keys.
