@@ -33,7 +33,7 @@ fn content(given: &str) -> Result<Content, Failure> {
         let what = format!("{name} is over the limit of 1 MiB for one message");
         return Err(Failure::usage(what, "split it over several messages"));
     }
-    // Parsing a `Content` directly would change what a home refuses, such as a repeated key.
+    // `ContentText` refuses what a home refuses, such as a repeated key. `Content` would silently keep one value.
     let checked = serde_json::from_slice::<ContentText>(&text).map_err(|e| {
         let next = "give an object such as '{\"text\": \"hello\"}', @FILE, or - for standard input";
         Failure::usage(format!("the content is not valid: {e}"), next)
