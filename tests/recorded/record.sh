@@ -3,9 +3,9 @@
 # Run it once for each release (RELEASING.md). The keys in a recording belong to a deployment that exists only there.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-if grep -q '^version = ".*-' Cargo.toml; then
-    echo "This version has a suffix, so its formats are not fixed. Record only a release: see RELEASING.md." >&2
+if grep -q '^version = ".*-dev' Cargo.toml; then
+    echo "A development version has no fixed formats. Record only a release or a candidate: see RELEASING.md." >&2
     exit 2
 fi
-cargo build --locked --workspace --bins
-QUORATE_RECORD=1 cargo test --locked -p quorate-tests --test deployment lifecycle::recorded
+cargo build --locked --profile nightly --workspace --bins
+QUORATE_RECORD=1 cargo test --locked --profile nightly --workspace --test deployment lifecycle::recorded

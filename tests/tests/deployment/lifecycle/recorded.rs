@@ -1,7 +1,7 @@
 //! Opens the data directories, backup, evidence, peer messages and HTTP API that released versions recorded.
 //!
-//! The nodes' clocks are set back to the time of the recording, so nothing in it expires. While no
-//! release has fixed its formats, the test records this build and opens that.
+//! The nodes' clocks are set back to the time of the recording, so nothing in it expires. While there
+//! is no recording, the test records this build and opens that.
 
 use super::guide::Shell;
 use crate::world::{HOME, eventually, node, topology};
