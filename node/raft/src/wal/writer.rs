@@ -33,10 +33,32 @@ const AHEAD_BATCH_BYTES_MAX: usize = 64 << 10;
 /// Above either limit for old segments, live entries are rewritten so that they can be deleted.
 const PINNED_SEGMENTS_MAX: u64 = 3;
 const PINNED_BYTES_MAX: u64 = 8 << 20;
-/// Rewriting entries pays only if the old segments are this many times as large as they are.
+/// Rewriting entries pays only if the segments that this frees are so many times as large as they are.
 const GARBAGE_FACTOR: u64 = 2;
 /// Larger groups are not rewritten: they are busy enough to purge soon.
 pub const CHECKPOINT_BYTES_MAX: u64 = 64 << 20;
+
+/// Decides which groups to rewrite, from each one's oldest segment and live bytes.
+///
+/// Returns the segment before which all entries should move, and the bytes of those groups. An idle
+/// group can pin many segments, and that is no reason to also rewrite a busy one.
+pub(super) fn plan_rewrite(
+    mut logs: Vec<(u64, u64)>,
+    active: u64,
+    segment_bytes: u64,
+) -> (u64, u64) {
+    logs.push((active, 0));
+    logs.sort_unstable();
+    let ((mut wanted, _), mut rewritten_bytes, mut further_bytes) = (logs[0], 0, 0);
+    for (segment, live_bytes) in logs {
+        if (segment - wanted) * segment_bytes > GARBAGE_FACTOR * further_bytes {
+            wanted = segment;
+            rewritten_bytes += std::mem::take(&mut further_bytes);
+        }
+        further_bytes += live_bytes;
+    }
+    (wanted, rewritten_bytes)
+}
 
 /// One record to be written.
 pub struct Op {
@@ -383,14 +405,17 @@ impl Writer {
             return Ok(());
         }
         let groups = self.shared.all_groups();
-        let live_bytes: u64 = groups.iter().map(|(_, slot)| slot.lock().live_bytes).sum();
-        let old = self.active - self.oldest;
-        let old_bytes = old * self.shared.options.segment_bytes;
-        let over_limit = old > PINNED_SEGMENTS_MAX || old_bytes > PINNED_BYTES_MAX;
-        let worthwhile = over_limit && old_bytes > GARBAGE_FACTOR * live_bytes;
-        let space = worthwhile.then(|| Reservation::new(&self.shared.dir, live_bytes)).flatten();
-        let rewrite = space.is_some();
-        let active = self.active;
+        let (active, segment_bytes) = (self.active, self.shared.options.segment_bytes);
+        let logs = groups.iter().map(|(_, slot)| {
+            let g = slot.lock();
+            (g.oldest_entry_segment(active), g.live_bytes)
+        });
+        let (wanted, rewritten_bytes) = plan_rewrite(logs.collect(), active, segment_bytes);
+        let old = active - self.oldest;
+        let over_limit = old > PINNED_SEGMENTS_MAX || old * segment_bytes > PINNED_BYTES_MAX;
+        let worthwhile = over_limit && wanted > self.oldest;
+        let space =
+            worthwhile.then(|| Reservation::new(&self.shared.dir, rewritten_bytes)).flatten();
         let mut target = active;
         let (mut move_all, mut move_meta) = (Vec::new(), Vec::new());
         for (id, slot) in groups {
@@ -403,12 +428,13 @@ impl Writer {
             }
             let e = g.oldest_entry_segment(active);
             if e < active {
-                if rewrite && g.live_bytes <= CHECKPOINT_BYTES_MAX && g.queued == 0 {
+                let rewrite = space.is_some() && e < wanted && g.live_bytes <= CHECKPOINT_BYTES_MAX;
+                if rewrite && g.queued == 0 {
                     move_all.push((id, e));
                 } else {
                     target = target.min(e);
                     // The group has queued operations. Retry in the next round.
-                    self.collect_due |= rewrite && g.live_bytes <= CHECKPOINT_BYTES_MAX;
+                    self.collect_due |= rewrite;
                 }
             }
             move_meta.push((id, g.oldest_meta_segment(active)));

@@ -525,6 +525,19 @@ fn a_lagging_group_does_not_pin_the_log() {
 }
 
 #[test]
+fn a_group_is_rewritten_only_if_that_frees_over_twice_its_size() {
+    // Segment 9 is active, and each has 16 bytes. A group is its oldest segment and its live bytes.
+    let plan = |groups: &[(u64, u64)]| writer::plan_rewrite(groups.to_vec(), 9, 16);
+    assert_eq!(plan(&[]), (9, 0));
+    assert_eq!(plan(&[(9, 5)]), (9, 0));
+    assert_eq!(plan(&[(8, 8)]), (8, 0));
+    assert_eq!(plan(&[(8, 7)]), (9, 7));
+    assert_eq!(plan(&[(8, 20), (2, 1)]), (8, 1), "an idle group does not take a busy one along");
+    assert_eq!(plan(&[(7, 8), (7, 8)]), (7, 0), "only both together would free a segment");
+    assert_eq!(plan(&[(5, 10), (6, 10)]), (9, 20));
+}
+
+#[test]
 fn the_disk_forgets_only_up_to_the_floor() {
     let disk = TestDisk::default();
     let wal = open(&disk).unwrap();
