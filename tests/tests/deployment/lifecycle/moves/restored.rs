@@ -77,7 +77,12 @@ fn a_custodian_that_hides_a_generation_cannot_keep_a_restored_home_from_reading(
     let key = auditor(&world);
     until(|| shell.execute(REFRESH).code == Some(0));
     // `is` then has only the second refresh's generation, and `sg` only that of the first.
-    restart(&mut world, "is", &[("QUORATE_PLANTED", "destroyed-too-early")]);
+    // That fault changes what a command does. After a kill, the node would replay its log differently.
+    let restart_is_with = |world: &mut World, fault| {
+        world.d.stop(&node("is", 1)).unwrap();
+        restart(world, "is", &[("QUORATE_PLANTED", fault)]);
+    };
+    restart_is_with(&mut world, "destroyed-too-early");
     crash_in_refresh(&mut world, &shell, &["sg"], 1);
     for name in ["ch", "is"] {
         let show = format!("quorate --json log show {name} --key {} --count 1000", key.display());
@@ -85,7 +90,7 @@ fn a_custodian_that_hides_a_generation_cannot_keep_a_restored_home_from_reading(
     }
     world.d.kill(&node(HOME, 1));
     restart(&mut world, "sg", &[]);
-    restart(&mut world, "is", &[("QUORATE_PLANTED", "share-altered")]);
+    restart_is_with(&mut world, "share-altered");
 
     restore_from_before(&mut world);
     read_all(&world, &chats, &[]);
