@@ -321,7 +321,7 @@ pub fn is_missed(
     let (own, last) = (place(Some(policy)), place(Some(last)));
     let restored = place(read::meta(kv)?.policy);
     let is_between = own < last && (own > restored || read::policy(kv, &policy)?.is_none());
-    // The backup's policy and the last one count too, because later moves can replace both.
+    // The shard knows these two as its policy for new keys, but only until the next move.
     let is_target = own == last || own == restored;
     Ok(is_between || is_target && crate::moves::state::last_move_outside(kv, policy)?.is_some())
 }
