@@ -160,7 +160,7 @@ pub(crate) fn missed_policies_of(kv: &dyn KvRead, row: &EpochRow) -> KvResult<Ve
     missed_policies_at(kv, row.history.mark, row.key_id.made_ms())
 }
 
-/// Like [`missed_policies_of`], for any key with this mark that was made at `made_ms` or later.
+/// Returns the [`missed_policies`] of any key with this mark that was made at `made_ms` or later.
 pub fn missed_policies_at(
     kv: &dyn KvRead,
     MoveMark { move_number, unmovable }: MoveMark,
