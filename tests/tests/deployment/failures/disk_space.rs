@@ -113,7 +113,9 @@ fn allocated_mib(path: &Path) -> u64 {
 }
 
 /// Two chats fill a disk in turns, so that neither lies at the end of a file. One is deleted.
-fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max: u64) {
+///
+/// The other gets one message in each `turn`.
+fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max: u64, turn: u64) {
     if skipped("full disk") {
         return;
     }
@@ -131,7 +133,7 @@ fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max
     // sled deletes its directory while it rebuilds it, so only the peak size is reliable.
     let (mut written, mut full_mib) = (0, 0);
     while written < messages_max {
-        let chat = if written % 3 == 0 { &kept } else { &deleted };
+        let chat = if written % turn == 0 { &kept } else { &deleted };
         let result = world.wait(client.append(chat, vec![message(&text)]));
         full_mib = allocated_mib(&data.join("group-0")).max(full_mib);
         if result.inspect_err(assert_disk_full).is_err() {
@@ -182,7 +184,7 @@ fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max
     world.d.kill(&home);
     world.d.start_node(&home).unwrap();
     world.wait_ready();
-    let (client, last) = (world.client(), 1 + u64::div_ceil(written, 3));
+    let (client, last) = (world.client(), 1 + u64::div_ceil(written, turn));
     for id in 2..=last {
         assert!(world.wait(client.message(&kept, id)).unwrap().content == content(&text), "{id}");
     }
@@ -190,14 +192,16 @@ fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max
 
 #[test]
 fn a_full_home_on_redb_finishes_deletions_and_then_accepts_writes() {
-    a_full_home_deletes_and_writes_again("redb", 110, 300);
+    a_full_home_deletes_and_writes_again("redb", 110, 300, 3);
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_full_home_on_sled_finishes_deletions_and_then_accepts_writes() {
     // During a rebuild the disk looks empty, so writing until a refusal can store more than fits.
-    a_full_home_deletes_and_writes_again("sled", 160, 30);
+    // A rebuild in the middle of the deletion can free enough space to be the last one. sled may then
+    // keep twice what it needs, so little must stay for the state to shrink by a third in every run.
+    a_full_home_deletes_and_writes_again("sled", 160, 30, 6);
 }
 
 #[test]
