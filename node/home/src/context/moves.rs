@@ -114,6 +114,7 @@ impl Context {
         let is_loaded_drill = self.config.is_drill && self.require_loaded_drill().is_ok();
         let (mut previous, mut moved) = (None, 0);
         let mut unretired = BTreeMap::<PolicyId, Arc<Policy>>::new();
+        let mut with_keys = BTreeSet::new();
         // A move starts in shard 0, so that shard has the last word.
         for shard in self.shards.iter().rev() {
             let Some((policy, margins)) = shard.view(read::current_policy)? else { continue };
@@ -134,6 +135,7 @@ impl Context {
                 let listed = if missed.is_empty() { &mut in_use } else { &mut unretired };
                 if !class.mark.unmovable {
                     listed.insert(class.policy, self.known_policy(shard, &class.policy)?);
+                    with_keys.extend(missed.into_iter().chain([class.policy]));
                 }
             }
             let Some(job) = job else { continue };
@@ -149,7 +151,9 @@ impl Context {
                 in_use.insert(id, policy);
             }
         }
-        let previous = previous.filter(|_| moved == 0).and_then(|id| in_use.get(&id).cloned());
+        // The target of an abandoned move has no keys, and its custodians may be switched off.
+        let previous = previous.filter(|id| moved == 0 && with_keys.contains(id));
+        let previous = previous.and_then(|id| in_use.get(&id).cloned());
         active.consulted = previous.filter(|p| p.satisfied_by(&(&p.custodians() - &active.lost)));
         active.former = in_use.into_values().collect();
         *self.active_policy.write() = Arc::new(active);

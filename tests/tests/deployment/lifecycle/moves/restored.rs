@@ -224,3 +224,28 @@ fn a_restored_home_reads_although_all_custodians_of_its_backup_are_down() {
     restart(&mut world, HOME, &[]);
     until(|| world.wait(world.client().message(&chats[0], 1)).is_ok());
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_custodians_of_an_abandoned_move_are_not_needed_with_or_without_a_restore() {
+    for is_restored in [false, true] {
+        let (mut world, shell, chats) = backed_up(&["br", "nz"]);
+        // While old shares stay, the home remembers each policy that it has replaced.
+        sh(&shell, &format!("quorate custodian hold ch --chat {} --reason test", chats[0]));
+        until(|| shell.execute(&format!("{REFRESH} --no-wait")).code == Some(0));
+        wait_for(&world, |p| p.waits_for.iter().any(|why| why.contains("under a legal hold")));
+        if is_restored {
+            restore_from_before(&mut world);
+        }
+        start_stuck_move(&mut world, &shell, ["br", "ch", "nz"], "nz");
+        // The liar keeps the move back from its first batch, after which nobody would ask `br` or `nz`.
+        start_stuck_move(&mut world, &shell, CUSTODIANS, "sg");
+        ["br", "nz"].iter().for_each(|name| world.d.kill(&node(name, 1)));
+        restart(&mut world, HOME, &[]);
+        until(|| world.wait(world.client().message(&chats[0], 1)).is_ok());
+
+        restart(&mut world, "sg", &[]);
+        wait_for(&world, |p| p.remaining == 0 && p.unmovable == 0);
+        read_all(&world, &chats, &["is", "sg"]);
+    }
+}
