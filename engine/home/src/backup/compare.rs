@@ -321,7 +321,8 @@ pub fn is_missed(
     let (own, last) = (place(Some(policy)), place(Some(last)));
     let restored = place(read::meta(kv)?.policy);
     let is_between = own < last && (own > restored || read::policy(kv, &policy)?.is_none());
-    // The shard knows these two as its policy for new keys, but only until the next move.
+    // A move to the backup's policy or to the last one may have gone on after the backup. The shard
+    // must remember that policy, because after its next move it is no longer the current one.
     let is_target = own == last || own == restored;
     Ok(is_between || is_target && crate::moves::state::last_move_outside(kv, policy)?.is_some())
 }

@@ -9,6 +9,7 @@
 //! `Switch`, so a new leader simply moves the keys of an interrupted batch again.
 
 pub mod decide;
+pub mod in_use;
 pub mod pace;
 pub mod repair;
 pub mod rows;

@@ -5,7 +5,7 @@ mod apply;
 mod crash;
 mod dates;
 mod deletions;
-mod fixtures;
+pub mod fixtures;
 mod lease;
 mod members;
 mod model;

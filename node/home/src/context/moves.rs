@@ -7,6 +7,7 @@ use crate::shard::Shard;
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::{CustodianId, KeyId, Mono, PolicyId};
 use quorate_home::moves::decide::{NewerSplits, newer_splits};
+use quorate_home::moves::in_use::{OtherPolicies, ShareLocations};
 use quorate_home::moves::pace::RequestSchedule;
 use quorate_home::moves::state;
 use quorate_home::read;
@@ -25,7 +26,7 @@ const HOLDINGS_MS_MAX: u64 = 2_000;
 /// The policy for new epochs: that of the shards, or the charter's until they have one.
 pub struct ActivePolicy {
     pub policy: Arc<Policy>,
-    /// The previous policy, until a first batch shows that the new custodians know all accounts.
+    /// See [`OtherPolicies::consulted`].
     consulted: Option<Arc<Policy>>,
     pub margins: Margins,
     pub text: String,
@@ -110,11 +111,8 @@ impl Context {
     /// Takes the policies in force from this node's applied state.
     pub fn update_active_policy(&self) -> Result<()> {
         let mut active = ActivePolicy::of_charter(self.config.charter.policies());
-        let mut in_use = BTreeMap::new();
+        let mut locations = ShareLocations::default();
         let is_loaded_drill = self.config.is_drill && self.require_loaded_drill().is_ok();
-        let (mut previous, mut moved) = (None, 0);
-        let mut unretired = BTreeMap::<PolicyId, Arc<Policy>>::new();
-        let mut with_keys = BTreeSet::new();
         // A move starts in shard 0, so that shard has the last word.
         for shard in self.shards.iter().rev() {
             let Some((policy, margins)) = shard.view(read::current_policy)? else { continue };
@@ -125,37 +123,15 @@ impl Context {
             }
             active.text = active.charter.in_words(&policy);
             (active.policy, active.margins) = (Arc::new(policy), margins);
-            let with_old_shares = shard.view(state::policies_with_old_shares)?;
-            for id in &with_old_shares | &shard.view(state::missed_policies_in_use)? {
-                unretired.extend(shard.view(|kv| self.policy(kv, &id))?.map(|policy| (id, policy)));
-            }
-            for (class, _) in shard.view(state::key_counts)? {
-                // After a restore, the keys may have left the policy in their rows, and so may its custodians.
-                let missed = shard.view(|kv| state::missed_policies_at(kv, class.mark, 0))?;
-                let listed = if missed.is_empty() { &mut in_use } else { &mut unretired };
-                if !class.mark.unmovable {
-                    listed.insert(class.policy, self.known_policy(shard, &class.policy)?);
-                    with_keys.extend(missed.into_iter().chain([class.policy]));
-                }
-            }
-            let Some(job) = job else { continue };
-            (previous, moved) = (job.previous, moved + job.moved);
-            active.lost = &job.start.lost - &active.policy.custodians();
+            shard.view(|kv| locations.add_shard(kv))?;
         }
-        in_use.remove(&active.policy.id());
-        for (id, policy) in unretired {
-            // Statements must not wait for a policy whose custodians are gone.
-            let mut left = &(&policy.custodians() - &active.lost) - &active.charter.lost;
-            left.retain(|custodian| self.custodians.descriptor(custodian).is_ok());
-            if id != active.policy.id() && policy.satisfied_by(&left) {
-                in_use.insert(id, policy);
-            }
-        }
-        // The target of an abandoned move has no keys, and its custodians may be switched off.
-        let previous = previous.filter(|id| moved == 0 && with_keys.contains(id));
-        let previous = previous.and_then(|id| in_use.get(&id).cloned());
-        active.consulted = previous.filter(|p| p.satisfied_by(&(&p.custodians() - &active.lost)));
-        active.former = in_use.into_values().collect();
+        let is_gone = |custodian: &CustodianId| {
+            active.charter.lost.contains(custodian)
+                || self.custodians.descriptor(custodian).is_err()
+        };
+        let OtherPolicies { former, consulted, lost } = locations.beside(&active.policy, is_gone);
+        active.former = former.into_iter().map(Arc::new).collect();
+        (active.consulted, active.lost) = (consulted.map(Arc::new), lost);
         *self.active_policy.write() = Arc::new(active);
         Ok(())
     }

@@ -33,7 +33,7 @@ const AHEAD_BATCH_BYTES_MAX: usize = 64 << 10;
 /// Above either limit for old segments, live entries are rewritten so that they can be deleted.
 const PINNED_SEGMENTS_MAX: u64 = 3;
 const PINNED_BYTES_MAX: u64 = 8 << 20;
-/// Rewriting entries pays only if the segments that this frees are so many times as large as they are.
+/// Entries are rewritten only if that frees more than this many bytes for each byte that it writes.
 const GARBAGE_FACTOR: u64 = 2;
 /// Larger groups are not rewritten: they are busy enough to purge soon.
 pub const CHECKPOINT_BYTES_MAX: u64 = 64 << 20;
