@@ -24,6 +24,8 @@ use std::collections::BTreeSet;
 
 /// Pause between two looks at a key that is not purged after a year.
 const RECHECK_MS: u64 = 24 * 3600 * 1000;
+/// Newer keys that [`last_needed_ms`] examines, at most.
+const UNUSED_KEYS_MAX: usize = 16;
 /// A custodian's answer about a key that was made after the revocation of the signing device.
 const REVOKED: EraseOutcome =
     EraseOutcome::Kept(KeptReason::Statement(MandateRefusal::DeviceRevoked));
@@ -308,6 +310,24 @@ pub(super) fn keep_for_proof(
     table::RETIRED.put(cx.kv, id, &RetiredRow { needed_ms: cx.now, ..row })
 }
 
+/// Returns when a deletion last needed a retired key for its proof.
+///
+/// A key that no custodian has received proves nothing. If [`keep_for_proof`] has chosen such a key,
+/// the proof needs an older one. That function cannot tell, because the attestations may come later.
+fn last_needed_ms(cx: &Context<'_>, id: &RetiredKeyId, row: &RetiredRow) -> KvResult<WallMs> {
+    let mut needed_ms = row.needed_ms;
+    let newer = table::RETIRED.under((id.chat, id.epoch)).after(id);
+    for id in newer.keys(cx.kv, UNUSED_KEYS_MAX)? {
+        let answers = table::ERASE_ANSWER.under(id.key_id).values(cx.kv, BATCH_ITEMS_MAX)?;
+        if answers.iter().any(|a| matches!(a, EraseOutcome::Destroyed(a) if a.policy.is_some())) {
+            break;
+        }
+        let kept = retired(cx.kv, &id)?.filter(|row| row.needed_ms > row.retired_ms);
+        needed_ms = needed_ms.max(kept.map_or(0, |row| row.needed_ms));
+    }
+    Ok(needed_ms)
+}
+
 /// Removes the rows of a key that was last needed a year ago, and with the last one an ended epoch's.
 ///
 /// A key that is not purged stays, without its causes, because later deletions must still report it.
@@ -320,12 +340,14 @@ pub fn forget(cx: &mut Context<'_>, id: RetiredKeyId) -> KvResult<()> {
         cx.put_rekey(&chat, epoch, &RekeyRow { ended_by: None, ..cx.rekey(&chat, epoch)? })?;
     }
     let custodians = custodians(cx, &row)?;
-    let needed_until_ms = row.needed_ms.saturating_add(METADATA_MS_MAX);
-    let mut is_kept = cx.now < needed_until_ms;
+    let mut is_purged = true;
     for custodian in &custodians {
-        is_kept |= EraseQueue::of(answer(cx.kv, &key_id, custodian)?.as_ref()).is_some();
+        is_purged &= EraseQueue::of(answer(cx.kv, &key_id, custodian)?.as_ref()).is_none();
     }
-    if is_kept {
+    // A held chat can have very many unpurged keys, and each comes here once a day.
+    let needed_ms = if is_purged { last_needed_ms(cx, &id, &row)? } else { row.needed_ms };
+    let needed_until_ms = needed_ms.saturating_add(METADATA_MS_MAX);
+    if !is_purged || cx.now < needed_until_ms {
         table::RETIRED.put(cx.kv, id, &RetiredRow { causes: Vec::new(), ..row })?;
         let next_ms = needed_until_ms.max(cx.now.saturating_add(RECHECK_MS));
         return Timer::Retired(id).start(cx.kv, next_ms);

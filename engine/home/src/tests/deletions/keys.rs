@@ -207,6 +207,37 @@ fn a_deletion_reports_a_key_of_each_named_epoch_for_as_long_as_it_is_kept() {
 }
 
 #[test]
+fn a_deletion_still_reports_the_key_that_was_used_if_later_ones_reached_no_custodian() {
+    const DAY_MS: u64 = 86_400_000;
+    for unused_keys in 0..4 {
+        let mut s = Scene::dialogue();
+        let (first, second) = (s.write(1, "first"), s.write(1, "second"));
+        let used = s.open_key();
+        s.next_epoch();
+        s.edit(&s.statement(1, Former, &[first]), (first, 0), "edited").unwrap();
+        let store_next_key = |s: &mut Scene| {
+            assert_eq!(s.step(DeletionStep::Pause(used)), Reply::Done);
+            assert!(s.prepare_successor(0) && s.work_on_keys());
+        };
+        (0..unused_keys).for_each(|_| store_next_key(&mut s));
+        s.edit(&s.statement(1, Former, &[second]), (second, 0), "edited, too").unwrap();
+        store_next_key(&mut s);
+        s.finish();
+        assert_eq!(table::RETIRED.all().keys(&s.shard.kv, 9).unwrap().len(), 1 + unused_keys);
+
+        pass(&mut s, METADATA_MS_MAX / 2);
+        let id = s.delete(1, Anyone, &[second]);
+        pass(&mut s, METADATA_MS_MAX - DAY_MS);
+        assert!(
+            s.old_keys(&id).iter().any(|key| key.key_id == used.key_id),
+            "{unused_keys} unused"
+        );
+        pass(&mut s, 2 * DAY_MS);
+        assert!(!table::RETIRED.all().any(&s.shard.kv).unwrap(), "{unused_keys} unused");
+    }
+}
+
+#[test]
 fn after_a_burst_deletions_without_a_window_share_one_new_key_in_each_interval() {
     let mut s = Scene::dialogue();
     let delete_one = |s: &mut Scene| {

@@ -298,6 +298,11 @@ impl Scene {
             return self.step(DeletionStep::Switch { chat, epoch }) == Reply::Done
                 || self.deliver(next.split.key_id);
         }
+        self.prepare_successor(epoch)
+    }
+
+    /// Pauses an epoch, or if that is done, makes the key that the leader's next step proposes.
+    pub fn prepare_successor(&mut self, epoch: EpochNo) -> bool {
         let mut opener = self.opener(epoch);
         let Some(survivors) = Survivors::collect(&self.shard.kv, &mut opener).unwrap() else {
             return self.step(DeletionStep::Pause(opener.key())) == Reply::Done;
@@ -323,7 +328,7 @@ impl Scene {
         };
         let Some((custodian, id)) = self.up.iter().find_map(first) else { return false };
         let RetiredKeyId { chat, epoch, key_id, .. } = id;
-        self.holders.entry(key_id).or_default().remove(&custodian);
+        let had_share = self.holders.entry(key_id).or_default().remove(&custodian);
         let attested = Attestation {
             earlier: Vec::new(),
             dealt_into: Vec::new(),
@@ -331,7 +336,7 @@ impl Scene {
             chat,
             epoch,
             key_id,
-            policy: None,
+            policy: had_share.then(|| policy().id()),
             entry: 0,
             time_ms: self.now,
             purged: true,
