@@ -168,19 +168,19 @@ async fn drive(
     Ok(())
 }
 
-/// Reads acknowledged hashes by group and index, ignoring truncated lines.
+/// Reads acknowledged hashes by group and index, ignoring an unfinished last line.
 ///
 /// # Errors
-/// When the file cannot be read.
+/// When another line is malformed.
 pub fn read_acks(path: &Path) -> anyhow::Result<BTreeMap<(GroupId, u64), u64>> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let whole = text.rfind('\n').map_or(0, |i| i + 1);
     let mut out = BTreeMap::new();
     for line in text[..whole].lines() {
-        let mut parts = line.split(' ');
-        let (g, i, h) = (parts.next(), parts.next(), parts.next());
-        let h = u64::from_str_radix(h.context("hash")?, 16)?;
-        out.insert((g.context("group")?.parse()?, i.context("index")?.parse()?), h);
+        let [group, index, hash] = Vec::from_iter(line.split(' '))[..] else {
+            anyhow::bail!("`{line}` in {} is not one acknowledgement", path.display());
+        };
+        out.insert((group.parse()?, index.parse()?), u64::from_str_radix(hash, 16)?);
     }
     Ok(out)
 }

@@ -106,7 +106,10 @@ fn cut_many(store: StoreKind) {
             assert!(says.contains("stopping"), "{says}");
             image.restart().unwrap();
             std::fs::copy(&acks, &all_acks).unwrap();
-            std::fs::OpenOptions::new().write(true).open(&acks).unwrap().set_len(said).unwrap();
+            // A line that spans two pages grows the file in two steps, so `said` can lie within one.
+            let text = std::fs::read_to_string(&acks).unwrap();
+            let end = text[..said as usize].rfind('\n').unwrap();
+            std::fs::write(&acks, &text[..=end]).unwrap();
             let known = read_acks(&acks).unwrap();
             late += read_acks(&all_acks).unwrap().len() - known.len();
             if let Err(e) = verify(&image, &acks, store) {
