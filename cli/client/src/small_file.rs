@@ -51,7 +51,7 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
         |e: serde_json::Error| format!("invalid at line {} column {}", e.line(), e.column());
     match serde_json::from_slice::<Header>(text).map_err(invalid)?.format {
         FORMAT => serde_json::from_slice(text).map_err(invalid),
-        1 => Err("it is from 0.2.0-rc.1 or earlier, whose files this version cannot read".into()),
+        1 => Err(quorate_core::version::UNREADABLE.into()),
         other => Err(format!("it has format {other}, and this release reads format {FORMAT}")),
     }
 }

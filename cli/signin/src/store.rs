@@ -2,7 +2,7 @@
 
 use quorate_core::types::kv::Row;
 use quorate_core::types::{Kv, KvError, KvRead};
-use quorate_core::version::{NEWEST_LEVEL, OLDEST_LEVEL};
+use quorate_core::version::{NEWEST_LEVEL, OLDEST_LEVEL, UNREADABLE};
 use quorate_deployment::pki::files;
 use quorate_signin::Refusal;
 use redb::backends::FileBackend;
@@ -128,9 +128,7 @@ fn check_level(database: &Database) -> Result<(), KvError> {
     match level {
         Some(level) if (OLDEST_LEVEL..=NEWEST_LEVEL).contains(&level) => Ok(()),
         Some(level) => Err(failed(format!("it has feature level {level}; use a later version"))),
-        None => Err(failed(
-            "it is from 0.2.0-rc.1, which this version cannot read; set up a new deployment",
-        )),
+        None => Err(failed(UNREADABLE)),
     }
 }
 
@@ -166,7 +164,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("store");
         drop(Database::create(&path).unwrap());
-        assert!(Store::open(&path).err().unwrap().0.contains("0.2.0-rc.1"));
+        assert!(Store::open(&path).err().unwrap().0.contains(UNREADABLE));
     }
 
     #[test]

@@ -11,8 +11,12 @@ use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 /// The first version of each feature level, from [`OLDEST_LEVEL`] on.
 const FIRST_VERSIONS: &[Version] = &[Version(0, 2, 0)];
 
-/// The level of 0.2.0. No later version reads the formats of 0.1.0 (1) or of 0.2.0-rc.1 (2).
+/// The level of 0.2.0, which is the first version with stable formats.
 pub const OLDEST_LEVEL: u32 = 3;
+
+/// Why a file or a peer from before the stable formats is refused, and what to do.
+pub const UNREADABLE: &str = "it is from a version before 0.2.0 whose data this version cannot read; \
+     follow \"Leave an earlier version\" in docs/operations/upgrade.md";
 
 /// The highest real feature level. Higher ones exist only in [simulated](simulate_later) versions.
 pub const NEWEST_LEVEL: u32 = OLDEST_LEVEL + FIRST_VERSIONS.len() as u32 - 1;
@@ -70,18 +74,8 @@ pub enum VersionMismatch {
          `quorate cluster finalize-upgrade` before each further upgrade"
     )]
     TooNew { version: Version, level: u32, needed: Version },
-    #[error(
-        "it is from the preview 0.1.0, which is not safe and which this version cannot read; export the chats \
-         with 0.1.0 (`quorate export telegram`), and import them into a new deployment \
-         (`quorate import telegram`), as docs/operations/upgrade.md describes"
-    )]
-    Preview,
-    #[error(
-        "it is from a version before 0.2.0-rc.8, which this version cannot read; export the chats \
-         with that program (`quorate export telegram`), and import them into a new deployment \
-         (`quorate import telegram`), as docs/operations/upgrade.md describes"
-    )]
-    Candidate,
+    #[error("{UNREADABLE}")]
+    Unreadable,
 }
 
 impl Build {
@@ -101,7 +95,7 @@ impl Build {
     /// Checks that this build can work with data or peers at `level`.
     pub fn check(self, level: FeatureLevel) -> Result<(), VersionMismatch> {
         let (version, FeatureLevel { number: level, since }) = (self.version, level);
-        refuse_preview(level.min(self.level_max))?;
+        refuse_unreadable(level.min(self.level_max))?;
         if level > self.level_max {
             return Err(VersionMismatch::TooOld { version, level, needed: since });
         }
@@ -124,12 +118,8 @@ pub fn full_version() -> String {
 }
 
 /// Fails if data at this feature level was written by a build before 0.2.0.
-pub fn refuse_preview(level: u32) -> Result<(), VersionMismatch> {
-    match level {
-        0 | 1 => Err(VersionMismatch::Preview),
-        2 => Err(VersionMismatch::Candidate),
-        OLDEST_LEVEL.. => Ok(()),
-    }
+pub fn refuse_unreadable(level: u32) -> Result<(), VersionMismatch> {
+    if level < OLDEST_LEVEL { Err(VersionMismatch::Unreadable) } else { Ok(()) }
 }
 
 static SIMULATED_STEPS: AtomicU8 = AtomicU8::new(0);
@@ -157,21 +147,15 @@ mod tests {
     }
 
     #[test]
-    fn no_version_reads_the_preview() {
+    fn no_version_reads_unstable_formats_or_accepts_their_nodes() {
         for steps in 0..3 {
-            let checked = Build::later(steps).check(FeatureLevel::new(1));
-            assert_eq!(checked, Err(VersionMismatch::Preview));
-        }
-    }
-
-    #[test]
-    fn no_version_reads_the_release_candidate_or_accepts_its_nodes() {
-        for steps in 0..3 {
-            let checked = Build::later(steps).check(FeatureLevel::new(2));
-            assert_eq!(checked, Err(VersionMismatch::Candidate));
+            for level in 0..OLDEST_LEVEL {
+                let checked = Build::later(steps).check(FeatureLevel::new(level));
+                assert_eq!(checked, Err(VersionMismatch::Unreadable));
+            }
         }
         let node = Build { version: Version(0, 2, 0), level_min: 2, level_max: 2 };
-        assert_eq!(node.check(FeatureLevel::new(OLDEST_LEVEL)), Err(VersionMismatch::Candidate));
+        assert_eq!(node.check(FeatureLevel::new(OLDEST_LEVEL)), Err(VersionMismatch::Unreadable));
     }
 
     #[test]

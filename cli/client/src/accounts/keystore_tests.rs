@@ -62,7 +62,7 @@ fn broken_files_are_refused_and_their_content_is_not_shown() {
     assert!(good.contains("a7a7"));
     let seed = "a7".repeat(32);
     std::fs::write(&path, good.replacen("\"format\":3", "\"format\":1", 1)).unwrap();
-    assert!(Keystore::load(tmp.path()).unwrap_err().to_string().contains("0.2.0-rc.1"));
+    assert!(Keystore::load(tmp.path()).unwrap_err().to_string().contains("before 0.2.0"));
     let changes = [
         ("\"format\":3", "\"format\":4"),
         ("\"format\":3", &*format!("\"format\":\"{seed}\"")),

@@ -477,8 +477,9 @@ impl TrustedCustodians {
     fn verify_report(&self, proof: &DeletionProof) -> Result<KeyStanding, Failure> {
         // The statement names the only home that may present it. Its signature is checked later.
         let statement = Mandate::read(&Envelope::from(&proof.statement));
-        let statement = statement
-            .map_err(|_| invalid_proof("its statement is not a deletion, or is from 0.2.0-rc.1"))?;
+        let statement = statement.map_err(|_| {
+            invalid_proof("its statement is not a deletion, or is from before 0.2.0")
+        })?;
         let name = statement.deletion().home.as_str();
         let (signed, bytes) = (&proof.home_signature, proof.report_bytes(&self.deployment));
         let [certificate, signature] = [&signed.certificate, &signed.signature]

@@ -50,7 +50,7 @@ export function requireFormat(format: unknown, what: string): void {
   const next =
     typeof format === "number" && format > FORMAT
       ? "a later version; update this program"
-      : "0.2.0-rc.1, which this version cannot read; delete it, and log in again";
+      : "a version before 0.2.0 whose data this version cannot read; delete it, and log in again";
   throw invalid(`${what} is from ${next}`, "store_format");
 }
 

@@ -7,7 +7,7 @@ test("a store of another version is refused", async () => {
   const [store, identity] = [memoryStore(), { account: "a", keyName: "key", expiresMs: 0 }];
   await store.createKey("key");
   await store.set(IDENTITY, identity);
-  await assert.rejects(loadIdentity(store), /0\.2\.0-rc\.1/);
+  await assert.rejects(loadIdentity(store), /before 0\.2\.0/);
   await store.set(IDENTITY, { ...identity, format: FORMAT + 1 });
   await assert.rejects(loadIdentity(store), /a later version/);
   await store.set(IDENTITY, { ...identity, format: FORMAT });

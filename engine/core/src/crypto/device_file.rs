@@ -27,7 +27,9 @@ pub const OVERHEAD_BYTES: usize = MARKER.len() + BlobId::LEN + COMMITMENT_BYTES 
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PieceError {
-    #[error("it was not encrypted in this version's format, but by 0.2.0-rc.1 or a later version")]
+    #[error(
+        "it was not encrypted in this version's format, but by a version before 0.2.0 or a later one"
+    )]
     Format,
     #[error("wrong key")]
     Key,

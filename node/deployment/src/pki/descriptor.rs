@@ -16,6 +16,7 @@ use quorate_authz::unlock::{AllowedSlots, SlotKind};
 use quorate_core::crypto::labels;
 use quorate_core::types::exact::{Exact, ExactText};
 use quorate_core::types::{AuthorityId, CustodianId, DeploymentId, NodeId, WallMs, codec};
+use quorate_core::version::UNREADABLE;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
@@ -41,9 +42,6 @@ const PERIOD_VALUE_MAX: u64 = 1 << 47;
 /// Keeps one company from filling the charter, or the trust bundles of the others.
 const BODY_BYTES_MAX: usize = 16 << 10;
 
-/// Why a descriptor or a charter is refused if it has no `level`.
-pub(super) const WITHOUT_LEVEL: &str = "it is from 0.2.0-rc.1 or earlier, which this version cannot read; follow \"Leave an earlier version\" in docs/operations/upgrade.md";
-
 /// The field of a descriptor or a charter that no build before 0.2.0 wrote.
 #[derive(Deserialize)]
 pub(super) struct Leveled {
@@ -60,7 +58,7 @@ pub enum DescriptorError {
         "descriptor {path}: format {got}, this build reads {DESCRIPTOR_FORMAT}; use a release that reads it"
     )]
     Format { path: PathBuf, got: u64 },
-    #[error("descriptor {path}: {WITHOUT_LEVEL}")]
+    #[error("descriptor {path}: {UNREADABLE}")]
     Preview { path: PathBuf },
     #[error("descriptor of {id}: {what}")]
     Invalid { id: String, what: String },

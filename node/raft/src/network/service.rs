@@ -22,7 +22,7 @@ use futures::future::join_all;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use parking_lot::RwLock;
 use quorate_core::types::{NodeId, codec};
-use quorate_core::version::refuse_preview;
+use quorate_core::version::refuse_unreadable;
 use quorate_net::peer::{self, PeerIdentity, Service, ServiceError};
 use quorate_protocol::request::Replied;
 use std::collections::BTreeMap;
@@ -119,7 +119,7 @@ impl RaftService {
         let request: Envelope<Message> = codec::decode("raft message", WIRE_VERSION, &body)
             .map_err(|e| ServiceError::Invalid(e.to_string()))?;
         drop(body);
-        refuse_preview(request.process.level.number).map_err(|why| {
+        refuse_unreadable(request.process.level.number).map_err(|why| {
             let refusal = format!("refused a raft message of node {}: {why}", from.node);
             tracing::error!("{refusal}");
             ServiceError::Forbidden(refusal)

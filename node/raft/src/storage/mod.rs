@@ -280,7 +280,7 @@ pub fn read_format(dir: &Path) -> Result<Option<(FeatureLevel, String)>, Storage
         number.is_some_and(|number| number < FIRST_READABLE_CANDIDATE)
     };
     if field(lines.next(), "written by ").map_or(true, |writer| is_early(&writer)) {
-        let mismatch = VersionMismatch::Candidate;
+        let mismatch = VersionMismatch::Unreadable;
         return Err(StorageError::Version { dir: dir.to_owned(), mismatch });
     }
     Ok(Some((level, store)))
@@ -395,7 +395,7 @@ mod tests {
             let e = open(dir.path(), StoreKind::Redb).err().unwrap();
             assert!(matches!(
                 e,
-                StorageError::Version { mismatch: VersionMismatch::Candidate, .. }
+                StorageError::Version { mismatch: VersionMismatch::Unreadable, .. }
             ));
         }
         std::fs::write(&mark, "something else\n").unwrap();

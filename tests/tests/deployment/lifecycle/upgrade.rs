@@ -246,12 +246,11 @@ fn data_and_backups_of_earlier_versions_are_refused_with_the_way_over() {
     let mut world = World::start(&topology(1, [1, 1, 1], ""));
     let home = node(HOME, 1);
     let config = Config::load(&world.d.node(&home).config).unwrap();
-    let assert_refused = |ran: crate::world::Ran, code, version: &str| {
-        let words = [version, "quorate export telegram", "quorate import telegram"];
-        assert!(ran.code == Some(code) && words.iter().all(|w| ran.err.contains(w)), "{ran:?}");
+    let assert_refused = |ran: crate::world::Ran, code| {
+        let says_why = ran.err.contains(quorate_core::version::UNREADABLE);
+        assert!(ran.code == Some(code) && says_why, "{ran:?}");
     };
 
-    let candidate = "before 0.2.0-rc.8";
     let target = world.scratch().join("backup");
     let target = target.to_str().unwrap();
     world.chat("backed up");
@@ -268,16 +267,14 @@ fn data_and_backups_of_earlier_versions_are_refused_with_the_way_over() {
         std::fs::write(path, codec::encode(BACKUP_VERSION, &file)).unwrap();
     }
     for command in ["restore", "backup"] {
-        assert_refused(world.quorate(&["home", command, target]), 1, candidate);
+        assert_refused(world.quorate(&["home", command, target]), 1);
     }
 
     world.d.stop(&home).unwrap();
     let rc_7 = "written by 0.2.0-rc.7\n";
-    for (level, last_line, version) in
-        [(1, "", "0.1.0"), (2, "", candidate), (3, "", candidate), (3, rc_7, candidate)]
-    {
+    for (level, last_line) in [(1, ""), (2, ""), (3, ""), (3, rc_7)] {
         let format = format!("quorate data directory\nlevel {level}\nsince 0.2.0\nstore redb\n");
         std::fs::write(config.data_dir.join("FORMAT"), format + last_line).unwrap();
-        assert_refused(crate::world::run_node(&world.d.node(&home).config), 73, version);
+        assert_refused(crate::world::run_node(&world.d.node(&home).config), 73);
     }
 }

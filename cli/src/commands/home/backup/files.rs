@@ -7,7 +7,7 @@ use futures::TryStreamExt;
 use quorate_bucket::{Access, Bucket, BucketError};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::{WallMs, codec};
-use quorate_core::version::VersionMismatch;
+use quorate_core::version::UNREADABLE;
 use quorate_protocol::backup::{
     BACKUP_FILE_BYTES_MAX, BACKUP_VERSION, ChunkName, IndexPage, MANIFEST_VERSION, Manifest,
     PartHash, PartInfo,
@@ -29,8 +29,6 @@ const BACKUPS_MAX: usize = 1 << 20;
 const UNLISTED_BACKUPS_MAX: usize = 10_000;
 /// Files in a [`Listing`], with 20 bytes each. Further ones are looked up one by one.
 const LISTED_MAX: usize = 8 << 20;
-/// The next step for a backup from before 0.2.0.
-const PREVIEW_NEXT_STEP: &str = "follow \"Leave an earlier version\" in docs/operations/upgrade.md";
 
 pub type Result<T, E = Failure> = std::result::Result<T, E>;
 
@@ -82,8 +80,9 @@ pub fn stem(name: &str) -> &str {
 pub fn decode_manifest(at_ms: WallMs, payload: Option<Binary>) -> Result<Option<Manifest>> {
     let Some(Binary(payload)) = payload else { return Ok(None) };
     if payload.first().is_some_and(|version| *version < MANIFEST_VERSION) {
-        let what = format!("cannot use backup {at_ms}: {}", VersionMismatch::Candidate);
-        return Err(Failure::new(Exit::Failed, ErrorCode::BackupFormat, what, PREVIEW_NEXT_STEP));
+        let what = format!("cannot use backup {at_ms}: {UNREADABLE}");
+        let next = "use the version that wrote the backup";
+        return Err(Failure::new(Exit::Failed, ErrorCode::BackupFormat, what, next));
     }
     let manifest = codec::decode::<Manifest>("manifest of a backup", MANIFEST_VERSION, &payload);
     // Otherwise an old backup could be renamed into the newest.

@@ -10,7 +10,7 @@ mod tests;
 
 pub use acceptance::OfficerSignature;
 
-use super::descriptor::{Descriptor, Leveled, WITHOUT_LEVEL};
+use super::descriptor::{Descriptor, Leveled};
 use super::files::{self, FileError};
 use crate::config::ClusterRole;
 use quorate_authz::officers::{
@@ -24,6 +24,7 @@ use quorate_core::refusal::require;
 use quorate_core::types::exact::Exact;
 use quorate_core::types::{CustodianId, DeploymentId, PolicyId, WallMs};
 use quorate_core::version::OLDEST_LEVEL;
+use quorate_core::version::UNREADABLE;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -396,7 +397,7 @@ impl std::ops::Deref for Charter {
 impl Charter {
     pub fn from_json(json: &[u8]) -> Result<Self, CharterError> {
         if serde_json::from_slice(json).is_ok_and(|Leveled { level }| level.is_none()) {
-            return Err(invalid(WITHOUT_LEVEL));
+            return Err(invalid(UNREADABLE));
         }
         serde_json::from_slice::<ExactTerms>(json).map_err(invalid)?.try_into()
     }
