@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Shared by .ci/run and tests/nightly.sh: timed phases, and the tools that tests need.
+# Shared by .ci/run and tests/parts.sh: timed phases, and the tools that tests need.
 
 export PATH="$PATH:/usr/sbin:/sbin"
 [ ! -d /opt/node/bin ] || PATH=/opt/node/bin:$PATH

@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# Runs the suites that are too slow for every change. Needs root on Debian.
+# Runs the long searches for faults. They find work, and gate no release. Needs root on Debian.
 #
 #   tests/nightly.sh            all parts
 #   tests/nightly.sh PART...    only these; most take less than 45 minutes on two cores, after their build
-#   tests/nightly.sh --rest     the parts that have not passed on this commit
-#   tests/nightly.sh --table    print each part's last result, as a table that goes with a release
+#   tests/nightly.sh --table    print each part's last result, as a table
 #
 # A failed part does not stop the others. Each part appends its result to results.tsv, and keeps its output,
 # in $NIGHTLY_DIR (default: target/nightly-results). A test that would be skipped fails.
@@ -25,41 +24,20 @@
 #   power-cuts    20 power cuts of a whole deployment, for each state store
 #   planted       the chaos harness must find every planted fault
 #   sweep         a crash at each durable step, under load
-#   smoke         six short runs of the packaged node with common faults
 #   chaos         eighteen runs of the packaged node, of up to five minutes, with mixed faults
 #   hosts         faults through ssh, against packaged nodes that run in network namespaces
-#   upgrade       rolling upgrades from the previous release (or $PREVIOUS), and downgrades, under faults
 #   speed         the main benchmarks, in turns with a fixed earlier commit (or $BASELINE); takes hours, and fails on a regression
 #   web           the speed of the chat app in Chromium; fails if it misses a target
-#   package       the release programs and their packages
 #   reproducible  a second release build, elsewhere and by another user, must give the same bytes
 set -euo pipefail
 cd "$(dirname "$0")/.."
-source .ci/common.sh
+source tests/parts.sh
 
-export CI=true
 results=${NIGHTLY_DIR:-target/nightly-results}
-mapfile -t all_parts < <(sed -n '2,/^set /s/^#   \([a-z-]\+\)  .*/\1/p' tests/nightly.sh)
 
 run_tests() {
     cargo build --locked --profile nightly --workspace --bins
     cargo test --locked --profile nightly -p quorate-tests --test "$@"
-}
-# Selects the packaged node, and tools of the profile `nightly`, for the rest of the part.
-use_package() {
-    install_packaging_tools
-    tests/programs.sh
-    export QUORATE_BIN=$PWD/target/programs
-}
-# Only builds with debug assertions have failpoints, planted faults and a simulated next version.
-harness() {
-    cargo build --locked --profile nightly -p quorate -p quorate-node -p quorate-jepsen
-    target/nightly/quorate-jepsen "$@" --jobs "${JOBS:-$(nproc)}"
-}
-# Only a custodian that has to lie runs the program of the profile `nightly`.
-release_harness() {
-    use_package
-    QUORATE_DEBUG_NODE=$PWD/target/nightly/quorate-node harness "$@"
 }
 
 part_deny() {
@@ -134,31 +112,11 @@ part_power-cuts() {
 }
 part_planted() { harness self-test; }
 part_sweep() { harness suite sweep; }
-part_smoke() { release_harness suite smoke; }
 part_chaos() { release_harness suite nightly; }
 part_hosts() {
     use_package
     tests/chaos/hosts.sh valid
 }
-part_upgrade() (
-    # Unlike its tag, the commit of a release is in every full clone.
-    # No version reads the formats of the preview 0.1.0, or of a release candidate.
-    previous=${PREVIOUS:-$(git log --format='%H %s' HEAD^ | awk '!n && $2 == "release:" && $3 ~ /^[0-9.]+$/ && $3 != "0.1.0" { print $1; n++ }')}
-    if [ -z "$previous" ]; then
-        echo "There is no earlier release with fixed formats, so this build is upgraded to a simulated next version."
-        harness suite upgrade
-        return
-    fi
-    old=$PWD/target/previous
-    rm -rf "$old/source"
-    mkdir -p "$old/source"
-    git archive "$previous" | tar -xm -C "$old/source"
-    env -C "$old/source" cargo build --locked --profile nightly --target-dir "$old" -p quorate -p quorate-node -p quorate-jepsen
-    export QUORATE_BIN=$old/nightly QUORATE_NEXT_NODE=$PWD/target/nightly/quorate-node
-    harness suite upgrade
-    # The previous harness contains the previous client library.
-    "$old/nightly/quorate-jepsen" run --workload deletion --topology tiny --nemesis downgrade --time 120
-)
 # Version 0.2.0-rc.1. Name a later commit only if it is not slower, or small losses would add up.
 speed_baseline=b4a37633501971859f045e44fdbdf3abc9947aea
 part_speed() (
@@ -186,11 +144,6 @@ part_web() {
     npm run build
     npm run speed --workspace tests/web
 }
-part_package() {
-    install_packaging_tools
-    .ci/package
-    lintian --fail-on error,warning target/package/*.deb
-}
 part_reproducible() (
     if [[ $(commit) == *-modified ]]; then
         echo "The second build uses a clone. Commit or remove what 'git status' lists." >&2
@@ -213,59 +166,4 @@ part_reproducible() (
     diff target/package/MANIFEST "$other/second/target/package/MANIFEST"
 )
 
-commit() { echo "$(git rev-parse --short=8 HEAD)$([ -z "$(git status --porcelain)" ] || echo -modified)"; }
-
-# last_result PART: prints its newest line of results.tsv: part, result, commit, start and seconds.
-last_result() { awk -v part="$1" '$1 == part { line = $0 } END { print line }' "$results/results.tsv"; }
-
-print_table() {
-    local part result commit start seconds
-    printf '| %s |\n' 'part | result | commit | start (UTC) | minutes, with its build' '--- | --- | --- | --- | ---'
-    for part in "${all_parts[@]}"; do
-        read -r _ result commit start seconds < <(last_result "$part")
-        echo "| \`$part\` | ${result:-not run} | $commit | ${start/T/ } | ${seconds:+$(((seconds + 59) / 60))} |"
-    done
-}
-
-# run_part PART: records the result, and adds the part to $failed_parts if it fails.
-run_part() {
-    local commit start started=$SECONDS result=passed
-    commit=$(commit) start=$(date -u +%FT%R)
-    # In a condition, bash would ignore `set -e` within the part.
-    set +e
-    (set -e; "part_$1") 2>&1 | tee "$results/$1-$start.log"
-    [ "${PIPESTATUS[0]}" -eq 0 ] || result=failed failed_parts+=" $1"
-    set -e
-    [ "$(commit)" = "$commit" ] || commit=${commit%-modified}-modified
-    printf '%s\t%s\t%s\t%s\t%s\n' "$1" $result "$commit" "$start" $((SECONDS - started)) | tee -a "$results/results.tsv"
-}
-
-mkdir -p "$results"
-touch "$results/results.tsv"
-parts=("$@")
-case $* in
-'') parts=("${all_parts[@]}") ;;
---table) print_table && exit ;;
---rest)
-    parts=()
-    for part in "${all_parts[@]}"; do
-        read -r _ result at _ < <(last_result "$part")
-        [[ $result = passed && $at = "$(commit)" && $at != *-modified ]] || parts+=("$part")
-    done
-    ;;
-esac
-for part in "${parts[@]}"; do
-    if ! declare -F "part_$part" >/dev/null; then
-        sed -n '2,/^set /s/^# \?//p' tests/nightly.sh
-        [ "$part" != --help ] || exit 0
-        echo "There is no part '$part'. Choose from the list above." >&2
-        exit 2
-    fi
-done
-
-trap summary EXIT
-phase "tools" install_tools podman runc catatonit
-failed_parts=
-for part in "${parts[@]}"; do phase "$part" run_part "$part"; done
-current_phase=${failed_parts# }
-[ -z "$failed_parts" ]
+run_parts tests/nightly.sh "$results" "podman runc catatonit" "$@"
