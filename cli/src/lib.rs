@@ -3,8 +3,8 @@
 //! ```text
 //!  arguments ─▶ commands::Cli ─▶ commands/<folder>/<command>
 //!                                   ├─▶ client (crate quorate-client) ─HTTPS/JSON─▶ home and custodians
-//!                                   ├─▶ audit: published logs, fetched and checked
-//!                                   ├─▶ telegram: imports and exports
+//!                                   ├─▶ crate quorate-audit: published logs, fetched and checked
+//!                                   ├─▶ crate quorate-telegram: imports and exports
 //!                                   └─▶ local: demo, attacks and drill on this machine
 //! ```
 //!
@@ -12,17 +12,12 @@
 //! [`exit::Exit`] or an [`exit::Failure`]; only [`report`] prints failures, and only [`main`] ends the process.
 
 // Modules are public only for this workspace's tests. The library for other programs is `quorate-client`.
-pub mod audit;
 mod bench;
 pub mod commands;
-mod key_file;
 #[cfg(feature = "embedded")]
 pub mod local;
-mod output;
-mod progress;
 mod prompt;
 pub mod sample;
-pub mod telegram;
 
 use clap::{ArgMatches, FromArgMatches};
 use commands::{Cli, Context};
@@ -30,6 +25,7 @@ use futures::future::LocalBoxFuture;
 use quorate_client::exit;
 use quorate_net::logging::{self, LogWriter};
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;

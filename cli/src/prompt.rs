@@ -1,7 +1,7 @@
 //! Asks the person at the terminal. Without a terminal, nothing is asked.
 
-use crate::output::remark;
 use quorate_client::exit::Failure;
+use quorate_terminal::output::remark;
 use std::fmt::Display;
 use std::io::IsTerminal;
 

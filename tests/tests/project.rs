@@ -138,7 +138,7 @@ fn an_edit_to_a_large_crate_rebuilds_only_the_crates_that_run_it() {
         ("quorate-custody", &["quorate-custodian-node", "quorate-node"][..]),
         ("quorate-home", &["quorate-home-node", "quorate-node"]),
         ("quorate-raft", &["quorate-custodian-node", "quorate-home-node", "quorate-node"]),
-        ("quorate-review", &[]),
+        ("quorate-review", &["quorate-audit"]),
     ] {
         let expected = [&[large], dependents, &embedders].concat();
         let expected = BTreeSet::from_iter(expected.into_iter().map(str::to_owned));
@@ -153,6 +153,26 @@ fn a_package_alone_gets_the_same_features_as_in_the_workspace() {
     for (package, ..) in dependencies() {
         none(compiled_crates(&["-p", &package, "--edges", "no-dev"]).difference(&workspace));
     }
+}
+
+/// Scanners of lock files and `cargo vendor` would otherwise see the dependencies of the servers.
+#[test]
+fn a_program_that_uses_the_sdk_locks_no_crate_of_the_servers() {
+    let dir = tempfile::tempdir().unwrap();
+    let manifest = dir.path().join("Cargo.toml");
+    let sdk = root().join("cli/client");
+    let text = format!(
+        "[package]\nname = 'app'\nedition = '2024'\n[lib]\npath = 'lib.rs'\n\
+         [dependencies]\nquorate-client = {{ path = {sdk:?} }}\n[workspace]\n"
+    );
+    std::fs::write(&manifest, text).unwrap();
+    // With our lock file, cargo needs no newer index. It removes the crates that are not used.
+    std::fs::copy(root().join("Cargo.lock"), dir.path().join("Cargo.lock")).unwrap();
+    cargo(&["update", "--offline", "--workspace", "--manifest-path", manifest.to_str().unwrap()]);
+    let lock = std::fs::read_to_string(dir.path().join("Cargo.lock")).unwrap();
+    let has = |name: &&str| lock.contains(&format!("name = \"{name}\""));
+    assert!(has(&"quorate-client") && has(&"rustls"), "{lock}");
+    none(["sled", "shamir", "openraft", "redb", "cryptoki", "proptest"].into_iter().filter(has));
 }
 
 #[test]

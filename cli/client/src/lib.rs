@@ -43,6 +43,7 @@ pub mod encrypted;
 pub mod exit;
 pub mod forward;
 pub mod homes;
+pub mod key_file;
 pub mod names;
 pub mod objects;
 pub mod private_file;

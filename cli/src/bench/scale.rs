@@ -3,8 +3,6 @@
 use super::custodian::CustodianBench;
 use super::messages::messages;
 use super::{percentile, spread};
-use crate::output::table;
-use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_authz::identity::account_id;
 use quorate_client::accounts::Signer;
@@ -18,6 +16,8 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{AccountId, HomeId, Secret};
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::files::{self, Access};
+use quorate_terminal::output::table;
+use quorate_terminal::progress::Progress;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

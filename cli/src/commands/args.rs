@@ -2,11 +2,11 @@
 
 use super::Context;
 use super::names::ChatArg;
-use crate::output::moment;
 use quorate_authz::unlock::SlotKind;
 use quorate_client::{Client, Dates, Failure, dates_between, now_ms};
 use quorate_core::types::ChatId;
 use quorate_review::DAY_MS;
+use quorate_terminal::output::moment;
 use std::path::PathBuf;
 
 /// A custodian, and the reason for a request to it.

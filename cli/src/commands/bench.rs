@@ -6,11 +6,11 @@ use crate::bench::messages::{Dataset, MessageBench};
 use crate::bench::objects::ObjectBench;
 use crate::bench::search::SearchBench;
 use crate::bench::{self, BenchResult, Load};
-use crate::output::remark;
 use clap::builder::RangedU64ValueParser;
 use quorate_authz::grant::GRANT_CHATS_MAX;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_protocol::api::{CONTENT_BYTES_MAX, MESSAGES_PER_CALL_MAX};
+use quorate_terminal::output::remark;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -3,7 +3,6 @@
 use crate::commands::Context;
 use crate::commands::args::slot_kind;
 use crate::commands::passphrase::NewKeyArgs;
-use crate::output::{remark, time};
 use crate::prompt::require_consent;
 use quorate_authz::unlock::{SlotKind, propose_command};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -16,6 +15,7 @@ use quorate_deployment::pki::entity::{Entity, EntityError, NEXT_IDENTITY_KEY, No
 use quorate_deployment::pki::files::{self, Access};
 use quorate_deployment::pki::trust::bundle::Bundle;
 use quorate_deployment::pki::trust::revisions::is_former_file;
+use quorate_terminal::output::{remark, time};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

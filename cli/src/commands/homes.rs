@@ -1,11 +1,11 @@
 //! Gives a command the client of the right home, and names the homes that do not answer.
 
 use super::Context;
-use crate::output::remark;
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::names::NameBook;
 use quorate_client::{Client, Homes, MissingHomes};
 use quorate_core::types::{ChatId, HomeId};
+use quorate_terminal::output::remark;
 use serde::Serialize;
 use serde_json::json;
 

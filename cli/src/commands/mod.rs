@@ -23,7 +23,6 @@ pub(crate) mod passphrase;
 mod setup;
 mod transfer;
 
-use crate::output::Output;
 pub use officers::statements::{decide_locally, local_keyring};
 use quorate_client::accounts::location::{self, KeystoreChoice};
 use quorate_client::accounts::signer::GRANT_LIFE_S;
@@ -37,6 +36,7 @@ use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::HomeId;
 use quorate_deployment::pki::charter::Charter;
 use quorate_deployment::pki::trust::revisions::{Revisions, caveat};
+use quorate_terminal::output::Output;
 
 use accounts::{account, device, login, recover, secrets};
 use admin::{cluster, identity, moves, person, policy, status, support, trust};
@@ -413,7 +413,7 @@ impl Context {
         let found = Deployment::find(self.global.deployment.as_deref())?;
         if !self.output.json && self.warned.set(()).is_ok() {
             for warning in found.expiry_warnings() {
-                crate::output::remark(format!("warning: {warning}"));
+                quorate_terminal::output::remark(format!("warning: {warning}"));
             }
         }
         let chosen_home = self.global.home.clone();
@@ -440,13 +440,13 @@ impl Context {
         let then = today.as_of(received_ms).map_err(unusable)?;
         let is_later = |c: &&Charter| c.revision == 1 && received_ms < c.issued_ms;
         if let Some(first) = then.today().charter.as_ref().filter(is_later) {
-            let began = crate::output::time(first.issued_ms);
+            let began = quorate_terminal::output::time(first.issued_ms);
             let what = format!("the date of --received is before the deployment began, at {began}");
             return Err(Failure::usage(what, "check the date"));
         }
         let newest = today.today().charter.as_ref().map(|charter| charter.revision);
         if let Some(former) = then.today().charter.as_ref().filter(|c| Some(c.revision) != newest) {
-            crate::output::remark(caveat(former));
+            quorate_terminal::output::remark(caveat(former));
         }
         Ok(then)
     }
@@ -488,7 +488,7 @@ impl Context {
         let Some(received_ms) = self.received_ms else { return self.output.show(value, text) };
         let mut value = serde_json::to_value(value).map_err(Failure::internal)?;
         value["received_ms"] = received_ms.into();
-        let date = crate::output::time(received_ms);
+        let date = quorate_terminal::output::time(received_ms);
         self.output.show(&value, || {
             format!("{}\nThis verdict holds only if the evidence has existed unchanged since {date}, as you stated with --received.", text())
         })

@@ -8,7 +8,6 @@
 
 use super::Context;
 use super::accounts::online::{Online, logins};
-use crate::output::{remark, time};
 use quorate_authz::names::SignedName;
 use quorate_client::Client;
 use quorate_client::accounts::trust::unverified;
@@ -22,6 +21,7 @@ use quorate_client::signin::SignInRecord;
 use quorate_core::types::content::{COMMAND, ContentView, REPORT, Reading, Reply};
 use quorate_core::types::{AccountId, ChatId, DeviceId};
 use quorate_protocol::api::{Content, Message};
+use quorate_terminal::output::{remark, time};
 
 /// A chat on the command line: its id, a prefix of it, its title, a contact's name, or `@username`.
 #[derive(Clone, Debug)]

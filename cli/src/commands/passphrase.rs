@@ -2,12 +2,12 @@
 
 use super::Context;
 use super::accounts::secrets::{self, PassphraseSource};
-use crate::output::remark;
 use quorate_authz::unlock::{Passphrase, PassphraseParams};
 use quorate_client::accounts::keystore::DEVICE_FILE;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::private_file;
 use quorate_deployment::pki::files::encrypted::{self, PLAIN_BYTES_MAX, Protection};
+use quorate_terminal::output::remark;
 use serde_json::json;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

@@ -6,11 +6,7 @@
 use super::attacks::{self, AGES_DAYS, Attack, DAY_S, search};
 use super::oversight::Desk;
 use super::{READY_WAIT, create_from, failed, log_in, restart_home};
-use crate::output::Output;
-use crate::progress::Progress;
 use crate::sample::{new_chat, sample_export};
-use crate::telegram::export::export;
-use crate::telegram::import::{ImportPlan, Phase, import};
 use quorate_authz::unlock::Passphrase;
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::{
@@ -23,6 +19,10 @@ use quorate_protocol::api::drills::PostDrill;
 use quorate_protocol::api::{
     Content, DeletionLevel, DeletionTarget, GetDeletionProof, NewMessage, Status,
 };
+use quorate_telegram::export::export;
+use quorate_telegram::import::{ImportPlan, Phase, import};
+use quorate_terminal::output::Output;
+use quorate_terminal::progress::Progress;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

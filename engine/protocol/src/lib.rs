@@ -10,6 +10,7 @@ pub mod api;
 pub mod backup;
 pub mod binary;
 pub mod code;
+mod dates;
 pub mod erasure;
 pub mod known_trust;
 pub mod limits;
@@ -28,6 +29,8 @@ pub mod takeover;
 #[cfg(test)]
 mod tests;
 mod tip;
+
+pub use dates::time;
 
 /// Format version of requests and replies.
 pub const PROTOCOL_VERSION: u8 = 1;

@@ -77,7 +77,7 @@ pub use report::{
 };
 pub use saved::{CHECKS_VERSION, SavedChanges, SavedLog, SavedLogs};
 pub use verdict::Verdict;
-pub use words::{counted, one_line, short, span, time};
+pub use words::{counted, one_line, short, span};
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,7 @@
 //! Dates, durations, counts and ids as people read them.
 
-use ::time::OffsetDateTime;
-use ::time::macros::format_description;
 use quorate_core::types::HomeId;
+pub(crate) use quorate_protocol::time;
 use std::fmt::Display;
 
 /// Abbreviates an id or a hash.
@@ -24,14 +23,6 @@ pub(crate) fn of_home(home: Option<&HomeId>) -> String {
 /// Keeps text from a custodian from passing for lines of the audit.
 pub fn one_line(text: &str) -> String {
     text.replace('\n', " ")
-}
-
-/// Formats Unix milliseconds as `2026-11-21 02:15:00Z`.
-pub fn time(ms: u64) -> String {
-    let format = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]Z");
-    let at =
-        i64::try_from(ms / 1000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
-    at.and_then(|at| at.format(format).ok()).unwrap_or_else(|| format!("Unix time {ms} ms"))
 }
 
 /// Formats a duration, rounded to the largest unit that fits twice.

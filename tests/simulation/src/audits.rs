@@ -54,7 +54,7 @@ impl Finding {
 }
 
 fn names_time_in(text: &str, period_ms: &Range<u64>) -> bool {
-    let [from, until] = [period_ms.start, period_ms.end].map(quorate_review::time);
+    let [from, until] = [period_ms.start, period_ms.end].map(quorate_protocol::time);
     let mut parts = (0..text.len()).filter_map(|at| text.get(at..at + from.len()));
     parts.any(|part| part.ends_with('Z') && (&*from..=&*until).contains(&part))
 }
@@ -102,7 +102,7 @@ impl World {
                 Citation::Deletions(all) => all.iter().any(|id| what.contains(&id.to_string())),
                 Citation::Time(party, period) => is_about(party) && names_time_in(what, period),
                 Citation::Disclosure(home, ms) => {
-                    is_about(home) && what.contains(&quorate_review::time(*ms))
+                    is_about(home) && what.contains(&quorate_protocol::time(*ms))
                 }
                 Citation::FirstPolicy(home) => {
                     let policy = self.model.charters.revisions[0].policy().policy.id();

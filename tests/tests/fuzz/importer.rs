@@ -2,9 +2,9 @@
 
 use super::mutate::Kind;
 use super::run::Target;
-use quorate_cli::telegram::records::{Joiner, Messages, records};
-use quorate_cli::telegram::survey::survey;
-use quorate_cli::telegram::value::{JsonWriter, Notes, parse};
+use quorate_telegram::records::{Joiner, Messages, records};
+use quorate_telegram::survey::survey;
+use quorate_telegram::value::{JsonWriter, Notes, parse};
 use std::io::Write;
 
 const EXPORTS: &[&str] = &[

@@ -2,13 +2,13 @@
 
 use super::session::{self, Sent, Session};
 use crate::commands::Context;
-use crate::output::{table, time};
 use quorate_authz::identity::{AccountChange, Intent, device_id};
 use quorate_client::accounts::now_ms;
 use quorate_client::accounts::registry::AccountViews;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{ChatId, DeviceId, StatementHash};
+use quorate_terminal::output::{table, time};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -3,10 +3,10 @@
 use crate::commands::Context;
 use crate::commands::homes::require_all;
 use crate::commands::names::AccountArg;
-use crate::output::{list, table};
 use quorate_client::exit::CommandResult;
 use quorate_core::types::AccountId;
 use quorate_protocol::api::moderation::Blocks;
+use quorate_terminal::output::{list, table};
 use serde_json::json;
 use std::collections::BTreeSet;
 

@@ -2,7 +2,6 @@
 
 use super::session::Session;
 use crate::commands::homes::require_all;
-use crate::output::{list, time};
 use parking_lot::Mutex;
 use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
@@ -16,6 +15,7 @@ use quorate_core::crypto::labels::{SIGN_DELETION, SIGN_MEMBERSHIP};
 use quorate_core::types::{ChatId, DeploymentId, DeviceId, PublicKey};
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::{DeviceChangesQuery, ListDeviceChanges};
+use quorate_terminal::output::{list, time};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -6,7 +6,6 @@ use super::restrict::{self, ConfirmArgs};
 use super::session::{self, Sent, Session, request};
 use super::{NewDevice, announce, changes, forks, show_request};
 use crate::commands::Context;
-use crate::output::{table, time};
 use quorate_authz::identity::{AccountChange, AccountPayload, device_id};
 use quorate_client::accounts::enrolment::{SigningRequest, device_expiry_ms};
 use quorate_client::accounts::registry::agreed_view;
@@ -16,6 +15,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::{DeviceId, PublicKey};
+use quorate_terminal::output::{table, time};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,6 @@
 //! `quorate account erasure` and `verify-erasure`: the proof that a closed account is erased.
 
 use crate::commands::Context;
-use crate::output::{remark, time};
 use quorate_authz::periods::KeyStanding;
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::accounts::registry::RegistryClient;
@@ -13,6 +12,7 @@ use quorate_core::types::{AccountId, CustodianId, WallMs};
 use quorate_deployment::pki::trust::revisions::Trusted;
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::erasure::AccountAttestation;
+use quorate_terminal::output::{remark, time};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

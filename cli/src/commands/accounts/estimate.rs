@@ -5,7 +5,6 @@
 use super::export::{CHATS_AT_ONCE, measure_folder, version_of};
 use super::session::Session;
 use crate::commands::Context;
-use crate::output::{list, remark};
 use futures::StreamExt;
 use quorate_authz::budget::ACCOUNT_BUDGET;
 use quorate_client::Client;
@@ -16,6 +15,7 @@ use quorate_core::types::{AccountId, ChatId, CustodianId, DeviceId};
 use quorate_protocol::api::{ChainQuery, GetAccountChain};
 use quorate_protocol::releases::{AccountAllowance, ListKeyReleases, ReleasesQuery};
 use quorate_review::{counted, span};
+use quorate_terminal::output::{list, remark};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

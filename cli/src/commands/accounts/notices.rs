@@ -2,12 +2,12 @@
 
 use super::device_names::DeviceNames;
 use crate::commands::Context;
-use crate::output::{remark, time};
 use quorate_authz::identity::{AccountChange, AccountStatement, Intent};
 use quorate_client::Client;
 use quorate_client::accounts::{Freshness, Notices};
 use quorate_client::exit::Failure;
 use quorate_core::types::StatementHash;
+use quorate_terminal::output::{remark, time};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::sync::watch;

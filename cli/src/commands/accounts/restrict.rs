@@ -4,7 +4,6 @@ use super::device_names::DeviceNames;
 use super::session::{self, Sent, Session};
 use super::{announce, changes};
 use crate::commands::Context;
-use crate::output::list;
 use quorate_authz::chain::{Assurance, STATEMENT_AHEAD_MS_MAX};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
@@ -18,6 +17,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::names;
 use quorate_core::types::{DeviceId, StatementHash};
 use quorate_protocol::code::{ErrorCode, StatementCode};
+use quorate_terminal::output::list;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

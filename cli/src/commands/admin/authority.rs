@@ -2,7 +2,6 @@
 
 use crate::commands::entity::failed;
 use crate::commands::{Context, setup};
-use crate::output::remark;
 use futures::StreamExt;
 use quorate_client::accounts::RegistryClient;
 use quorate_client::accounts::TrustedCustodians;
@@ -17,6 +16,7 @@ use quorate_deployment::pki::trust::TRUST_ENTRIES_MAX;
 use quorate_deployment::pki::trust::updates::store_update;
 use quorate_deployment::pki::{Descriptor, TrustStore, expiry};
 use quorate_protocol::api::registry::{PublishDescriptor, SignedDescriptor};
+use quorate_terminal::output::remark;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;

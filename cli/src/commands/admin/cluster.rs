@@ -3,7 +3,6 @@
 use crate::commands::Context;
 use crate::commands::custodian::status::group;
 use crate::commands::operator::operate;
-use crate::output::remark;
 use crate::prompt::require_consent;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_deployment::pki::Descriptor;
@@ -11,6 +10,7 @@ use quorate_protocol::api::operator::{
     AddClusterNode, AddNode, ChangeLeader, ClusterView, FinalizeUpgrade, GetCluster, GetTrust,
     RaiseFeatureLevel, RemoveClusterNode, RemoveNode, TransferLeader,
 };
+use quorate_terminal::output::remark;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,6 @@
 //! `quorate move`: start and follow a move of shares.
 
 use crate::commands::Context;
-use crate::output::{list, remark};
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::CustodianId;
@@ -9,6 +8,7 @@ use quorate_protocol::api::moves::{
     GetMove, KEYS_PER_SECOND_DEFAULT, MovePace, MovePlan, MoveProgress, MoveRequest, MoveState,
     MoveTarget, PaceMove, PlanMove, PlannedPolicy, StartMove,
 };
+use quorate_terminal::output::{list, remark};
 use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(250);

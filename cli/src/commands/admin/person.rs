@@ -4,7 +4,6 @@ use crate::commands::Context;
 use crate::commands::entity::warn_skipped;
 use crate::commands::passphrase::NewKeyArgs;
 use crate::commands::setup::{deployment_of, lock, push_bundle, write_home};
-use crate::output::{remark, table, time};
 use crate::prompt::require_consent;
 use quorate_client::deployment::{ClientFile, OperatorFile};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -19,6 +18,7 @@ use quorate_deployment::pki::person::{Person, PersonKey, PersonRole, Roles, chec
 use quorate_deployment::pki::trust::bundle::Bundle;
 use quorate_protocol::api::operator::GetCluster;
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::{remark, table, time};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

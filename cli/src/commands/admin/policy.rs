@@ -4,7 +4,6 @@
 //! from descriptors or from a topology file. Without them, all custodians count as independent.
 
 use crate::commands::Context;
-use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::read_limited;
 use quorate_core::policy::{
@@ -16,6 +15,7 @@ use quorate_deployment::pki::charter::{Charter, facts};
 use quorate_deployment::pki::trust::revisions::is_former_file;
 use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_deployment::topology::Topology;
+use quorate_terminal::output::remark;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,6 @@
 use super::authority::{AuthorityArgs, BRIEF, OwnAuthority};
 use crate::commands::Context;
 use crate::commands::entity::failed;
-use crate::output::{remark, time};
 use quorate_client::accounts::TrustedCustodians;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{AccountId, AuthorityId};
@@ -17,6 +16,7 @@ use quorate_signin::login_id;
 use quorate_signin::signing::Authorities;
 use quorate_signin::staff::{StaffChange, StaffCommand, StaffReply};
 use quorate_signin_server::{Authority, Server, Settings, staff};
+use quorate_terminal::output::{remark, time};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

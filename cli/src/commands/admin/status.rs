@@ -3,7 +3,6 @@
 use super::span;
 use super::workers::WorkersArg;
 use crate::commands::Context;
-use crate::output::{remark, table, until_reader_leaves};
 use quorate_client::client::{Client, ClientError, ClientOptions};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -13,6 +12,7 @@ use quorate_protocol::api::operator::GetHomeStatus;
 use quorate_protocol::api::{
     Availability, ClusterRoleName, ClusterStatus, Condition, NodeStatus, Status,
 };
+use quorate_terminal::output::{remark, table, until_reader_leaves};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

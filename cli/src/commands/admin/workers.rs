@@ -1,8 +1,8 @@
 //! Shows the workers of nodes, for `quorate status` and `quorate custodian status`.
 
 use super::span;
-use crate::output::table;
 use quorate_protocol::api::operator::{WorkerState, WorkerStatus};
+use quorate_terminal::output::table;
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct WorkersArg {

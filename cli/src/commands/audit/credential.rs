@@ -6,12 +6,12 @@ use crate::commands::args::At;
 use crate::commands::officers::propose::{AuditorArgs, ProposalArgs, Proposer};
 use crate::commands::officers::statements::{officers, submit};
 use crate::commands::operator::{Outcome, show};
-use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Action, Statement};
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::now_ms;
 use quorate_protocol::api::officers::{AuditorView, OfficersView, ProposalView};
+use quorate_terminal::output::time;
 use serde::Serialize;
 
 #[derive(Debug, clap::Subcommand)]

@@ -3,12 +3,11 @@
 
 use super::fetch::lock;
 use super::{client_at, known_policies};
-use crate::audit::collect::checkpoint::WAIT_S;
-use crate::audit::{Dir, collect, files::to_json, text};
 use crate::commands::Context;
 use crate::commands::names::ChatArg;
-use crate::progress::Progress;
 use crate::sample::new_chat;
+use quorate_audit::collect::checkpoint::WAIT_S;
+use quorate_audit::{Dir, collect, files::to_json, text};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_core::types::{ChatId, CustodianId, Dates, HomeId, PolicyId};
@@ -18,6 +17,7 @@ use quorate_review::{
     Check, DRILL, DrillAttempt, DrillReport, DrillView, Finding, Inconclusive, drill_sets,
     home_file, judge_drill, unavailable,
 };
+use quorate_terminal::progress::Progress;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -2,12 +2,12 @@
 
 use super::release::ReleasesArgs;
 use super::{continued, logs, newest_logs};
-use crate::audit::collect::{self, checkpoint::WAIT_S, load_baseline, save_baseline};
-use crate::audit::journal::Journal;
-use crate::audit::saved::{self, Audited, SavedStates};
-use crate::audit::{AuditorKey, Case, Collector, Dir, Logs, files, results};
 use crate::commands::Context;
 use crate::commands::officers::order::document_hash;
+use quorate_audit::collect::{self, checkpoint::WAIT_S, load_baseline, save_baseline};
+use quorate_audit::journal::Journal;
+use quorate_audit::saved::{self, Audited, SavedStates};
+use quorate_audit::{AuditorKey, Case, Collector, Dir, Logs, files, results};
 use quorate_client::exit::Failure;
 use quorate_core::types::CustodianId;
 use quorate_review::{
@@ -202,7 +202,10 @@ pub(super) fn lock(dir: &Dir) -> Result<std::fs::File, Failure> {
     let failed = |e| Failure::file("lock", &path, &e);
     let file = std::fs::File::open(&path).map_err(failed)?;
     if let Err(std::fs::TryLockError::WouldBlock) = file.try_lock() {
-        crate::output::remark(format!("Waiting for another audit in {}", path.display()));
+        quorate_terminal::output::remark(format!(
+            "Waiting for another audit in {}",
+            path.display()
+        ));
         file.lock().map_err(failed)?;
     }
     Ok(file)

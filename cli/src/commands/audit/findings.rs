@@ -4,12 +4,11 @@ use super::fetch::{
     FINDINGS, conclude, lock, read_acknowledgements, read_findings, with_documents,
 };
 use super::{case, conclusion, examine, restrict};
-use crate::audit::case::{no_audit, party};
-use crate::audit::csv::{CsvArgs, optional};
-use crate::audit::files::to_json;
-use crate::audit::{AuditorKey, Dir, text};
 use crate::commands::Context;
-use crate::output::{remark, time};
+use quorate_audit::case::{no_audit, party};
+use quorate_audit::csv::{CsvArgs, optional};
+use quorate_audit::files::to_json;
+use quorate_audit::{AuditorKey, Dir, text};
 use quorate_client::accounts::trust::TRUST_NEXT;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_deployment::config::ClusterRole;
@@ -18,6 +17,7 @@ use quorate_review::{
     Party, Period, TrackedFinding, admitted_auditor, counted, lint_placement, one_line, renew,
     select_open, short, undeclared_placement,
 };
+use quorate_terminal::output::{remark, time};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;

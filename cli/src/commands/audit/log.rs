@@ -2,11 +2,10 @@
 
 use super::logs;
 use super::questions::NamesArgs;
-use crate::audit::collect::checkpoint::{self, WAIT_S};
-use crate::audit::logs::{RENEWED_NEXT, clock, undecided};
-use crate::audit::{AuditorKey, Dir, LogClient};
 use crate::commands::{Context, temporary_dir};
-use crate::output::{plain, remark, time};
+use quorate_audit::collect::checkpoint::{self, WAIT_S};
+use quorate_audit::logs::{RENEWED_NEXT, clock, undecided};
+use quorate_audit::{AuditorKey, Dir, LogClient};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_log::publish::{
     BundleFields, Checkpoint, LocatedFault, LogRange, Note, PublishedLog, Tile, TileReader,
@@ -15,6 +14,7 @@ use quorate_log::publish::{
 use quorate_log::{Entry, inclusion_proof, leaf_hash, verify_inclusion};
 use quorate_protocol::api::audit::DISCLOSED_FIELDS;
 use quorate_review::{Files, Narrator, entry_tiles, short};
+use quorate_terminal::output::{plain, remark, time};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -17,12 +17,11 @@ mod run;
 mod statement;
 mod watch;
 
-use crate::audit::files::PrivateFile;
-use crate::audit::journal::{Journal, Line, fetch_lines};
-use crate::audit::saved::SavedStates;
-use crate::audit::{AuditorKey, Case, Dir, Logs};
 use crate::commands::Context;
-use crate::output::moment;
+use quorate_audit::files::PrivateFile;
+use quorate_audit::journal::{Journal, Line, fetch_lines};
+use quorate_audit::saved::SavedStates;
+use quorate_audit::{AuditorKey, Case, Dir, Logs};
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::policy::Policy;
@@ -30,6 +29,7 @@ use quorate_core::types::HomeId;
 use quorate_deployment::pki::Descriptor;
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{Audit, Check, Inconclusive, Period};
+use quorate_terminal::output::moment;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -185,7 +185,7 @@ fn known_policies(context: &Context) -> Result<Vec<Policy>, Failure> {
 
 /// Opens the directory of an earlier audit. Unlike [`Dir::open`], it does not create one.
 fn kept(path: &Path) -> Result<Dir, Failure> {
-    if path.is_dir() { Dir::open(path) } else { Err(crate::audit::case::no_audit(path)) }
+    if path.is_dir() { Dir::open(path) } else { Err(quorate_audit::case::no_audit(path)) }
 }
 
 /// Opens a bundle or audit directory, and compares its descriptors with locally trusted ones.

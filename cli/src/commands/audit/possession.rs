@@ -2,11 +2,9 @@
 
 use super::fetch::{Sources, begin, conclude, lock};
 use super::{conclusion, continued, known_policies, newest_logs, restrict};
-use crate::audit::{Case, Dir, collect, possession, text};
 use crate::commands::Context;
-use crate::output::{remark, time};
-use crate::progress::Progress;
 use crate::sample::new_chat;
+use quorate_audit::{Case, Dir, collect, possession, text};
 use quorate_client::Client;
 use quorate_client::client::ClientError;
 use quorate_client::deployment::HomeFile;
@@ -15,6 +13,8 @@ use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, HomeId};
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{Audit, Check, PossessionView, names, read_json};
+use quorate_terminal::output::{remark, time};
+use quorate_terminal::progress::Progress;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

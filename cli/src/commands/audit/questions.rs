@@ -1,14 +1,14 @@
 //! `quorate audit access|changes`: answers from a kept directory or a bundle, without any server.
 
 use super::examine;
-use crate::audit::csv::{CsvArgs, optional};
-use crate::audit::{Case, text};
 use crate::commands::Context;
-use crate::output::{moment, table, time};
+use quorate_audit::csv::{CsvArgs, optional};
+use quorate_audit::{Case, text};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_review::{
     Access, AccessQuery, Audit, Change, Labels, Period, accesses, counted, gaps, one_line,
 };
+use quorate_terminal::output::{moment, table, time};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

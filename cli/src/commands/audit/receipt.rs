@@ -1,11 +1,10 @@
 //! `quorate receipt`: a custodian's receipt of a release, and the proof that its log has the entry.
 
-use crate::audit::LogClient;
-use crate::audit::journal::{self, Line};
-use crate::audit::logs::{Logs, RENEWED_NEXT, clock, read_policy, undecided};
 use crate::commands::Context;
 use crate::commands::args::ReceivedArgs;
-use crate::output::{remark, time};
+use quorate_audit::LogClient;
+use quorate_audit::journal::{self, Line};
+use quorate_audit::logs::{Logs, RENEWED_NEXT, clock, read_policy, undecided};
 use quorate_client::accounts::trust::{RECEIVED_NEXT, TRUST_NEXT, unknown_signer};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
@@ -15,6 +14,7 @@ use quorate_protocol::api::journal::GetReceipt;
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::receipt_proof::{ProvenReceipt, ReceiptProof, ReceiptProofError};
 use quorate_review::{PROOF_MS_MAX, ReceiptLine};
+use quorate_terminal::output::{remark, time};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -1,9 +1,8 @@
 //! `quorate release`: signs and verifies the manifest of a release.
 
 use crate::commands::Context;
-use crate::key_file;
-use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_client::key_file;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_core::types::PublicKey;
 use quorate_deployment::pki::files::encrypted::Protection;
@@ -12,6 +11,7 @@ use quorate_log::publish::NOTE_BYTES_MAX;
 use quorate_protocol::code::ErrorCode;
 use quorate_protocol::program::FileHash;
 use quorate_review::{Files, RELEASES, ReleaseManifest, SignedManifest, counted, read_json};
+use quorate_terminal::output::remark;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -2,16 +2,16 @@
 
 use super::statement::{self, StatementArgs};
 use super::{conclusion, examine};
-use crate::audit::case::with_doubts;
-use crate::audit::files::write_private;
-use crate::audit::html::{self, PageInputs, SignedStatement};
-use crate::audit::text;
 use crate::commands::Context;
 use crate::commands::args::ReceivedArgs;
-use crate::output::{moment, time};
+use quorate_audit::case::with_doubts;
+use quorate_audit::files::write_private;
+use quorate_audit::html::{self, PageInputs, SignedStatement};
+use quorate_audit::text;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::PublicKey;
 use quorate_review::{Claim, Figure, Period, Report, Verdict, counted, one_line, report, short};
+use quorate_terminal::output::{moment, time};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -4,14 +4,14 @@ use super::fetch::{Sources, begin, lock, remember, start_over};
 use super::release::ReleasesArgs;
 use super::statement::StatementArgs;
 use super::{conclusion, continued, drill, examine, possession};
-use crate::audit::files::{CHAIN_BUNDLES_MAX, OnDisk};
-use crate::audit::{Case, Dir, collect, files, text};
 use crate::commands::Context;
 use crate::commands::args::ReceivedArgs;
-use crate::output::remark;
+use quorate_audit::files::{CHAIN_BUNDLES_MAX, OnDisk};
+use quorate_audit::{Case, Dir, collect, files, text};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::now_ms;
 use quorate_review::{Audit, BundleChain, Check, DAY_MS, Inconclusive, Period, RELEASES};
+use quorate_terminal::output::remark;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 

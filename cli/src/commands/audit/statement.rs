@@ -4,11 +4,10 @@
 //! it.
 
 use super::{conclusion, examine};
-use crate::audit::files::write_private;
-use crate::audit::html::SignedStatement;
-use crate::audit::{AuditorKey, Case, LogClient};
 use crate::commands::Context;
-use crate::output::time;
+use quorate_audit::files::write_private;
+use quorate_audit::html::SignedStatement;
+use quorate_audit::{AuditorKey, Case, LogClient};
 use quorate_authz::auditor::auditor_id;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::small_file::read_limited;
@@ -17,6 +16,7 @@ use quorate_log::publish::{Note, SignatureKind, VerifierKey, auditor_name};
 use quorate_protocol::api::audit::AUDITED;
 use quorate_protocol::code::ErrorCode;
 use quorate_review::{Audit, Finding, Period, admitted_auditor, log_file};
+use quorate_terminal::output::time;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -3,8 +3,8 @@
 use super::members::Member;
 use crate::commands::Context;
 use crate::commands::names::ChatArg;
-use crate::output::table;
 use quorate_client::exit::CommandResult;
+use quorate_terminal::output::table;
 use serde_json::json;
 
 #[derive(Debug, clap::Subcommand)]

@@ -9,7 +9,6 @@ use crate::commands::Context;
 use crate::commands::accounts::announce::{self, CodeArgs};
 use crate::commands::homes::{AtHome, names_of, require_all};
 use crate::commands::names::{AccountArg, ChatArg, load_titles, remember_profile};
-use crate::output::{more, remark, table, time};
 use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
 use quorate_client::client::{CHATS_PER_PAGE, Client, ClientError, NewChat};
@@ -21,6 +20,7 @@ use quorate_core::types::content::{ContentView, TITLE};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_platform::join_few;
 use quorate_protocol::api::{Chat, ChatList, Content};
+use quorate_terminal::output::{more, remark, table, time};
 use serde_json::json;
 
 #[derive(Debug, clap::Subcommand)]

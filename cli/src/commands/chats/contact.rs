@@ -3,11 +3,11 @@
 use crate::commands::Context;
 use crate::commands::accounts::online::logins;
 use crate::commands::names::AccountArg;
-use crate::output::table;
 use quorate_client::Contact;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::names::{NameBook, clean, fold};
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::table;
 use serde_json::json;
 
 const NAME_CHARS_MAX: usize = 64;

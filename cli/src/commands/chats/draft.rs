@@ -3,12 +3,12 @@
 use super::message::show;
 use crate::commands::Context;
 use crate::commands::names::ChatArg;
-use crate::output::time;
 use quorate_client::Draft;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::ChatId;
 use quorate_core::types::content::{REPLY_TO, Reading, text_message};
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::time;
 use serde_json::json;
 
 #[derive(Debug, clap::Subcommand)]

@@ -5,10 +5,10 @@ use crate::commands::Context;
 use crate::commands::accounts::session::unverified;
 use crate::commands::args::DatesArgs;
 use crate::commands::names::{AccountArg, ChatArg};
-use crate::output::list;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::forward::{self, Forwarded};
 use quorate_client::idempotency_key;
+use quorate_terminal::output::list;
 
 #[derive(Debug, clap::Args)]
 pub struct Original {

@@ -4,11 +4,11 @@ use super::timers;
 use crate::commands::Context;
 use crate::commands::args::DatesArgs;
 use crate::commands::names::{ChatArg, Names};
-use crate::output::remark;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{EPOCH_S, options_for};
 use quorate_core::types::ChatId;
 use quorate_protocol::api::{Closed, MESSAGES_PER_CALL_MAX, Message, Page};
+use quorate_terminal::output::remark;
 use serde_json::json;
 
 #[derive(Debug, clap::Args)]

@@ -4,11 +4,11 @@ use crate::commands::Context;
 use crate::commands::accounts::notices;
 use crate::commands::homes::names_of;
 use crate::commands::names::{ChatArg, load_titles};
-use crate::output::{table, time};
 use quorate_client::exit::CommandResult;
 use quorate_client::names::{NameBook, clean, short_id};
 use quorate_core::types::HomeId;
 use quorate_protocol::api::sync::{InboxRole, InboxRow};
+use quorate_terminal::output::{table, time};
 use serde::Serialize;
 use serde_json::json;
 

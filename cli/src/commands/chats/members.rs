@@ -8,8 +8,6 @@ use crate::commands::Context;
 use crate::commands::accounts::restrict::ConfirmArgs;
 use crate::commands::accounts::session::unverified;
 use crate::commands::names::{AccountArg, ChatArg, forget_title};
-use crate::output::{list, more, remark, table, time};
-use crate::progress::Progress;
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{
@@ -32,6 +30,8 @@ use quorate_protocol::api::{
     GetChatTip, ListInvites, Members, PostStatement, RetryQuery, SubmitChatStatement, TipQuery,
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
+use quorate_terminal::output::{list, more, remark, table, time};
+use quorate_terminal::progress::Progress;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::Read;

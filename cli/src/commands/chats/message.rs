@@ -11,8 +11,6 @@ use crate::commands::Context;
 use crate::commands::args::DatesArgs;
 use crate::commands::names::{ChatArg, forget_title, remember_profile};
 use crate::commands::transfer::object;
-use crate::output::{remark, time};
-use crate::telegram::senders::trusted_fields;
 use quorate_authz::chain::ChainId;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects::{self, Source};
@@ -20,6 +18,8 @@ use quorate_client::{Replacement, idempotency_key};
 use quorate_core::types::ChatId;
 use quorate_core::types::content::{REPLY_TO, profile, set_text};
 use quorate_protocol::api::{Content, DeletionLevel, NewMessage, Written};
+use quorate_telegram::senders::trusted_fields;
+use quorate_terminal::output::{remark, time};
 use serde_json::Value;
 use std::path::PathBuf;
 

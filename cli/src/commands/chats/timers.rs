@@ -4,11 +4,11 @@ use super::members;
 use crate::commands::Context;
 use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
-use crate::output::{more, remark, time};
 use quorate_client::exit::CommandResult;
 use quorate_client::options_for;
 use quorate_protocol::api::timers::{CHAT_TTL_S_MAX, GetChatTimer, ListRemovedTexts, RemovedQuery};
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
+use quorate_terminal::output::{more, remark, time};
 
 const UNITS: [(char, u32); 4] = [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
 

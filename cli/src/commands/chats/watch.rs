@@ -4,12 +4,12 @@ use super::history::remark_closed;
 use super::timers;
 use crate::commands::Context;
 use crate::commands::names::Names;
-use crate::output::{remark, time, until_reader_leaves};
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::MESSAGES_PER_CALL_MAX;
 use quorate_protocol::api::events::Event;
+use quorate_terminal::output::{remark, time, until_reader_leaves};
 use std::time::Duration;
 
 /// Wait before reading messages again that could not be read.

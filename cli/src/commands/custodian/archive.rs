@@ -2,8 +2,6 @@
 
 use crate::commands::Context;
 use crate::commands::operator::{ask_each, operate};
-use crate::output::plain;
-use crate::progress::Progress;
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_log::archive::BUNDLE_ENTRIES;
 use quorate_protocol::api::archive::{
@@ -11,6 +9,8 @@ use quorate_protocol::api::archive::{
     VerifyArchive,
 };
 use quorate_review::counted;
+use quorate_terminal::output::plain;
+use quorate_terminal::progress::Progress;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ArchiveCommand {

@@ -2,11 +2,11 @@
 
 use crate::commands::Context;
 use crate::commands::operator::newest;
-use crate::output::{table, time};
 use quorate_client::exit::CommandResult;
 use quorate_protocol::api::erasures::{
     ErasureBudgetView, ErasureState, ErasuresView, ListErasures, ListErasuresAfter, PendingErasure,
 };
+use quorate_terminal::output::{table, time};
 
 pub(super) async fn list(custodian: &str, context: &Context) -> CommandResult {
     let position = |view: &ErasuresView| view.position;

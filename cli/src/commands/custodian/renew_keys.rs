@@ -3,7 +3,6 @@
 use crate::commands::Context;
 use crate::commands::entity::{failed, open, warn_skipped};
 use crate::commands::setup::{deployment_of, push_bundle};
-use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::periods::{KeyPeriod, PERIOD_DAYS};
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -12,6 +11,7 @@ use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::files::{self, Access};
 use quorate_deployment::pki::{Descriptor, Entity};
 use quorate_protocol::api::keys::{GetKeys, OfferKeyPeriod, PeriodOffer, PeriodRequest};
+use quorate_terminal::output::time;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -3,12 +3,12 @@
 use crate::commands::Context;
 use crate::commands::admin::workers::WorkersArg;
 use crate::commands::operator::ask_each;
-use crate::output::time;
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_protocol::api::operator::{
     BudgetStatus, GetNodeStatus, GroupStatus, OperatorStatus, OwnLogStatus, VersionsStatus,
     WitnessStatus,
 };
+use quorate_terminal::output::time;
 
 /// Prints each node's status, and names the nodes that do not answer.
 pub(crate) async fn show(cluster: &str, workers: WorkersArg, context: &Context) -> CommandResult {

@@ -1,13 +1,13 @@
 //! `quorate home disclosure`: the home's register of disclosed metadata.
 
-use crate::audit::journal;
 use crate::commands::Context;
 use crate::commands::officers::order::document_hash;
-use crate::output::{moment, table, time};
+use quorate_audit::journal;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_protocol::api::register::{
     DisclosedMetadata, HomeEvent, RecordDisclosure, RegisterPage,
 };
+use quorate_terminal::output::{moment, table, time};
 use serde_json::json;
 use std::path::PathBuf;
 

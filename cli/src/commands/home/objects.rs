@@ -1,12 +1,12 @@
 //! `quorate home objects`.
 
 use crate::commands::Context;
-use crate::output::plain;
-use crate::progress::Progress;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_protocol::api::operator::{
     GetObjectPlacement, MoveObjects, PlacementPhase, PlacementView, RelocateObjects,
 };
+use quorate_terminal::output::plain;
+use quorate_terminal::progress::Progress;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ObjectsCommand {

@@ -2,7 +2,6 @@
 
 use crate::commands::Context;
 use crate::commands::operator::operate;
-use crate::output::table;
 use quorate_client::accounts::service::ServiceFile;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::now_ms;
@@ -10,6 +9,7 @@ use quorate_core::types::{AccountId, DeploymentId, ServiceId};
 use quorate_protocol::api::services::{
     EnrolCredential, EnrolService, ListCredentials, RevokeCredential, ServiceView,
 };
+use quorate_terminal::output::table;
 use serde_json::json;
 use std::path::PathBuf;
 

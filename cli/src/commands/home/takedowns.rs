@@ -2,12 +2,12 @@
 
 use crate::commands::Context;
 use crate::commands::operator::operate;
-use crate::output::{table, time};
 use quorate_client::exit::CommandResult;
 use quorate_core::types::ChatId;
 use quorate_protocol::api::moderation::{
     LiftTakedown, ListTakedowns, PostTakedown, TakeDownChat, Takedowns, TakedownsQuery,
 };
+use quorate_terminal::output::{table, time};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum TakedownCommand {

@@ -4,7 +4,6 @@ use crate::commands::Context;
 use crate::commands::accounts::session::Session;
 use crate::commands::custodian::renew_keys;
 use crate::commands::entity::failed;
-use crate::output::remark;
 use quorate_authz::identity::AccountChange;
 use quorate_authz::periods::PERIOD_DAYS;
 use quorate_client::accounts::enrolment::device_expiry_ms;
@@ -13,6 +12,7 @@ use quorate_client::{Failure, Keystore, location, now_ms};
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::entity::{Entity, EntityError};
 use quorate_deployment::pki::{ca, files};
+use quorate_terminal::output::remark;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 

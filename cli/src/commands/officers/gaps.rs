@@ -1,13 +1,13 @@
 //! Says whether an order's result is complete, and what helps against each of its gaps.
 
 use super::text::chat_range;
-use crate::output::time;
 use quorate_authz::officers::OrderScope;
 use quorate_client::accounts::trust::RECEIVED_NEXT;
 use quorate_client::exit::Exit;
 use quorate_protocol::api::disclosure::Withheld;
 use quorate_protocol::api::disclosure::gaps::{Gap, Gaps};
 use quorate_review::counted;
+use quorate_terminal::output::time;
 
 pub(super) fn exit(gaps: &Gaps) -> Exit {
     if gaps.is_complete() { Exit::Ok } else { Exit::Partial }

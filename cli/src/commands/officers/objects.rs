@@ -6,7 +6,6 @@
 use super::parts::{PARTS_MAX, StagingDir, altered, read_parts};
 use super::statements::wrong;
 use crate::commands::Context;
-use crate::progress::Progress;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -25,6 +24,7 @@ use quorate_protocol::api::disclosure::objects::{
     DisclosedObject, ListedObject, ObjectsManifest, ObjectsOf, open_objects,
 };
 use quorate_protocol::api::disclosure::{DisclosePart, ExecuteOrder, SignedPart};
+use quorate_terminal::progress::Progress;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io::Write as _;

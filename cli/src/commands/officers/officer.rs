@@ -10,16 +10,16 @@ use crate::commands::Context;
 use crate::commands::args::{At, Signer};
 use crate::commands::passphrase::NewKeyArgs;
 use crate::commands::setup::{OfficerAcceptArgs, as_officer};
-use crate::key_file;
-use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     Bootstrap, Floor, Officer, OfficerRefusal, RosterRecovery, Statement,
 };
 use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::key_file;
 use quorate_core::crypto::sign::SigningKey;
 use quorate_net::clock::system_clock;
 use quorate_protocol::api::officers::{OfficersView, TrustedRole, TrustedState, TrustedView};
+use quorate_terminal::output::time;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -7,7 +7,6 @@ use super::text;
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
 use crate::commands::operator::{Outcome, exit_of, newest};
-use crate::output::{moment, time};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     BasisKind, DocumentHash, OfficerKey, Order, OrderScope, Statement, Subject, Verdict,
@@ -20,6 +19,7 @@ use quorate_core::types::{AccountId, ChatId, DeploymentId, OrderId, PROFILE_EPOC
 use quorate_protocol::api::officers::{
     ChatScope, GetOrder, ListOrders, OfficersView, OrderDetail, OrderView, OrdersQuery,
 };
+use quorate_terminal::output::{moment, time};
 use std::path::{Path, PathBuf};
 
 /// Key epochs of one chat that are printed; `--json` has them all.

@@ -1,6 +1,6 @@
 //! Writes the directories of an order's result, and reads its signed parts.
 
-use crate::audit::results::signed_by;
+use quorate_audit::results::signed_by;
 use quorate_authz::periods::KeyStanding;
 use quorate_client::exit::{Exit, Failure};
 use quorate_deployment::pki::{Descriptor, files};

@@ -7,7 +7,6 @@ use super::statements::{
 use super::text::describe;
 use crate::commands::Context;
 use crate::commands::args::{At, pair};
-use crate::output::remark;
 use quorate_authz::auditor::Auditor;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
@@ -21,6 +20,7 @@ use quorate_core::types::{
     OfficerId, PublicKey, StatementHash,
 };
 use quorate_protocol::api::officers::{OfficersView, TrustedRole};
+use quorate_terminal::output::remark;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 

@@ -5,13 +5,12 @@
 
 use crate::commands::Context;
 use crate::commands::operator::{ask_each, newest, with_entry};
-use crate::key_file;
-use crate::output::remark;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{Action, Keyring, OfficerKey, Statement};
 use quorate_client::Client;
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Failure};
+use quorate_client::key_file;
 use quorate_client::small_file::read_limited;
 use quorate_core::crypto::labels;
 use quorate_core::crypto::sign::SigningKey;
@@ -23,6 +22,7 @@ use quorate_protocol::api::officers::{
     GetOfficers, OfficersView, SubmitOfficerStatement, SubmitStatement,
 };
 use quorate_protocol::api::operator::OperatorReply;
+use quorate_terminal::output::remark;
 use std::path::Path;
 
 pub(crate) fn wrong(e: impl std::fmt::Display) -> Failure {

@@ -1,7 +1,6 @@
 //! Statements of officers in words, to be read before they are signed.
 
 use super::statements::wrong;
-use crate::output::time;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     Action, Bootstrap, CharterRevision, ErasureScope, Floor, Order, OrderScope, Statement, Subject,
@@ -11,6 +10,7 @@ use quorate_client::exit::Failure;
 use quorate_core::policy::Policy;
 use quorate_core::types::{OfficerId, PolicyId, Structure};
 use quorate_protocol::api::officers::{OfficersView, ProposalView};
+use quorate_terminal::output::time;
 
 /// An officer's name, if `view` has it; else the beginning of the id.
 pub(crate) fn name_of(view: &OfficersView, id: &str) -> String {

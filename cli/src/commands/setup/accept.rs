@@ -10,7 +10,6 @@ use super::roster::KnownRoster;
 use super::text::{describe, listed};
 use crate::commands::Context;
 use crate::commands::officers::statements::read_key;
-use crate::output::{remark, time};
 use crate::prompt::{Required, confirm, parsed};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{DocumentHash, OFFICERS_MIN, OfficerKey};
@@ -23,6 +22,7 @@ use quorate_deployment::pki::charter::{Charter, CharterError, OfficerSignature};
 use quorate_deployment::pki::files::{self, Access};
 use quorate_deployment::pki::trust::revisions::Trusted;
 use quorate_deployment::pki::{Descriptor, Entity};
+use quorate_terminal::output::{remark, time};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -7,7 +7,6 @@ use crate::commands::Context;
 use crate::commands::args::slot_kind;
 use crate::commands::officers::propose::{WaitsArgs, floor, officer};
 use crate::commands::passphrase::NewKeyArgs;
-use crate::output::remark;
 use crate::prompt::{Required, parsed};
 use quorate_authz::officers::{Bootstrap, Floor, Officer, Roster};
 use quorate_authz::unlock::SlotKind;
@@ -21,6 +20,7 @@ use quorate_deployment::pki::enrolment::NodeRequest;
 use quorate_deployment::pki::entity::{self, EntitySpec, NodeSpec};
 use quorate_deployment::pki::files;
 use quorate_deployment::pki::files::encrypted::{Protection, is_encrypted};
+use quorate_terminal::output::remark;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -4,7 +4,6 @@ use super::company::{Company, directory, failed, refused};
 use super::roster::KnownRoster;
 use crate::commands::Context;
 use crate::commands::operator::with_entry;
-use crate::output::remark;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{KeyHash, ProposalId, ProposalOutcome};
 use quorate_client::client::ClientError;
@@ -17,6 +16,7 @@ use quorate_deployment::pki::{Descriptor, files};
 use quorate_platform::join_few;
 use quorate_protocol::api::officers::{GetProposal, SubmitOfficerStatement, SubmitStatement};
 use quorate_protocol::api::operator::{GetTrust, InstallTrust, TrustBundle};
+use quorate_terminal::output::remark;
 use std::path::Path;
 
 pub(super) async fn run(locked: &[KeyHash], context: &Context) -> CommandResult {

@@ -1,12 +1,12 @@
 //! A charter in words, for the people who accept it.
 
-use crate::output::time;
 use quorate_authz::officers::{Bootstrap, DocumentHash, Floor};
 use quorate_authz::unlock::key_file_notice;
 use quorate_core::policy::{NamedPolicy, Policy};
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
 use quorate_deployment::pki::charter::Charter;
+use quorate_terminal::output::time;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -3,14 +3,16 @@
 use crate::commands::Context;
 use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
-use crate::output::{StdoutWriter, TerminalJsonWriter, list, remark, until_reader_leaves};
-use crate::progress::{Progress, announce_budget_wait};
-use crate::telegram::export::{ExportSummary, OldHistory, export};
-use crate::telegram::files::download::MediaWriter;
-use crate::telegram::journal;
 use quorate_client::client::{Client, ClientError, ClientOptions};
 use quorate_client::directory::Directory;
 use quorate_client::exit::{CommandResult, Exit, Failure};
+use quorate_telegram::export::{ExportSummary, OldHistory, export};
+use quorate_telegram::files::download::MediaWriter;
+use quorate_telegram::journal;
+use quorate_terminal::output::{
+    StdoutWriter, TerminalJsonWriter, list, remark, until_reader_leaves,
+};
+use quorate_terminal::progress::{Progress, announce_budget_wait};
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write, stdout};
 use std::path::PathBuf;

@@ -2,13 +2,13 @@
 
 use crate::commands::Context;
 use crate::commands::args::DatesArgs;
-use crate::output::list;
-use crate::progress::{Progress, announce_budget_wait};
-use crate::telegram::import::{ImportPlan, ImportSummary, Phase, import};
 use quorate_client::accounts::service::ServiceFile;
 use quorate_client::client::{ClientError, ClientOptions};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::AccountId;
+use quorate_telegram::import::{ImportPlan, ImportSummary, Phase, import};
+use quorate_terminal::output::list;
+use quorate_terminal::progress::{Progress, announce_budget_wait};
 use std::path::PathBuf;
 use std::sync::Arc;
 

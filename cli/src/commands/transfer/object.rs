@@ -5,8 +5,6 @@ use crate::commands::args::DatesArgs;
 use crate::commands::chats::deletion::{DeleteArgs, delete};
 use crate::commands::chats::timers::parse_seconds;
 use crate::commands::names::ChatArg;
-use crate::output::{StdoutWriter, more, remark, table, time, until_reader_leaves};
-use crate::progress::Progress;
 use quorate_authz::deletion::DeletionScope;
 use quorate_client::directory::{is_plain, safe_name};
 use quorate_client::encrypted::{self, FileKey};
@@ -21,6 +19,8 @@ use quorate_protocol::api::objects::{
 };
 use quorate_protocol::api::timers::SEEN_TTL_S_MAX;
 use quorate_protocol::operation::PageLimit;
+use quorate_terminal::output::{StdoutWriter, more, remark, table, time, until_reader_leaves};
+use quorate_terminal::progress::Progress;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]

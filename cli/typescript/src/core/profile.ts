@@ -1,4 +1,4 @@
-// What a device may take from a profile. `cli/src/telegram/senders.rs` has the same rule.
+// What a device may take from a profile. `cli/telegram/src/senders.rs` has the same rule.
 
 import type { Content } from "../api/chats.ts";
 

@@ -1,6 +1,6 @@
 // Turns a chat's records into Telegram Desktop's form, by the rules of `docs/export.md`.
 //
-// `cli/src/telegram` has the same rules, and a test compares the results.
+// `cli/telegram` has the same rules, and a test compares the results.
 
 import { utf8 } from "../core/bytes.ts";
 import * as s from "../core/shape.ts";

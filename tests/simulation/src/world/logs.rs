@@ -130,7 +130,7 @@ impl World {
                     || entry.keys.iter().any(|line| text.contains(&line.key.to_string()))
                 {
                     let (time, json) =
-                        (quorate_review::time(entry.time_ms), entry.to_json().unwrap());
+                        (quorate_protocol::time(entry.time_ms), entry.to_json().unwrap());
                     self.deployment.note(&format!(
                         "      {custodian} {time} {}",
                         String::from_utf8_lossy(&json)

@@ -7,7 +7,7 @@ use super::verdicts::{
 use crate::custody::officers::refused;
 use crate::failures::old_disks::{image, log_checkpoint, not_ready, put_back};
 use crate::world::{CUSTODIANS, World, eventually, node, topology};
-use quorate_cli::audit::AuditorKey;
+use quorate_audit::AuditorKey;
 use quorate_review::{ACKNOWLEDGEMENTS, Finding};
 use quorate_tests::deployment::{binary, http_get};
 use serde_json::{Value, json};

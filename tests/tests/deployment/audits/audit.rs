@@ -2,7 +2,7 @@
 
 use crate::custody::officers::{Officers, done, refused, wait_for_permissions};
 use crate::world::{CUSTODIANS, HOME, Ran, World, eventually, node, topology};
-use quorate_cli::audit::AuditorKey;
+use quorate_audit::AuditorKey;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::audit::{text, value};
 use super::verdicts::{WAIT, assert_private, select};
 use crate::custody::officers::Officers;
 use crate::world::{HOME, Slot, World, eventually, node, topology};
-use quorate_cli::audit::AuditorKey;
+use quorate_audit::AuditorKey;
 use quorate_client::deployment::{ClientFile, Deployment};
 use quorate_deployment::topology::DEFAULT_TOPOLOGY;
 use quorate_tests::deployment::binary;

@@ -7,7 +7,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use quorate_cli::audit::AuditorKey;
+use quorate_audit::AuditorKey;
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{Checkpoint, Note, Tile, TileKind, tiles_of};
 use rustls_pki_types::ServerName;

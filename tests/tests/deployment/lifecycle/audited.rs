@@ -8,7 +8,7 @@ use crate::custody::orders::fill;
 use crate::simulated;
 use crate::world::{HOME, Ran, World, eventually, node, topology};
 use anyhow::ensure;
-use quorate_cli::audit::AuditorKey;
+use quorate_audit::AuditorKey;
 use serde_json::Value;
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use crate::chats::rights::person::Person;
 use crate::custody::rotation::copy;
 use crate::simulated;
 use crate::world::{HOME, Ran, World, node, topology};
-use quorate_cli::audit::AuditorKey;
+use quorate_audit::AuditorKey;
 use quorate_deployment::pki::Descriptor;
 use quorate_deployment::pki::charter::Charter;
 use serde_json::Value;

@@ -198,7 +198,7 @@ fn unknown_metrics<'a>(prometheus: &Prometheus, rules: &'a str) -> Vec<&'a str> 
     let scraped = prometheus.get("label/__name__/values", "").unwrap().to_string();
     let sources = [files("node", &["rs"]), files("cli/signin", &["rs"])].concat();
     let servers: String = sources.iter().map(|path| read(path)).collect();
-    let watcher = read(Path::new("cli/src/audit/watch/metrics.rs"));
+    let watcher = read(Path::new("cli/audit/src/watch/metrics.rs"));
     let exists = |name: &str| match name.strip_prefix("quorate_audit_") {
         Some(rest) => watcher.contains(&format!("\"{rest}\",")),
         None => {

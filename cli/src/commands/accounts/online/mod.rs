@@ -6,7 +6,6 @@ pub(super) mod pairing;
 pub(super) mod recovery;
 
 use crate::commands::Context;
-use crate::output::remark;
 use quorate_client::accounts::{Keystore, location, now_ms};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Failure};
@@ -15,6 +14,7 @@ use quorate_client::signin::{
     LoginMethod, PendingLogin, SignIn, SignInCode, SignInRecord, is_refused, keep_renewed,
     renew_if_due,
 };
+use quorate_terminal::output::remark;
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 use std::time::Duration;

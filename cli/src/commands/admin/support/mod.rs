@@ -6,7 +6,6 @@ mod machine;
 mod redact;
 
 use crate::commands::Context;
-use crate::output::time;
 use quorate_client::client::{Client, ClientOptions};
 use quorate_client::deployment::Deployment;
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -21,6 +20,7 @@ use quorate_protocol::api::operator::{
     GetCluster, GetHomeStatus, GetNodeStatus, GetObjectPlacement, GetTrust,
 };
 use quorate_protocol::operation::Operation;
+use quorate_terminal::output::time;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

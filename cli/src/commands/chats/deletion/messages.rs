@@ -4,13 +4,13 @@ use super::{DeleteArgs, check, delete};
 use crate::commands::Context;
 use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
-use crate::output::{list, remark};
 use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DeletionScope};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::{Client, ClientError, MessageFiles};
 use quorate_core::types::ChatId;
 use quorate_protocol::api::{DeletionTarget, Message, PlanDeletion};
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::{list, remark};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -9,7 +9,6 @@ pub(crate) use pending::explain_missing;
 use crate::commands::Context;
 use crate::commands::args::{DatesArgs, ReceivedArgs};
 use crate::commands::names::{ChatArg, forget_title};
-use crate::output::{remark, time};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_client::accounts::TrustedCustodians;
@@ -23,6 +22,7 @@ use quorate_protocol::api::{
 };
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use quorate_protocol::operation::RequestBody;
+use quorate_terminal::output::{remark, time};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{BufReader, Read};

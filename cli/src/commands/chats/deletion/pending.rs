@@ -2,12 +2,12 @@
 
 use super::text::subject;
 use crate::commands::Context;
-use crate::output::{remark, table, time};
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::{ChatId, StatementHash};
 use quorate_protocol::api::PendingDeletion;
 use quorate_protocol::code::{ErrorCode, StatementCode};
+use quorate_terminal::output::{remark, table, time};
 use serde_json::json;
 
 pub(super) async fn list(chat: ChatId, context: &Context) -> CommandResult {

@@ -1,10 +1,10 @@
 //! Describes deletions and their levels in words.
 
-use crate::output::{table, time};
 use quorate_authz::deletion::DeletionScope;
 use quorate_protocol::api::{
     Deletion, DeletionLevel, DeletionTarget, IgnoredAttestation, KeyStage, OldKey,
 };
+use quorate_terminal::output::{table, time};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 

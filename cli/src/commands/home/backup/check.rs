@@ -5,8 +5,6 @@ use super::files::{
     decode, decode_manifest,
 };
 use crate::commands::Context;
-use crate::output::{list, time};
-use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use quorate_client::exit::{CommandResult, Exit, Failure};
@@ -15,6 +13,8 @@ use quorate_deployment::pki::Descriptor;
 use quorate_deployment::pki::attest::open_backup_file;
 use quorate_protocol::backup::{ChunkName, IndexPage, Manifest, PartHash};
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::{list, time};
+use quorate_terminal::progress::Progress;
 use std::path::{Path, PathBuf};
 
 /// Files of each kind that a report names.

@@ -3,11 +3,11 @@
 use super::drill;
 use super::target::{Result, ask};
 use crate::commands::Context;
-use crate::output::time;
-use crate::progress::Progress;
 use quorate_client::client::Client;
 use quorate_core::types::{ChatId, WallMs};
 use quorate_protocol::backup::{BackupRequest, ChatLoss, RestoreRequest};
+use quorate_terminal::output::time;
+use quorate_terminal::progress::Progress;
 use serde_json::json;
 
 /// Compares a recovered home that has taken over, and opens it. Returns the chats with a loss.

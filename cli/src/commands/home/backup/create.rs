@@ -6,11 +6,11 @@ use super::target::Target;
 use super::writer::{FileCounts, write_full};
 use super::{BackupArgs, retention};
 use crate::commands::Context;
-use crate::output::{list, time};
 use quorate_client::exit::{CommandResult, Exit};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{BackupPurpose, Manifest};
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::{list, time};
 
 #[derive(serde::Serialize)]
 struct Summary<'a> {

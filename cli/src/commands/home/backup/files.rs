@@ -1,7 +1,6 @@
 //! The files of one home in a directory or bucket.
 
 use crate::commands::{Context, passphrase};
-use crate::output::remark;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use quorate_bucket::{Access, Bucket, BucketError};
@@ -14,6 +13,7 @@ use quorate_protocol::backup::{
 };
 use quorate_protocol::binary::Binary;
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::remark;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -7,14 +7,14 @@ use super::target::{IN_FLIGHT_MAX, Result, Target, chunk_hash, damaged};
 use super::{check, drill, sample};
 use crate::commands::Context;
 use crate::commands::args::DatesArgs;
-use crate::output::{remark, table, time};
-use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::WallMs;
 use quorate_deployment::pki::Descriptor;
 use quorate_protocol::backup::{FORMER_DESCRIPTORS_MAX, Manifest, PartInfo, RestoreRequest};
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::{remark, table, time};
+use quorate_terminal::progress::Progress;
 use serde_json::json;
 use std::path::PathBuf;
 

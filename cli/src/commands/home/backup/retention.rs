@@ -5,13 +5,13 @@ use super::files::{Result, chunk_hash, stem, unavailable};
 use super::run::Run;
 use super::target::Target;
 use crate::commands::Context;
-use crate::output::remark;
 use futures::TryStreamExt;
 use hex::FromHex;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{BackupPurpose, Manifest, PartHash, SnapshotRequest};
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::remark;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -2,13 +2,13 @@
 
 use super::files::{COPIES, Result, unavailable};
 use super::target::Target;
-use crate::output::time;
 use parking_lot::Mutex;
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{BackupPurpose, BackupRequest, Manifest, SnapshotRequest};
 use quorate_protocol::binary::Binary;
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::time;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 

@@ -3,7 +3,6 @@
 //! An operator can only compare ciphertext. Decrypting needs the grant of a chat's member.
 
 use super::target::{Result, Target, chunk_hash, decode};
-use crate::output::list;
 use quorate_client::client::{Client, ClientError};
 use quorate_core::types::WallMs;
 use quorate_protocol::backup::{
@@ -11,6 +10,7 @@ use quorate_protocol::backup::{
 };
 use quorate_protocol::binary::Binary;
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::output::list;
 use std::collections::BTreeSet;
 
 #[derive(Default, serde::Serialize)]

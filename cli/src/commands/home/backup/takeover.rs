@@ -3,7 +3,6 @@
 use super::compare::finish_recovery;
 use super::target::{Result, ask};
 use crate::commands::Context;
-use crate::output::{list, remark};
 use quorate_client::client::Client;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::crypto::sign::SigningKey;
@@ -15,6 +14,7 @@ use quorate_protocol::binary::Binary;
 use quorate_protocol::takeover::{
     CheckedKeys, FoundOrphans, PreparedTakeover, Takeover, TakeoverRequest, next_number,
 };
+use quorate_terminal::output::{list, remark};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeSet;

@@ -5,7 +5,6 @@ use super::files::{
     ABSENT, COPIES, IN_FLIGHT_MAX, Listing, Result, chunk_hash, copies_of, decode, disappeared,
 };
 use super::run::Run;
-use crate::progress::Progress;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use quorate_client::client::ClientError;
@@ -17,6 +16,7 @@ use quorate_protocol::backup::{
 };
 use quorate_protocol::binary::Binary;
 use quorate_protocol::code::ErrorCode;
+use quorate_terminal::progress::Progress;
 use std::collections::BTreeSet;
 
 #[derive(Default, serde::Serialize)]
