@@ -14,6 +14,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::{DeploymentId, OrderId};
 use quorate_log::inclusion_proof;
 use quorate_log::publish::{Checkpoint, Note, Tile, TileKind, TileRecorder, TileSource, tiles_of};
+use quorate_platform::boxed;
 use quorate_platform::join_few;
 use quorate_protocol::api::audit::{CHECKPOINT, ORDERS, POSSESSION};
 use quorate_protocol::code::ErrorCode;
@@ -122,6 +123,7 @@ impl LogClient {
         Failure::new(exit, text("code").as_str(), what, text("next_step"))
     }
 
+    #[boxed]
     async fn send_once(
         &self,
         node: usize,

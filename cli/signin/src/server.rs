@@ -20,6 +20,7 @@ use quorate_deployment::pki::{CertSource, tls};
 use quorate_http::middleware::{Limits, Requester, wrap};
 use quorate_http::serve::{self, Listener, ServeLimits};
 use quorate_net::limits::{ConnectionLimits, SYNC_STREAMS_MAX, raise_open_files};
+use quorate_platform::boxed;
 use quorate_platform::join_few;
 use quorate_signin::api::{CALLS_PATH, SERVICE_PATH};
 use std::net::SocketAddr;
@@ -56,6 +57,7 @@ fn certificate(settings: &Settings) -> Result<Option<Arc<CertSource>>, Failure> 
 }
 
 /// Checks the certificate, every provider and the custodians. Returns the redirect URIs.
+#[boxed]
 pub async fn check(settings: &Settings, authority: Authority) -> Result<Vec<String>, Failure> {
     if certificate(settings)?.is_some_and(|source| source.ends() < std::time::SystemTime::now()) {
         return Err(failed("the certificate of [tls] has expired", "renew it"));
@@ -88,6 +90,7 @@ pub struct Server {
 
 impl Server {
     /// Opens the store in `authority_dir`, or creates it, and listens.
+    #[boxed]
     pub async fn start(
         settings: Settings,
         authority_dir: &Path,
@@ -152,6 +155,7 @@ impl Server {
     }
 
     /// Stops accepting, and waits up to ten seconds for running requests.
+    #[boxed]
     pub async fn stop(mut self) {
         self.service.stop.cancel();
         join_few(self.listeners.into_iter().map(Listener::stop)).await;

@@ -6,6 +6,7 @@
 use crate::store::Store;
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::now_ms;
+use quorate_platform::boxed;
 use quorate_signin::staff::{StaffCommand, StaffReply};
 use quorate_signin::{Refusal, SignInCode};
 use serde::{Deserialize, Serialize};
@@ -111,12 +112,14 @@ impl Task {
 }
 
 /// Runs a command on the records of the authority in `authority_dir`. A change is on disk then.
+#[boxed]
 pub async fn run(authority_dir: &Path, command: StaffCommand) -> Result<StaffReply, Failure> {
     let reply = Task::Run(command).submit(authority_dir).await?;
     reply.ok_or_else(|| Failure::bad_answer("the sign-in service sent no result"))
 }
 
 /// Writes a consistent copy of the store to the new file `out`.
+#[boxed]
 pub async fn back_up(authority_dir: &Path, out: &Path) -> Result<(), Failure> {
     let out = std::path::absolute(out).map_err(|e| Failure::file("write", out, &e))?;
     Task::Backup(out).submit(authority_dir).await.map(drop)

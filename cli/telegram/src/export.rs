@@ -17,6 +17,7 @@ use quorate_authz::membership::ChatKind;
 use quorate_client::client::{Client, ClientError};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::{ChatId, Dates};
+use quorate_platform::boxed;
 use quorate_protocol::api::{Content, Message};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
@@ -52,6 +53,7 @@ pub struct OldHistory {
 ///
 /// It opens the dates in `old`, also in the chats of an archive's import. Without `old`, it opens
 /// all dates of `chat` alone.
+#[boxed]
 pub async fn export(
     client: &Client,
     chat: &str,
@@ -69,6 +71,7 @@ pub async fn export(
 /// Writes one chat of an account's export (`docs/export.md`), whose files are at `paths`.
 ///
 /// An archive has only its contacts and other fields, without its chats.
+#[boxed]
 pub async fn export_alone(
     client: &Client,
     chat: &str,

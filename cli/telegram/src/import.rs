@@ -23,6 +23,7 @@ use quorate_authz::membership::ChatKind;
 use quorate_client::client::{Client, ClientError, NewChat};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::{ChatId, Dates, Secret};
+use quorate_platform::boxed;
 use quorate_platform::{now_ms, spawn_blocking};
 use quorate_protocol::api::{Append, Chat, Content, Written};
 use quorate_protocol::code::ErrorCode;
@@ -120,6 +121,7 @@ impl ImportSummary {
     }
 }
 
+#[boxed]
 pub async fn import(
     client: &Client,
     secret: &Secret<32>,

@@ -20,6 +20,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use quorate_platform::boxed;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
@@ -113,6 +114,7 @@ impl Bucket {
     }
 
     /// Creates or replaces a file atomically and durably.
+    #[boxed]
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), BucketError> {
         let written = match bytes.len() {
             ..=FILE_BYTES_MAX => self.backend.put(self.checked(name)?, bytes).await,
@@ -122,6 +124,7 @@ impl Bucket {
     }
 
     /// Reads a file of at most `max_bytes`, if it exists.
+    #[boxed]
     pub async fn get(&self, name: &str, max_bytes: u64) -> Result<Option<Bytes>, BucketError> {
         let read = self.backend.get(self.checked(name)?, max_bytes).await;
         optional(read).map_err(|e| match self.error("read", name, &e) {
@@ -133,12 +136,14 @@ impl Bucket {
     }
 
     /// Returns a file's size in bytes, if it exists.
+    #[boxed]
     pub async fn size(&self, name: &str) -> Result<Option<u64>, BucketError> {
         let size = self.backend.size(self.checked(name)?).await;
         optional(size).map_err(|e| self.error("look up", name, &e))
     }
 
     /// Deletes a file, if it exists.
+    #[boxed]
     pub async fn delete(&self, name: &str) -> Result<(), BucketError> {
         let deleted = self.backend.delete(self.checked(name)?).await;
         optional(deleted).map(drop).map_err(|e| self.error("delete", name, &e))

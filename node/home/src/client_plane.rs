@@ -25,6 +25,7 @@ use quorate_http::client::ClientPlane;
 use quorate_http::home_api::{
     At, Caller, HomeApi, HomeError, HomeResult, Notification, Perform, Session,
 };
+use quorate_platform::boxed;
 use quorate_protocol::api::events::{RenewStream, StreamRenewed};
 use quorate_protocol::api::planes;
 use quorate_protocol::api::sync::{SyncCursor, SyncEvent};
@@ -43,8 +44,6 @@ const SESSION_MS_MAX: u64 = 2_000;
 const RELEASES_MS_MAX: u64 = 5_000;
 
 /// Returns the routes of all client operations. It does not compile while one lacks a handler.
-// Inline, so that the handlers' machine code is generated only in the crate that serves them.
-#[inline]
 pub fn client_plane() -> ClientPlane<Home> {
     planes::client_operations(ClientPlane::<Home>::default())
 }
@@ -92,6 +91,7 @@ impl Home {
     }
 
     /// The deployment as seen from this node.
+    #[boxed]
     pub async fn status(&self) -> Status {
         status(self, Audience::Operator).await
     }

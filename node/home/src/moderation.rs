@@ -8,6 +8,7 @@ use crate::shard::shard_of;
 use futures::future::try_join_all;
 use quorate_core::types::{AccountId, ChatId, Outcome};
 use quorate_http::home_api::{At, Caller, HomeError, HomeResult, Perform};
+use quorate_platform::boxed;
 use quorate_platform::join_few;
 use quorate_protocol::api::moderation::{
     BLOCKS_PER_PAGE, BlockAccount, Blocks, ListBlocks, Takedowns, UnblockAccount,
@@ -40,6 +41,7 @@ impl Home {
     }
 
     /// Takes a chat down for the operator `by`, or without a reason, lifts its takedown.
+    #[boxed]
     pub async fn change_takedown(
         &self,
         chat: ChatId,
@@ -50,6 +52,7 @@ impl Home {
     }
 
     /// Returns a page of the takedowns, after the chat `after`.
+    #[boxed]
     pub async fn takedowns(&self, after: Option<ChatId>) -> Result<Takedowns, HomeError> {
         let (shards, mut page) = (self.parts.cx.shard_count(), Takedowns::default());
         // Shards hold consecutive ranges of chat ids.

@@ -13,6 +13,7 @@ use crate::operations::leader::Parts;
 use crate::shard::ShardGroup;
 use crate::sync::Inboxes;
 use quorate_net::workers::Workers;
+use quorate_platform::boxed;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
@@ -57,6 +58,7 @@ impl Home {
     }
 
     /// Stores the last receipts, ends the workers and wipes all leases. Call it before the groups stop.
+    #[boxed]
     pub async fn shutdown(&self) {
         maintenance::journal::flush(&self.parts.cx).await;
         self.parts.cx.workers.stop().await;

@@ -16,6 +16,7 @@ use quorate_core::types::DeploymentId;
 use quorate_deployment::config::{CONNECTIONS_MAX, ProxyRange};
 use quorate_deployment::pki::{CertIdentity, CertRole, tls::public_server_for_proxy};
 use quorate_net::limits::{self, Acceptor, count_dropped};
+use quorate_platform::boxed;
 use quorate_platform::panics;
 use quorate_platform::{TcpListener, TcpStream};
 use rustls_pki_types::CertificateDer;
@@ -290,6 +291,7 @@ impl Listener {
 }
 
 /// Binds `address` and serves `router` in a new task. Without `tls` it serves plain HTTP.
+#[boxed]
 pub async fn spawn(
     plane: &'static str,
     address: SocketAddr,

@@ -10,6 +10,11 @@ mod low_priority;
 pub mod panics;
 mod socket;
 
+/// Makes an `async fn` return a boxed future, so that only its own crate compiles it.
+///
+/// Otherwise each crate that awaits the function compiles it again, with everything that it awaits.
+/// Use it for large functions that other crates call, where one allocation does not matter.
+pub use async_recursion::async_recursion as boxed;
 pub use join::{JoinFew, join_few};
 pub use low_priority::try_at_low_priority;
 pub use socket::{SimulatedListener, SimulatedStream, TcpListener, TcpStream};

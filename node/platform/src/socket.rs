@@ -2,6 +2,7 @@
 
 use super::dial::{Route, dial};
 use super::simulator;
+use crate::boxed;
 use futures::future::BoxFuture;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -32,6 +33,7 @@ impl TcpStream {
     ///
     /// Races the host's IPv6 and IPv4 addresses. Uses the proxy in `HTTPS_PROXY`, unless the host
     /// is this machine or in `NO_PROXY`. The caller limits the time.
+    #[boxed]
     pub async fn connect(address: &str) -> io::Result<Self> {
         Self::connect_by(address, Route::FromEnvironment).await
     }
@@ -39,6 +41,7 @@ impl TcpStream {
     /// Like [`Self::connect`], but never through a proxy.
     ///
     /// Use it within a cluster, and for plain text, which a proxy could read.
+    #[boxed]
     pub async fn connect_direct(address: &str) -> io::Result<Self> {
         Self::connect_by(address, Route::Direct).await
     }

@@ -27,6 +27,7 @@ use quorate_deployment::config::{Config, RaftOptions, StoreKind};
 use quorate_deployment::pki::Descriptor;
 use quorate_net::peer::{Allow, CallError, PeerClient, PeerServer, ServiceError, services};
 use quorate_net::workers::{Next, Step, WorkResult, Worker, Workers};
+use quorate_platform::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -554,6 +555,7 @@ impl Cluster {
     }
 
     /// Hands every led group to another node, then stops all groups.
+    #[boxed]
     pub async fn shutdown(&self) {
         self.0.stop.cancel();
         let all = self.groups();
@@ -566,6 +568,7 @@ impl Cluster {
     }
 
     /// Gives up the leadership of `group`. Returns false if no node took over in time.
+    #[boxed]
     pub async fn hand_over(&self, group: &Group) -> bool {
         let s = group.status();
         if !group.is_leader() {

@@ -11,6 +11,7 @@ use super::network::service::other_members;
 use futures::future::try_join_all;
 use quorate_core::types::NodeId;
 use quorate_core::version::{Build, FeatureLevel, Version};
+use quorate_platform::boxed;
 use quorate_platform::join_few;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -64,6 +65,7 @@ impl Cluster {
     /// Raises the feature level to the highest that the nodes support, if all support the same.
     ///
     /// Returns the level once all nodes have stored it. Safe to repeat.
+    #[boxed]
     pub async fn finalize_upgrade(&self) -> Result<FeatureLevel, FinalizeError> {
         let (router, own) = (&self.0.router, (self.node(), Build::current()));
         if !self.groups().iter().all(|group| group.status().has_member(own.0)) {
@@ -103,6 +105,7 @@ impl Cluster {
     }
 
     /// Does the first half of [`Self::add_node`]: `node` has caught up, but gets no vote.
+    #[boxed]
     pub async fn add_learner(&self, node: NodeId, address: &str) -> Result<(), MembershipError> {
         let router = &self.0.router;
         let refused = |reason: String| MembershipError::Refused { node, reason };
@@ -147,6 +150,7 @@ impl Cluster {
     }
 
     /// Makes a learner a voter of every group.
+    #[boxed]
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         for group in self.groups() {
             self.wait_caught_up(&group, node).await?;
@@ -158,6 +162,7 @@ impl Cluster {
     /// Removes `node` from every group. Its id is refused permanently.
     ///
     /// `skip_lost` gives up external data that only `node` may have, if it does not answer.
+    #[boxed]
     pub async fn remove_node(&self, node: NodeId, skip_lost: bool) -> Result<(), MembershipError> {
         self.note_removals();
         let statuses: Vec<GroupStatus> = self.groups().iter().map(Group::status).collect();
@@ -185,6 +190,7 @@ impl Cluster {
     }
 
     /// Checks whether `node` answers now.
+    #[boxed]
     pub async fn is_reachable(&self, node: NodeId) -> bool {
         node == self.node() || self.0.router.identify(node).await.is_ok()
     }

@@ -4,6 +4,7 @@ use crate::{Exit, failed, misconfigured};
 use quorate_deployment::config::{ClusterRole, Config, StoreKind};
 use quorate_deployment::pki::Descriptor;
 use quorate_node::server;
+use quorate_platform::boxed;
 use quorate_raft::cluster::count_known_nodes;
 use quorate_raft::salvage::{Salvage, SalvageError, SalvageRules};
 use quorate_raft::storage::group_dir;
@@ -11,6 +12,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Write;
 
+#[boxed]
 pub async fn run(config: &Config, accepted: bool, json: bool) -> Result<(), Exit> {
     let machine = server::machine(&Descriptor::load(&config.trust.own).map_err(failed)?);
     let (machine, dir) = (&*machine.map_err(failed)?, &config.data_dir);

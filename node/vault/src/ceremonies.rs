@@ -25,6 +25,7 @@ use quorate_core::crypto::seal::Place;
 use quorate_core::types::{CustodianId, Secret, WallMs};
 use quorate_deployment::pki::TrustStore;
 use quorate_log::Operator;
+use quorate_platform::boxed;
 use quorate_platform::{now_ms, system_rng};
 use quorate_protocol::api::keys::{
     CollectRequest, ConfirmRequest, GatheringView, KeysReply, KeysStep, KeysView, NamedRequest,
@@ -157,6 +158,7 @@ impl Slots {
     }
 
     /// Gives a joining node the slots of a peer, under a new root key. Idempotent.
+    #[boxed]
     pub async fn take_from_peer(&self, of_peer: Vec<SlotPublic>) -> Result<(), VaultProblem> {
         let allowed = self.allowed();
         let taken = self.with_vault(move |vault| {
@@ -308,6 +310,7 @@ impl Slots {
     }
 
     /// Runs an operator's command. A refused command changes nothing.
+    #[boxed]
     pub async fn step(
         &self,
         by: Operator,

@@ -5,6 +5,7 @@ use crate::logs::{LogSource, Logs};
 use quorate_client::exit::{Exit, Failure};
 use quorate_core::types::CustodianId;
 use quorate_log::publish::{Checkpoint, Note, TlogPolicy};
+use quorate_platform::boxed;
 use quorate_platform::join_few;
 use quorate_protocol::api::audit::WITNESSED;
 use quorate_review::WitnessAnswer;
@@ -27,6 +28,7 @@ pub struct Witnessed {
 /// Polls for up to `wait` until the checkpoint is confirmed and has at least `least` entries.
 ///
 /// An outdated checkpoint would count as a breach, so it gets 12 s even if `wait` ends sooner.
+#[boxed]
 pub async fn fetch(
     client: &LogClient,
     (logs, policy): (&Logs, &TlogPolicy),
@@ -71,6 +73,7 @@ pub async fn fetch(
 }
 
 /// Fetches the last checkpoint that `witness` cosigned of a former custodian, without verifying it.
+#[boxed]
 pub async fn last_cosigned(
     logs: &Logs,
     witness: &LogSource,

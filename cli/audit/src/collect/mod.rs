@@ -22,6 +22,7 @@ use quorate_core::types::{ChatId, CustodianId, HomeId, WallMs};
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
 use quorate_log::publish::{Checkpoint, Note, TileReader, TlogPolicy, check_growth};
+use quorate_platform::boxed;
 use quorate_platform::join_few;
 use quorate_protocol::api::TrustNews;
 use quorate_protocol::api::audit::DESCRIPTORS;
@@ -74,6 +75,7 @@ pub fn is_chartered(deployment: &Deployment, trust: Option<&Path>, home: &HomeId
 
 impl Collector<'_> {
     /// Updates `dir`.
+    #[boxed]
     pub async fn run(&self, dir: &Dir) -> Result<(), Failure> {
         let before = about(dir)?;
         if before.as_ref().is_some_and(|before| before.deployment != self.logs.deployment) {
@@ -334,6 +336,7 @@ async fn published_descriptors(client: &LogClient) -> Option<Vec<Descriptor>> {
 /// Returns the descriptors in `dir` and at the custodians, for [`newest`] to choose from.
 ///
 /// One honest answer is enough.
+#[boxed]
 pub async fn later_descriptors(
     logs: &Logs,
     key: Option<&Arc<AuditorKey>>,

@@ -19,6 +19,7 @@ use quorate_core::types::NodeId;
 use quorate_deployment::pki::verify::ClaimsLocked;
 use quorate_deployment::pki::{Descriptor, tls};
 use quorate_platform::TcpStream;
+use quorate_platform::boxed;
 use quorate_protocol::api::{HEARTBEAT_HEADER, LEADER_HEADER, REQUEST_HEADER};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -428,6 +429,7 @@ impl Transport {
         std::iter::from_fn(|| idle.pop()).find(|sender| !sender.requests.is_closed())
     }
 
+    #[boxed]
     async fn connect(&self, node: usize) -> Result<Sender, SendError> {
         let (node, limit_ms) = (&self.nodes[node], self.connect_ms_max);
         let connecting = async {

@@ -9,6 +9,7 @@ use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use quorate_platform::TcpStream;
+use quorate_platform::boxed;
 use quorate_protocol::api::Problem;
 use rustls_pki_types::ServerName;
 use serde::de::DeserializeOwned;
@@ -52,6 +53,7 @@ impl Url {
     }
 
     /// Sends a `GET`, or a `POST` of a body with its content type. Follows no redirect.
+    #[boxed]
     pub(super) async fn send(
         &self,
         body: Option<(&str, Vec<u8>)>,

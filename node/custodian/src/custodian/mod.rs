@@ -36,6 +36,7 @@ use quorate_core::types::kv::KvError;
 use quorate_deployment::pki::charter::Charter;
 use quorate_net::clock::NodeClock;
 use quorate_net::peer::PeerIdentity;
+use quorate_platform::boxed;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest};
 use std::sync::Arc;
 
@@ -91,6 +92,7 @@ impl Custodian {
     }
 
     /// Asks a member whether it has the log and witness keys, and every key version in use.
+    #[boxed]
     pub async fn has_keys(&self, node: NodeId) -> Result<bool, NodeError> {
         self.rotation.has_keys(node).await
     }

@@ -21,6 +21,7 @@ use quorate_custody::{
     ChatEpochs, Command, Effect, Officers, OrderPage, RecoverOfficers, ShredOutcome,
 };
 use quorate_log::{Log, Operator};
+use quorate_platform::boxed;
 use quorate_platform::join_few;
 use quorate_protocol::api::erasures::{ErasureState, PendingErasure};
 use quorate_protocol::releases::ExtraBudgetView;
@@ -66,6 +67,7 @@ impl Custodian {
     ///
     /// Once this returns, no share that the statement forbids can leave any more. A permission is
     /// either in effect, or [`Recorded::waits`] names the missing cosignatures.
+    #[boxed]
     pub async fn submit_officer_statement(
         &self,
         operator: Operator,

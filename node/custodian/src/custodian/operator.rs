@@ -20,6 +20,7 @@ use quorate_custody::{
     SetArchive, StartedRow,
 };
 use quorate_log::Operator;
+use quorate_platform::boxed;
 use quorate_protocol::api::archive::{ArchiveTarget, ArchiveView, VerifiedBundles};
 use quorate_protocol::api::erasures::ErasuresView;
 use quorate_protocol::api::keys::{KeysReply, KeysStep, KeysView};
@@ -97,6 +98,7 @@ impl Custodian {
     /// Stops releases in `scope`. Once this returns, no share released earlier can leave any more.
     ///
     /// Works even while the leader's clock is wrong.
+    #[boxed]
     pub async fn freeze(
         &self,
         operator: Operator,
@@ -115,6 +117,7 @@ impl Custodian {
     }
 
     /// Starts the archive of the log once every node reaches it, or begins to stop it.
+    #[boxed]
     pub async fn set_archive(
         &self,
         operator: Operator,
@@ -130,6 +133,7 @@ impl Custodian {
     }
 
     /// Checks now that this node reaches the archive, and describes it.
+    #[boxed]
     pub async fn check_archive(&self) -> Result<ArchiveView, OperatorProblem> {
         let busy = |reason| OperatorProblem::Busy { reason, retry_ms: RETRY_MS };
         self.archive.check().await.map_err(|e| busy(e.to_string()))?;
@@ -137,16 +141,19 @@ impl Custodian {
     }
 
     /// Reads all files of some archived bundles, starting at `first`.
+    #[boxed]
     pub async fn verify_archive(&self, first: u64) -> Result<VerifiedBundles, OperatorProblem> {
         self.archive.verify(first).await
     }
 
     /// Starts using the next version of a key, and returns its number.
+    #[boxed]
     pub async fn rotate_key(&self, kind: KeyKind) -> Result<u32, OperatorProblem> {
         self.rotation.rotate_key(kind).await
     }
 
     /// Makes keys for the next period. They come into use once the descriptor names them.
+    #[boxed]
     pub async fn offer_period(
         &self,
         until_ms: WallMs,
@@ -160,6 +167,7 @@ impl Custodian {
     }
 
     /// Runs an operator's command. A refused command changes nothing.
+    #[boxed]
     pub async fn keys_step(
         &self,
         by: Operator,

@@ -14,6 +14,7 @@ use quorate_home::moves::{decide, state};
 use quorate_home::quorum::join_names;
 use quorate_home::read;
 use quorate_http::home_api::HomeError;
+use quorate_platform::boxed;
 use quorate_protocol::api::moves::{
     MovePace, MovePlan, MoveProgress, MoveRequest, MoveState, MoveTarget,
 };
@@ -38,16 +39,19 @@ impl Home {
         self.move_progress().await
     }
 
+    #[boxed]
     pub async fn move_progress(&self) -> Result<MoveProgress, HomeError> {
         let each = self.shard_moves().await?.into_iter().map(|shard| shard.progress);
         Ok(each.reduce(MoveProgress::merge).unwrap_or_default())
     }
 
+    #[boxed]
     pub async fn pace_move(&self, pace: MovePace) -> Result<MoveProgress, HomeError> {
         self.change_move(MoveStep::Pace(pace)).await
     }
 
     /// Starts a move unless its plan has obstacles.
+    #[boxed]
     pub async fn start_move(&self, request: MoveRequest) -> Result<MoveProgress, HomeError> {
         let (plan, start) = self.plan_move(request).await?;
         if !plan.obstacles.is_empty() {
@@ -59,6 +63,7 @@ impl Home {
     }
 
     /// Describes a move, and asks the custodians whether they would take part. Changes nothing.
+    #[boxed]
     pub async fn plan_move(
         &self,
         request: MoveRequest,

@@ -11,6 +11,7 @@ use quorate_core::types::CustodianId;
 use quorate_home::command::ServiceChange;
 use quorate_home::rows::ServiceRow;
 use quorate_http::home_api::{HomeError, HomeResult};
+use quorate_platform::boxed;
 use quorate_platform::join_few;
 use quorate_protocol::api::disclosure::{ExecuteOrder, Part};
 use quorate_protocol::api::journal::JournalPage;
@@ -24,11 +25,13 @@ impl Home {
     /// Builds one unsigned part of a disclosure order's result, completely or not at all.
     ///
     /// The caller needs no grant, because the custodians decide whether the order opens the keys.
+    #[boxed]
     pub async fn disclose(&self, request: ExecuteOrder) -> HomeResult<Part> {
         self.run(internal_caller(), DiscloseRecords(request)).await
     }
 
     /// Enrols or revokes a service credential in every shard. Repeat it after a partial failure.
+    #[boxed]
     pub async fn change_service(&self, change: ServiceChange) -> Result<(), HomeError> {
         let shards = self.parts.cx.shard_count();
         let changes = (0..shards).map(|shard| ChangeService { shard, change: change.clone() });
@@ -39,6 +42,7 @@ impl Home {
     }
 
     /// Optionally does a step of a move of large objects, then returns each shard's placement.
+    #[boxed]
     pub async fn place_objects(
         &self,
         step: Option<MoveObjects>,
@@ -49,21 +53,25 @@ impl Home {
     }
 
     /// Lists the service credentials, including revoked ones.
+    #[boxed]
     pub async fn services(&self) -> HomeResult<Vec<ServiceRow>> {
         self.run(internal_caller(), ListServices).await
     }
 
     /// Returns the signed page of a shard's journal after the cursor `after`.
+    #[boxed]
     pub async fn journal(&self, shard: u32, after: Vec<u8>) -> HomeResult<JournalPage> {
         self.run(internal_caller(), ReadJournal { shard, after }).await
     }
 
     /// Lists the register's entries after number `after`.
+    #[boxed]
     pub async fn register(&self, after: u64) -> HomeResult<RegisterPage> {
         self.run(internal_caller(), ListRegister(after)).await
     }
 
     /// Enters a disclosure of metadata once, and returns the number of its entry.
+    #[boxed]
     pub async fn enter_disclosure(
         &self,
         by: String,

@@ -19,6 +19,7 @@ use quorate_core::types::kv::{KvError, KvRead};
 use quorate_core::types::machine::Position;
 use quorate_core::types::{NodeId, Outcome};
 use quorate_net::workers::ChangeSignals;
+use quorate_platform::boxed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -311,6 +312,7 @@ impl Group {
     ///
     /// Does nothing if `node` is this node: openraft would step down, and a single-node group would
     /// never elect a leader again.
+    #[boxed]
     pub async fn transfer_to(&self, node: NodeId) -> Result<(), String> {
         if node == self.node() {
             return Ok(());

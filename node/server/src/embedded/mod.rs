@@ -15,6 +15,7 @@ use layout::{Layout, NodeLayout};
 use quorate_authz::unlock::{Passphrase, SlotKind};
 use quorate_core::types::PolicyId;
 use quorate_deployment::config::{Config, ConfigError};
+use quorate_platform::boxed;
 use quorate_platform::join_few;
 use quorate_raft::storage::group_dir;
 use quorate_raft::store::{self, StoreKind};
@@ -59,6 +60,7 @@ impl Embedded {
     }
 
     /// Like [`Self::start`]. `passphrase` unlocks the nodes that need one, also after a restart.
+    #[boxed]
     pub async fn start_with(
         layout: Layout,
         passphrase: Option<Arc<Passphrase>>,
@@ -81,6 +83,7 @@ impl Embedded {
     }
 
     /// Starts the stopped nodes of one cluster.
+    #[boxed]
     pub async fn start_cluster(&mut self, cluster: &str) -> Result<(), EmbeddedError> {
         for node in self.cluster_nodes(cluster)? {
             let key = (cluster.to_owned(), node.id);
@@ -97,6 +100,7 @@ impl Embedded {
     }
 
     /// Stops one cluster's nodes, all at once, and waits until others can open their stores.
+    #[boxed]
     pub async fn stop_cluster(&mut self, cluster: &str) -> Result<(), EmbeddedError> {
         stop_all(self.take_nodes(cluster)).await;
         for node in self.cluster_nodes(cluster)? {
@@ -111,6 +115,7 @@ impl Embedded {
     }
 
     /// Waits until every running node is ready.
+    #[boxed]
     pub async fn wait_ready(&self, limit: Duration) -> Result<(), EmbeddedError> {
         let until = Instant::now() + limit;
         loop {
@@ -133,6 +138,7 @@ impl Embedded {
     }
 
     /// Replaces a stopped custodian with one that answers every release with false shares.
+    #[boxed]
     pub async fn start_false_shares(
         &mut self,
         custodian: &str,
@@ -148,6 +154,7 @@ impl Embedded {
     }
 
     /// Undoes [`Self::start_false_shares`], and returns how many false shares were sent.
+    #[boxed]
     pub async fn stop_false_shares(&mut self, custodian: &str) -> u64 {
         let mut sent = 0;
         for (service, stop) in self.impostors.remove(custodian).unwrap_or_default() {
@@ -201,6 +208,7 @@ impl Embedded {
     }
 
     /// Stops all nodes, the homes first, so that no lease outlives the custodians.
+    #[boxed]
     pub async fn shutdown(mut self) {
         self.impostors.values().flatten().for_each(|(_, stop)| stop.cancel());
         for home in Vec::from_iter(self.layout.homes().map(|home| home.name.clone())) {

@@ -50,6 +50,7 @@ use quorate_net::peer::client::PeerClientOptions;
 use quorate_net::peer::server::ServerOptions;
 use quorate_net::peer::{Allow, PeerClient, PeerServer, services};
 use quorate_net::workers::Workers;
+use quorate_platform::boxed;
 use quorate_platform::{TcpListener, join_few};
 use quorate_protocol::api::operator::WorkerStatus;
 use quorate_raft::GroupId;
@@ -381,6 +382,7 @@ impl Node {
     /// Drains requests, transfers leadership, wipes leases and closes the storage.
     ///
     /// Acknowledged writes are durable even if closing the storage fails.
+    #[boxed]
     pub async fn shutdown(self) -> Result<(), StorageError> {
         self.problem_log.stop_token().cancel();
         if let Role::Home(home) = &self.state.role {
@@ -457,6 +459,7 @@ fn data_owner(config: &Config) -> String {
 ///
 /// Writes that only the other nodes acknowledged are lost, and the status reports this from then
 /// on. A home stays closed until it has taken over. It is safe to repeat after an error.
+#[boxed]
 pub async fn recover_alone(config: &Config) -> Result<Recovered, StartError> {
     let storage = open_storage(config)?;
     let done = recover_storage(config, &storage, &BTreeMap::new()).await?;

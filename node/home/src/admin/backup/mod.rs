@@ -19,6 +19,7 @@ use quorate_home::objects::ChunkRef;
 use quorate_home::read;
 use quorate_home::rows::ShardPhase;
 use quorate_http::home_api::HomeError;
+use quorate_platform::boxed;
 use quorate_protocol::backup::{
     BackupRequest, ChunkName, MANIFEST_VERSION, Manifest, SnapshotRequest,
 };
@@ -30,6 +31,7 @@ pub(crate) use restore::update_drill_chat;
 
 impl Home {
     /// Tells the shards that are still forming whether this home is new, or waits for a restore.
+    #[boxed]
     pub async fn found(&self, awaits_restore: bool) -> Result<(), HomeError> {
         if self.parts.cx.has_phase(ShardPhase::Forming) {
             Box::pin(shards::commit_everywhere(self, &BackupStep::Found { awaits_restore }))
@@ -46,6 +48,7 @@ pub struct Backups {
 }
 
 impl Backups {
+    #[boxed]
     pub async fn answer(&self, home: &Home, request: BackupRequest) -> Result<Value, HomeError> {
         let (snapshot, level) = (&self.snapshot, home.parts.cx.shards[0].group.feature_level());
         snapshot.keep_alive();
