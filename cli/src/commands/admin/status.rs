@@ -21,7 +21,19 @@ const EXPIRY_WARN_MS: u64 = 14 * 24 * 3600 * 1000;
 /// How long the other nodes may take after one has reported an outage.
 const OTHER_NODES_MS_MAX: u64 = 5_000;
 
+const HELP: &str = "\
+Lines, and their fields in --json:
+  OUTAGE   outages    The service or this node does not work now. The exit code is 4
+  warning  warnings   Something else needs an operator. A healthy cluster has no warning
+  note     notes      A fact about a custodian that needs no action, such as a legal hold
+
+A list that has reached its limit comes with a line that says \"there may be more\".
+Each node reports its own view. If one reports an outage, the command asks the others too,
+shows the view with the fewest outages, and warns about the first node.
+docs/operations/monitor.md explains the states of custodians and the fault tolerance.";
+
 #[derive(Debug, clap::Args)]
+#[command(after_long_help = HELP)]
 pub struct StatusArgs {
     /// Refresh until interrupted
     #[arg(long)]

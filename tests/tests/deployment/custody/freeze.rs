@@ -108,7 +108,7 @@ fn a_drill_on_a_running_deployment_fails_when_those_who_freeze_do_not_block() {
         }
         world.quorate(&args)
     };
-    let good = Shell::of(&world).set("CHAT", &chat).try_run("watch#freeze-drills");
+    let good = Shell::of(&world).set("CHAT", &chat).try_run("monitor#freeze-drills");
     assert_eq!(good.code, Some(0), "{good:?}");
     assert!(good.out.contains("ok   told: ch, is froze in"), "{good:?}");
     // One thaw is enough to end the drill, so the other one may still wait.

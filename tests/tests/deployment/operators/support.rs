@@ -92,16 +92,16 @@ pub fn bundles_hold_no_secret(world: &mut World, at_home: &Shell, at_ch: &Shell)
         expected.iter().for_each(|part| assert!(text.contains(part), "no {part} in {text}"));
         serde_json::from_str::<Value>(&text).unwrap()
     };
-    at_home.run("support#collect-from-all-nodes");
+    at_home.run("monitor#collect-from-all-nodes");
     check(&["backup_age_ms", "Keys of is", "\"voters\""]);
-    at_ch.run("support#collect-from-all-nodes");
+    at_ch.run("monitor#collect-from-all-nodes");
     check(&["cannot notify the officers of order [id-", "\"scope\": \"[id-", "budgets"]);
 
     let (machine, ch) = (Shell::new(world.scratch()), node("ch", 1));
     for name in [node(HOME, 1), ch.clone()] {
         machine.set("NODE_DIR", world.d.node(&name).config.parent().unwrap().display());
         machine.set("LOG_FILE", world.d.log_of(&name).display());
-        machine.run("support#collect-on-one-nodes-machine");
+        machine.run("monitor#collect-on-one-nodes-machine");
         check(&["quorate_disk_free_bytes", "heartbeat_ms", "node.key: mode 100600", "started"]);
     }
 
@@ -127,7 +127,7 @@ pub fn bundles_hold_no_secret(world: &mut World, at_home: &Shell, at_ch: &Shell)
     assert_eq!(leaks(&log, &secrets), [PASSPHRASE]);
     std::fs::write(world.d.log_of(&ch), log).unwrap();
     machine.set("QUORATE_DEPLOYMENT", world.dir().display());
-    assert_eq!(machine.try_run("support#collect-on-one-nodes-machine").code, PARTIAL);
+    assert_eq!(machine.try_run("monitor#collect-on-one-nodes-machine").code, PARTIAL);
     let bundle = check(&["parse error at line", "keys.vault", "backup_age_ms"]);
     let missing = Vec::from_iter(bundle["missing"].as_object().unwrap().keys().cloned());
     assert_eq!(

@@ -45,9 +45,24 @@ const OF_CUSTODIAN: &[Source] = &[
     ("erasures", ListErasures::PATH, Some(&["budgets"])),
 ];
 
+const HELP: &str = "\
+The file contains:
+  of every node          its status, version, workers, members, raft groups and charter revision
+  of a home's node       custodians, fault tolerance, the backup's age, and moves of shares and objects
+  of a custodian's node  its key provider, budgets for erasures, and the archive's URL and problems
+  with --node-dir        settings, readiness, metrics, the system's version, load and memory,
+                         and the name, mode, owner and size of up to 500 files
+  with --log             the first line of up to 5,000 of the newest records, without debug records
+
+Of a node's files, the command opens only config.toml. It removes paths and passwords from URLs,
+the notes of a status, and the reasons for freezes. Ids of chats, accounts, keys and orders become
+pseudonyms, which differ in each bundle. With --node-dir, the command also asks all nodes if
+--deployment or QUORATE_DEPLOYMENT is set.";
+
 #[derive(Debug, clap::Args)]
+#[command(after_long_help = HELP)]
 pub struct SupportArgs {
-    /// The JSON file to create
+    /// The JSON file to create; an existing file is never replaced
     #[arg(long, value_name = "FILE", default_value = "quorate-support.json")]
     out: PathBuf,
     /// Add the settings, metrics and file names of a node on this machine; needs no certificate
