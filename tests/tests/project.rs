@@ -2,8 +2,16 @@
 
 #[path = "project/api.rs"]
 mod api;
+#[path = "project/findings.rs"]
+mod findings;
+#[path = "project/generated.rs"]
+mod generated;
+#[path = "project/metrics.rs"]
+mod metrics;
 #[path = "project/peer.rs"]
 mod peer;
+#[path = "project/routes.rs"]
+mod routes;
 #[path = "project/settings.rs"]
 mod settings;
 #[path = "project/trusted_core.rs"]

@@ -16,7 +16,6 @@ use quorate_log::{EntryRef, HexBytes};
 use quorate_protocol::api::StatementAck;
 use quorate_protocol::erasure::{Attestation, RemainingKeys};
 use quorate_protocol::peer::SignedTip;
-use quorate_tests::source::root;
 use serde_json::{Value, json};
 
 const DEPLOYMENT: DeploymentId = DeploymentId([0xde; 16]);
@@ -25,13 +24,7 @@ const CHAT: ChatId = ChatId([1; 32]);
 const NOW_MS: u64 = 1_800_000_000_000;
 
 pub fn require_current(name: &str, text: &str) {
-    let path = root().join("docs/api").join(name);
-    if std::env::var_os("QUORATE_WRITE_TABLE").is_some() {
-        std::fs::write(&path, text).unwrap();
-    }
-    let update = "QUORATE_WRITE_TABLE=1 cargo test -p quorate-tests --test project";
-    let is_current = std::fs::read_to_string(path).is_ok_and(|found| found == text);
-    assert!(is_current, "docs/api/{name} is out of date; run `{update}`");
+    crate::generated::check_file(&format!("docs/api/{name}"), text);
 }
 
 pub fn require_vectors(name: &str, vectors: &Value) {

@@ -3,14 +3,12 @@
 //! Names, types and meanings come from the structs. A node's defaults and ranges come from its
 //! parser, which is given each example without the setting, and with a value that is too large.
 
+use crate::generated::check_page;
 use crate::page;
 use quorate_deployment::config::{Config, ConfigError, example_custodian, example_home};
-use quorate_tests::source::root;
 use serde_json::{Value, json};
 use std::path::Path;
 
-const PAGE: &str = "docs/operations/settings.md";
-const MARK: &str = "<!-- tests/tests/project/settings.rs generates the rest of this page. -->\n";
 const NODE_FILE: &str = "config.toml";
 /// Each file, with the source and the name of its struct.
 const FILES: [(&str, &str, &str); 4] = [
@@ -159,12 +157,7 @@ fn render_file(file: &str, source: &str, name: &str) -> String {
 fn the_reference_of_settings_is_current() {
     let tables = FILES.map(|(file, path, name)| render_file(file, &page(path), name)).concat();
     assert!(tables.contains("| `shards` | 1 to 64 | `1` |"), "{tables}");
-    let current = [page(PAGE).split_once(MARK).unwrap().0, MARK, &tables].concat();
-    if std::env::var_os("QUORATE_WRITE_TABLE").is_some() {
-        std::fs::write(root().join(PAGE), &current).unwrap();
-    }
-    let update = "QUORATE_WRITE_TABLE=1 cargo test -p quorate-tests --test project settings";
-    assert!(page(PAGE) == current, "{PAGE} is out of date; run `{update}`");
+    check_page("docs/operations/settings.md", "settings", &tables);
 }
 
 #[test]
