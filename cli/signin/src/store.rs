@@ -1,4 +1,7 @@
 //! The service's records and log in one redb file. A commit is on disk when it returns.
+//!
+//! The store is not replicated, because an outage stops only logins and renewals, and devices renew
+//! long before they expire. It is the only record of who has which account, so it needs backups.
 
 use quorate_core::types::kv::Row;
 use quorate_core::types::{Kv, KvError, KvRead};

@@ -2,6 +2,11 @@
 //!
 //! It is RFC 8785, without `null`, and with no numbers but integers from 0 to [`INTEGER_MAX`].
 //! Members have ASCII names, so the order of their bytes is the RFC's order.
+//!
+//! A reader writes the parsed value again and compares the bytes. That one check covers every type,
+//! so no client has to copy the habits of serde, and no statement can be padded. Grants and tokens
+//! are exempt, so that JOSE libraries can write them: they expire within minutes, and no chain
+//! links to them.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};

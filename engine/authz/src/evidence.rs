@@ -5,6 +5,11 @@
 //!
 //! The form is `base64url(public key ‖ proof)` with one such pair for each signer, a space,
 //! and the signed text.
+//!
+//! The first log entry that uses a statement has its evidence. A refused request has none, because
+//! it costs an attacker nothing. Officers' statements keep their signatures, because each names one
+//! custodian, which accepts it once. The proof works only for Ed25519, and no release depends on
+//! it.
 
 use crate::deletion::pending::Cancellation;
 use crate::deletion::{Mandate, MandateRefusal};

@@ -1,6 +1,16 @@
 //! A device's signature of a chat's title, a contact's name, or its own name.
 //!
-//! All are JSON objects with a `name`. See `docs/decisions/0069-signed-names.md`.
+//! All are JSON objects with a `name`.
+//!
+//! The home stores these names, and could show its own account as a contact, or one chat as
+//! another. So a device signs each name that its user gives, together with the id, and none that it
+//! has only read. Another admin's signature does not count, because the home could show a chat of
+//! its own with a title that its own admin signed. A signature has no date, because a thief would
+//! choose it.
+//!
+//! A device's name counts only with the signature of that device, so neither the home nor a thief
+//! can rename another one. It is a message in the account's settings chat, because every custodian
+//! would keep a name in the account's chain for ever.
 
 use crate::chain::ChainId;
 use crate::envelope::{Envelope, Signature};

@@ -2,6 +2,11 @@
 //!
 //! Only a present key's signature counts by itself. A thief can backdate, so no verifier chooses a
 //! key by a date that the signer wrote.
+//!
+//! A period needs no revision of the charter, or all companies would have to meet for each renewal.
+//! Both the identity key and the first log key sign it, so neither an old disk nor the root keys
+//! are enough. If each log key signed the next, a thief could continue that chain, and a rollback
+//! would break it.
 
 use crate::envelope::{Envelope, EnvelopeError};
 use quorate_core::crypto::labels::SIGN_KEY_PERIOD;

@@ -2,7 +2,16 @@
 //!
 //! Each node pins one [`NodeKey`] for each peer. Before the first share, it pins the first key that
 //! it sees. Then it is *strict*, and pins only keys that officers approved, or that a pinned peer
-//! has endorsed. `docs/decisions/0022-officers-approve-key-access.md` has the reasons.
+//! has endorsed.
+//!
+//! Operators issue certificates alone, so a certificate cannot stand for the officers' consent. The
+//! pins are in a file and not in the replicated state, because the peers write that state. A node
+//! carries its own endorsements, so a node that was down accepts a new leader even if no endorser
+//! runs.
+//!
+//! A new node has no state, and must believe whoever reaches it first. It becomes strict when it
+//! meets a node that knows of a share. The others accept it only after that, and only if all its
+//! pins are theirs, too.
 
 use quorate_core::crypto::node_key::{NodeClaim, NodeKey, NodePublic};
 use quorate_core::types::NodeId;

@@ -2,6 +2,10 @@
 //!
 //! They share ids, keys, timers, holds and deletions with messages. [`table::ANNOTATION_RUN`] says
 //! which ids they have, so one read counts or skips any number of consecutive ones.
+//!
+//! The home leaves annotations out unless a reader asks, so a client cannot forget to skip them. An
+//! annotation of a deleted message stays readable from old disks until its own epoch gets a new
+//! key. Replacing those keys at once would let one deletion open any number of epochs.
 
 use crate::deletion::withheld::hides;
 use crate::read;

@@ -1,6 +1,11 @@
 //! Summarises a chat's statements for its members, each at its place among the messages.
 //!
 //! Place and time come from the shard's log, because a signer chooses its statement's date.
+//!
+//! A summary has no signature, so clients never sign or open anything because of it. The signed
+//! statements would not serve: a client cannot tie another account's device to that account, and
+//! joins contain invite keys, which only admins may know. A service message from the signer's
+//! client would not serve either, because a hostile client leaves it out, and a timer deletes it.
 
 use crate::read;
 use crate::rows::{ChatRow, KvResult, table};

@@ -1,4 +1,7 @@
 //! Read marks, and the views that they count in channels.
+//!
+//! A read mark is an id without a time. Writing a message sets its author's mark, so nobody has to
+//! mark their own messages as read.
 
 use crate::command::NewMark;
 use crate::read;

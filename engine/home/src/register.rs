@@ -11,6 +11,14 @@
 //!
 //! Only the register of shard 0 is published. A shard does not know its number, so the others also
 //! enter the events that reach every shard.
+//!
+//! The command that causes an event also enters it, so no crash can separate the two. Entries have
+//! no signature. A node signs the journal when it is read, so a new CA does not invalidate old
+//! entries.
+//!
+//! A custodian records whatever entry the home calls its newest, because it cannot tell a restore
+//! from a rollback. The audit judges that. Custodians do not store the entries, because they would
+//! learn legal bases and the names of operators.
 
 use crate::backup::compare::blocks;
 use crate::moderation::COUNTED_MS;

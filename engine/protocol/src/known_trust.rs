@@ -1,6 +1,14 @@
 //! How a client follows revisions of the charter and key periods, and never goes back.
 //!
 //! `docs/api/trust.md` has the rules. The TypeScript SDK applies them to the same vectors.
+//!
+//! Custodians endorse a revision's trust file, so no client has to parse a charter. They sign with
+//! the identity key and the founding key. Present log keys would not do, because an old client
+//! knows exactly those that may have been stolen. A period needs no earlier one to verify it, so a
+//! client that is years behind needs one request.
+//!
+//! A client never skips the check of a certificate to ask for news. Otherwise anybody on the
+//! network with former root keys could give it a false home.
 
 use crate::api::{EndorsedText, TrustNews};
 use quorate_authz::canonical::canonical;

@@ -17,6 +17,15 @@
 //! RepairParts  the holders      compute parts of the missing shares, and seal them
 //! Repair       that custodian   joins these parts, checks the commitments, and stores the shares
 //! ```
+//!
+//! A move has no step that aborts it, because a home could then abort the new shares and retire the
+//! old ones. Each dealer checks a key's *origin*, the hash of all commitments of its first split.
+//! Otherwise a home could store a share that it knows in place of a missing one, and learn the real
+//! share from the published checks.
+//!
+//! A repair needs no spare dealer and no approval, because the commitment exposes every lie, and
+//! nothing is destroyed. It cannot name a lying dealer, and it can fail below an inner gate with a
+//! threshold above one. Only a refresh helps in these cases.
 
 use crate::limits::{KEYS_PER_REQUEST_MAX, SHARES_PER_REQUEST_MAX};
 use quorate_core::crypto::seal::ENCAPSULATED_LEN;

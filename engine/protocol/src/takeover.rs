@@ -4,7 +4,15 @@
 //!  claim N ──▶ custodians that open and block accept it ──▶ confirmation N ──▶ all custodians
 //! ```
 //!
-//! The home's offline identity key signs both steps. See `docs/decisions/0017-one-home-at-a-time.md`.
+//! The home's offline identity key signs both steps.
+//!
+//! A takeover has a number and the hash of the new cluster's random token, which no backup
+//! contains. A custodian accepts only the first claim of each higher number. Any two sets of
+//! custodians that can both open and block every policy overlap, so a number is confirmed only
+//! once.
+//!
+//! Custodians pass confirmations on to each other, but no claims. Otherwise one custodian could use
+//! a failed claim to stop the running home. `docs/reasons.md` has the rejected alternatives.
 
 use crate::binary::Binary;
 use quorate_core::crypto::labels;

@@ -3,6 +3,18 @@
 //! Each signature covers the deployment, the custodian, the chain and the statement's hash. A voucher
 //! for a statement that the custodian does not hold has its own label, so it cannot pass for an
 //! acknowledgement. Count vouchers only after [`Vouched::verified`].
+//!
+//! Only an account's tip has a time of signing, so that a home cannot hide a recovery behind an old
+//! tip. Clients warn about an old tip but accept it, or a device with a wrong clock could not
+//! revoke another.
+//!
+//! An acknowledgement stays valid for ever. So a home could report the retry of a removal as done,
+//! although a later statement has added the member again. A retry therefore has a random challenge,
+//! which a custodian signs only if the change still holds. A time would not do, because clocks
+//! differ by minutes. A new statement has a random nonce, and needs no challenge.
+//!
+//! A retry cannot simply sign a new statement: if the first removal took effect, the second is
+//! refused, and refusals are not signed.
 
 use crate::limits::APPROVED_MAX;
 use crate::signature::{StatementError, check_custodian, check_signature, signed};

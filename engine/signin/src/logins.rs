@@ -8,6 +8,11 @@
 //! Each step is sealed and travels with the caller, so the service remembers nothing until a
 //! provider has vouched for somebody. The key exists only in memory: after a restart, no ticket
 //! can be used a second time, because none opens.
+//!
+//! A device gets its ticket by a redirect to a listed app or to loopback. If it polled for the
+//! result, anybody could collect the login of a victim who opens their link. Only the login with a
+//! code polls, after a warning. The person types that code after the login, because a hostile
+//! service could fill in any earlier form.
 
 use crate::api::{Login, Suggested};
 use crate::refusal::{Refusal, SignInCode};

@@ -1,4 +1,9 @@
 //! Usernames and display names. Source: Unicode Technical Standard 39.
+//!
+//! A username has three forms. The stored form keeps `ß`, `ı` and `ς`, because the name is
+//! misspelled without them. The folded form decides whether two spellings are the same name;
+//! clients compute it, so it uses only what every platform has. The skeleton decides whether two
+//! names look alike, and only the service computes it.
 
 use crate::refusal::{Refusal, SignInCode::NameInvalid};
 use unicode_normalization::UnicodeNormalization;

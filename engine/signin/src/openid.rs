@@ -2,6 +2,10 @@
 //!
 //! Only a field that the service uses is parsed, so the form of the others cannot fail a login.
 //! An error names the field. It quotes no token, nonce or claim about the person.
+//!
+//! The library `openidconnect` parses keys and verifies signatures, but not these messages. It
+//! fails if any standard field has another type, and real providers send a list for `email` or a
+//! string for `expires_in`. So the checks of issuer, audience, nonce and times are in this module.
 
 use crate::api::{Login, Suggested};
 use crate::logins::Identity;

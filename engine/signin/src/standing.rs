@@ -1,4 +1,6 @@
 //! What the custodians say about an account, and what follows from it for the service's records.
+//!
+//! The service keeps no list of devices. It asks the custodians instead.
 
 use crate::directory::{self, AccountRecord, Claim, LogEntry, Sponsor};
 use quorate_authz::chain::{STATEMENT_AGE_MS_MAX, STATEMENT_AHEAD_MS_MAX};

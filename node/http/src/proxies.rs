@@ -2,6 +2,15 @@
 //!
 //! One rule covers every chain: only a listed proxy may name the address before it. A proxy that
 //! forwards TCP does so with the PROXY protocol, and one that reads HTTP with `X-Forwarded-For`.
+//!
+//! Counting hops instead would let a caller who bypasses one proxy choose its address. `Forwarded`
+//! and `X-Real-IP` are ignored, because a proxy passes on the headers that it does not write. A
+//! server cannot tell that a listed proxy fails to name its callers, so an address selects only
+//! limits, never rights.
+//!
+//! The first bytes show whether a proxy uses the PROXY protocol. Its specification advises against
+//! such detection, because a caller could send the header. Here only a listed proxy may, and one
+//! that names no caller already lets callers write `X-Forwarded-For`.
 
 use axum::http::HeaderMap;
 use quorate_deployment::config::ProxyRange;

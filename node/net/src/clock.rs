@@ -1,6 +1,9 @@
 //! The wall clock of a node, and its comparison with other clocks.
 //!
 //! A custodian's nodes compare with each other, a home's nodes with the custodians.
+//!
+//! Certificates are still checked by the system clock, because a node must authenticate a peer
+//! before it believes that peer's time.
 
 use crate::peer::{Answer, PeerIdentity, Service, ServiceError};
 use async_trait::async_trait;

@@ -1,6 +1,14 @@
 //! Opens every outgoing TCP connection of a real machine, directly or through a proxy.
 //!
 //! A proxy only gets `CONNECT` (RFC 9110, 9.3.6). The caller runs TLS through that tunnel.
+//!
+//! An HTTP client such as `reqwest` could not carry the protocol between nodes, so this uses the
+//! parts of `hyper-util`. `HTTPS_PROXY` and `NO_PROXY` are the only settings, because companies set
+//! them already.
+//!
+//! Three kinds of connection never use a proxy. Loopback would reach the proxy's own machine.
+//! Within a cluster, the proxy would be a single point of failure for raft. Without TLS, it could
+//! read and change the data.
 
 use futures::future::BoxFuture;
 use http::Uri;

@@ -1,4 +1,8 @@
 //! One thread for the whole process, which computes while the processors have time to spare.
+//!
+//! A new custodian checks and joins the parts of a move here. Work that other requests can wait
+//! for, such as `apply` or a read of the store, must keep the normal priority. Only Linux has
+//! priorities for single threads, and they do not count between containers.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock};

@@ -11,6 +11,10 @@
 //!
 //! Catch panics in work whose input another party chooses, and that stores nothing itself.
 //! Otherwise one bug would let that party stop every node of a cluster.
+//!
+//! Stopping is the default because a forgotten exception causes a restart that everybody sees,
+//! while a forgotten mark on a critical task would lose data in silence. `panic = "abort"` would
+//! allow no exception, and an abort can write keys into a core dump.
 
 use futures::FutureExt;
 use std::cell::Cell;

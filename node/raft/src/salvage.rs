@@ -2,7 +2,15 @@
 //!
 //! The intact rows become a snapshot, which the next start loads. Rows are given up only if the log
 //! has lost its beginning, so a new node gets a snapshot too, and cannot compute another state.
-//! The caller must [remove the present peers](crate::recover). Decision 55 has the reasons.
+//! The caller must [remove the present peers](crate::recover).
+//!
+//! Only listed tables may lose rows. In the others, a missing row can mean "allowed", or make
+//! `apply` fail. A warning would not help, because nobody could say which tombstone or revocation
+//! is lost.
+//!
+//! The log entries that the file lacks are applied again. The salvage refuses if one of them reads
+//! a lost row, because an acknowledged deletion could then fail. Entries that the leader never
+//! answered are exempt.
 
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::{self, AppliedState, Reader};

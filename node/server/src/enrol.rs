@@ -1,4 +1,12 @@
 //! The commands that set up a node on its machine.
+//!
+//! The command `run` is for containers, whose orchestrator repeats one command. It enrols only a
+//! directory that has never taken a token, so a changed ConfigMap cannot change a running company's
+//! node. A person still unlocks each new node once, or a Kubernetes Secret could open it at every
+//! start.
+//!
+//! Kubernetes gives the group access to every file of a volume at each start. The node removes that
+//! access again, because accepting it would weaken the check of file modes on every machine.
 
 use crate::arguments::{Common, Enrol, Prepare, Run, Seal, UNIT_DIR};
 use crate::{Exit, failed, misconfigured};

@@ -2,6 +2,9 @@
 //!
 //! The key travels as 64 hex digits, which are also valid base64. Nothing that the program prints
 //! gets into an error, because it may be a secret.
+//!
+//! A command names its credential, and the node checks where that is stored. It refuses only when
+//! it makes the slot: a refusal at a later start would stop the honest node, but no thief.
 
 use crate::provider::{OwnProvider, system_error};
 use crate::vault::draw;

@@ -1,6 +1,10 @@
 //! The release budgets that officers decide: the overall one, and extra budgets of accounts.
 //!
 //! An audit applies the same functions to its own rows, so both count alike.
+//!
+//! These budgets protect users, so they are decisions of officers and not settings of an operator.
+//! An account's extra budget pays first, so that an export leaves the ordinary budget to the
+//! account's other devices.
 
 use super::tables::{self, ExtraBudget, ExtraBudgets, Spender};
 use super::{ACCOUNT_BUDGET, BUDGETS, Budget, HOME_NODE_BUDGET, HOUR_MS, OVERALL_BUDGET};

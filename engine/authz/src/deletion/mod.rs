@@ -7,9 +7,13 @@
 //! the time. The home checks that the messages belong to the account and to the named epochs. A
 //! mandate therefore opens no more than a grant from the same device, but works while the device is
 //! offline. It names each epoch's round, so it does not open the key that replaces the deleted one.
-//! The exceptions are in `docs/decisions/0068-rounds.md`.
+//! The exceptions are in `engine/home/src/apply/deletions/rounds.rs`.
 //!
 //! Release counts, lease keys and budgets are tracked in the custodian's state.
+//!
+//! A mandate survives its signer's departure or closing. A revocation, a removal or a demotion ends
+//! it, because that is how a thief is stopped. A bot gets no mandate: its key is often on a server
+//! of the home's own company, which could then read the bot's chats at any time.
 
 pub mod pending;
 pub mod restores;

@@ -1,6 +1,12 @@
 //! Which deletions are pending before anything is destroyed, and who can cancel them.
 //!
-//! Homes and custodians both apply these rules. See `docs/decisions/0021-pending-deletions.md`.
+//! Homes and custodians both apply these rules.
+//!
+//! The statement itself says that it is pending, because a custodian and a restore cannot count
+//! messages. The limit for deleting at once applies to the chat and not to each admin, because the
+//! thief of an admin's device can appoint more admins. Revoking a device does not cancel its
+//! deletions, because an identity authority can revoke devices, and must not be able to undo a
+//! deletion.
 
 use super::{Deletion, MandateContext, MandateRefusal};
 use crate::envelope::Envelope;

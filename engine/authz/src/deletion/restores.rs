@@ -2,7 +2,11 @@
 //!
 //! A restored home uses the ids after its backup again. So each chat lists the restores that it has
 //! been through, and a statement names that list. Two lists differ from the first id at which their
-//! clusters parted, like timelines in PostgreSQL. See `docs/decisions/0110-name-the-restores.md`.
+//! clusters parted, like timelines in PostgreSQL.
+//!
+//! A restored home cannot skip the lost ids instead, because it does not know how many the lost
+//! home gave out. Naming each message's hash would make a client read every message of a range that
+//! it deletes.
 
 use quorate_core::types::bound::AtMost;
 use quorate_core::types::{MessageId, WallMs};

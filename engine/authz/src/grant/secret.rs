@@ -4,6 +4,9 @@
 //! contains the hash of a random secret, like the code challenge of PKCE (RFC 7636). The client
 //! sends the secret to the home only. The secret is also the seed of a signing key, with which the
 //! home proves to custodians that it has the secret (RFC 7800).
+//!
+//! The grant has both the hash and the public key, because the home checks the secret for every
+//! request, and a hash is much cheaper than deriving a public key.
 
 use super::{GRANT_BYTES_MAX, Grant};
 use quorate_core::crypto::labels::SIGN_LEASE;

@@ -5,6 +5,11 @@
 //!
 //! Each statement names the code that it replaces, so the codes form a chain of their own. A fork
 //! of the account therefore cannot put them in dispute, or bring a used code back.
+//!
+//! One statement adds the device, revokes the others and replaces the code, so that a thief cannot
+//! act between these steps. An announcement names one intent, or a later thief would inherit every
+//! power. The announcing device must act after the wait. If the change happened by itself, a
+//! custodian that missed the veto could carry it out together with a liar.
 
 use super::{ANNOUNCEMENTS_MAX, AccountStep, IdentityRefusal, Intent};
 use super::{AUTHORITIES_MAX, check_authorities, check_lifetime, require_signed};

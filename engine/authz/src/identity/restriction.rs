@@ -2,6 +2,16 @@
 //!
 //! A restriction defends the account, so nothing that a thief can bring about may delay it: not a
 //! full account, a statement dated ahead, or many branches. Its bytes were paid for in advance.
+//!
+//! A restriction can bypass the home, so nobody could give it a number in the chain. It has no
+//! vouchers either: no later statement outdates it, so a home could keep a thief's for years. One
+//! authority ends a device's access but not its veto, or it could revoke the only device that can
+//! veto its recovery.
+//!
+//! A revocation lists which of its device's additions stay. A thief can list a device whose
+//! statement a compromised home holds back. Refusing that would make the result depend on the order
+//! of arrival. So custodians sign that the revocation keeps an unknown device, clients show it as
+//! unfinished, and the owner revokes the device again.
 
 use super::history::RestrictionSet;
 use super::{

@@ -25,6 +25,18 @@
 //! the admin behind it may not read, and an invite ends with its issuer's admin rights.
 //!
 //! Handing a chat over or leaving it last cannot be undone, so the device has to announce it first.
+//!
+//! Subscribers exist because each change of members takes the next number in the chain, which
+//! allows only a few joins a second. A chain that merged concurrent joins would be faster, but
+//! custodians could then not tell a race from a home that shows them different histories. A
+//! subscriber has no role, so every rule that asks for a member refuses it. A public chat does not
+//! allow subscribers by itself, because its admins could then not see who reads.
+//!
+//! An import stores years of messages under the keys of one day. So the genesis of an imported chat
+//! names its archive, and a member who is added there without history gets no key that exists
+//! already. Giving the keys Telegram's dates would close a fresh import to its own importer, and
+//! only the home knows the first epoch after an import. A mere mark for imported chats would let
+//! the export of one archive open the chats of all others.
 
 mod rights;
 mod statement;

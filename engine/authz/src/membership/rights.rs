@@ -2,6 +2,10 @@
 //!
 //! There is no state. The genesis fixes a chat's kind for ever, and [`ChatKind::permits`] depends
 //! only on that kind, the role and the action.
+//!
+//! The archive of an import is a kind of its own, because lists of chats have no key with which to
+//! read a mark in a profile. That kind allows no second member, so nobody can hide a shared chat
+//! with it.
 
 use crate::standing::Role;
 use quorate_core::refusal::require;

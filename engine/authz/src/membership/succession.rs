@@ -3,6 +3,9 @@
 //! Custodians and the home learn of a closing at different points of a chat's chain. So a closing
 //! never changes the rows that the chain wrote. The acting admin is stored beside them, and follows
 //! from the members and the closed accounts in whatever order they arrived.
+//!
+//! A chat ends when its last member leaves, because nobody could read or delete it afterwards.
+//! Refusing that departure would trap a later admin, since only the creator can delete a group.
 
 use super::{ChatSummary, Member};
 use crate::identity::ANNOUNCEMENT_WAIT_MS;

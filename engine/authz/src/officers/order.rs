@@ -1,4 +1,8 @@
 //! The text of a disclosure order, as an officer signs it.
+//!
+//! An account can be in more chats than one order may cover, so an order can narrow them by a range
+//! of ids. If each custodian took the first chats instead, custodians with different memberships
+//! would take different ones, and officers could not tell what is left out.
 
 use super::{DocumentHash, OfficerKey};
 use crate::chain::STATEMENT_AHEAD_MS_MAX;

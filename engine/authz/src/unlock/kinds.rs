@@ -1,6 +1,12 @@
 //! The kinds of key slot that a cluster allows, and the slots that its new nodes get.
 //!
-//! The reasons are in `docs/decisions/0062-kinds-of-slot.md`.
+//! The allowed kinds are in the descriptor and not in raft, because a node makes its first slot
+//! before raft runs. The list only grows: a disk from the time of a key file has keys that are
+//! still in use, so a shorter list would hide that risk.
+//!
+//! A new node brings no kind that its peers lack. So the identity key alone cannot put a
+//! custodian's keys under a key file. These checks prevent mistakes; they do not stop somebody who
+//! controls a running node.
 
 use super::slot::{SlotError, SlotKind, SlotPublic};
 use serde::{Deserialize, Serialize};

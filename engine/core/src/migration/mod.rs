@@ -11,6 +11,10 @@
 //!
 //! A row type names its predecessor with [`Migrate`](crate::types::table::Migrate),
 //! as in Garage's `src/util/migrate.rs`.
+//!
+//! Old row types are never deleted, because a backup can be older than any running version, and a
+//! lagging node has older rows than its leader. A conversion sees only the value of one row. To
+//! change a key or to combine rows, add a new table and a command that fills it.
 
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,9 @@
 //! The algebra in `sharing` enforces a policy, not a check in this module. Comparable systems have
 //! shipped an AND gate that gave one child the whole secret, so `tests/sharing/secrecy.rs` tests
 //! every subset of custodians.
+//!
+//! The check of failure domains finds only what custodians declare about themselves. People have to
+//! find out whether two of them secretly belong together.
 
 mod analyse;
 mod canonical;

@@ -2,6 +2,10 @@
 //!
 //! The text does not depend on the reader's types, so a later version can add a field to them.
 //! `docs/format.md` has the rules, under "Exact text".
+//!
+//! These documents contain each other, so the text is not put into a JSON string as a statement's
+//! is: nobody could read four levels of escapes. Their keys are not sorted as in RFC 8785, whose
+//! numbers end at 2⁵³, and which would make a verifier write the text out again.
 
 use serde::de::{DeserializeOwned, Error as _, MapAccess, SeqAccess, Visitor};
 use serde::ser::Error as _;

@@ -2,6 +2,9 @@
 //!
 //! The codec writes the number, then the variant's fields as one byte string. So the order in the
 //! source means nothing, and a reader can skip a variant that it does not know. JSON has the names.
+//!
+//! All unknown refusals of a type are one value, which is neither a success nor final. So these
+//! types stay small, and a custodian cannot put its own bytes into a home's rows.
 
 use super::bound::NUMBERED_MARKER;
 use super::codec;

@@ -2,7 +2,14 @@
 //!
 //! A command writes into a [`Transaction`]. Either all its changes reach the store, or it has
 //! exceeded a table's largest row, and none does. That depends only on the command and the state,
-//! so all nodes decide alike. See `docs/decisions/0056-bounds-and-quotas.md`.
+//! so all nodes decide alike.
+//!
+//! The limit on rows is a last defence, which no honest command reaches. A check before the first
+//! write would make each command predict all its rows, and one that forgot would stop every node.
+//!
+//! Passing over too many rows only panics in builds with assertions. If it refused the command, an
+//! attacker could make a removal too slow to succeed, and two versions of the program could count
+//! differently.
 
 use super::kv::{Kv, KvError, KvRead, Row, RowVisitor};
 use super::layers::{Rows, Span, merged};

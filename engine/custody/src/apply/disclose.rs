@@ -3,6 +3,15 @@
 //! An order opens a key only while its status here allows releases, and only for a chat and dates in
 //! its scope. Those dates must have ended before it was submitted. No other permission opens a deleted
 //! or expired key that a legal hold keeps.
+//!
+//! An epoch needs no successor to be released. Storing one would prove nothing, because a hostile
+//! home stores junk. An epoch is not dated by the earliest id among its keys, because a home could
+//! add a backdated key to a later epoch. A replacement that was stored after the order is still
+//! released, or one deleted message would hide a week from the court.
+//!
+//! A key is refused unless all keys of its epoch and of the next one were read. Otherwise a home
+//! could push the real first key beyond the limit of that read, and so move the epoch into the
+//! order's dates.
 
 use super::release::{Denial, Permission, ReleaseCall};
 use super::{Draft, Run};

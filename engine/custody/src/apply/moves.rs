@@ -12,6 +12,9 @@
 //! - `Moved` is the only tombstone that a share can replace, and only one of a later generation.
 //!
 //! The leader has verified the other custodians' signatures. `apply` checks the state again.
+//!
+//! A dealer records the new policy with each share, and attests it at a deletion. Attesting all
+//! approved moves would save that write, but an unused approval would then block proofs.
 
 use super::{Draft, Run, planted};
 use crate::command::reply::Effect;

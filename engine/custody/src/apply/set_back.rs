@@ -2,6 +2,10 @@
 //!
 //! Whatever is dated later than the new time has really happened before it. So a wait that starts
 //! again at the new time is never too short, and a bucket that refills from then on gains nothing.
+//!
+//! Not everything returns. Whatever expired by the false time stays gone, including kept deletion
+//! statements and the counts of used grants. The jump has refilled the budgets, and signed dates
+//! stay as they are.
 
 use super::Run;
 use super::decisions::{ActionResult, conclude, impossible};

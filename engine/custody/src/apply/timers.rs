@@ -1,6 +1,14 @@
 //! Checks the expiry of a new share against the timer in its chat's chain.
 //!
-//! See `docs/decisions/0024-signed-timers.md`.
+//! If only the home knew the timer, it could split keys that never expire, or let the keys of a
+//! chat without a timer expire. The share's epoch chooses the timer. A date or a position in the
+//! chain would not do, because the home could claim an older one.
+//!
+//! A share that does not fit is refused, and the home may send it again. The custodian never
+//! corrects the expiry, because one that lags behind would then destroy a key that must stay.
+//!
+//! An epoch may differ from the timer only for an edit or a deletion that a member has signed.
+//! Edits are not in the chain, because the chain stays for ever and would show who edited when.
 
 use super::Run;
 use crate::command::StoreItem;

@@ -1,6 +1,15 @@
 //! Decides what a leader proposes for the statements that homes and peers send.
 //!
 //! The caller has [verified](Vouched::verified) all vouchers.
+//!
+//! A voucher counts only while its log key is present. A liar could use that by ending its own key,
+//! so some checks are relaxed for a statement with one present voucher. Even then, the account must
+//! have had the signing device. Otherwise the home and one custodian could eject ordinary members,
+//! and choose who inherits a chat.
+//!
+//! A custodian does not store a doubtful statement without its effect: its signed tip and the
+//! liar's would be a quorum, and the next custodian would apply the statement in full.
+//! `docs/reasons.md` explains vouchers.
 
 use crate::command::{ChainPosition, Chained, Command};
 use crate::state::accounts::account_history;

@@ -1,6 +1,14 @@
 //! Decides which time a leader gives its commands, and what it proposes while that time is wrong.
 //!
-//! See `docs/decisions/0060-confirmed-time.md`.
+//! The nodes of one custodian share a time source, so only another company can find its errors. A
+//! limit for each step would not help: a log can be idle for years, and small steps add up.
+//!
+//! The leader dates commands by its own clock, but no later than the latest clock that confirms it.
+//! So one liar among several peers cannot lower the time. These rules run at the leader and not in
+//! `apply`, because only the leader can know that an answer is fresh.
+//!
+//! While the time is wrong, the leader proposes only restrictions, and what is needed to correct
+//! the time. Other requests are told to try again, so that nothing is refused for good.
 
 use crate::command::{ChainKind, ChainPosition, Command, KeyEventKind};
 use crate::state::log::waiting::{WaitsFor, has_stored_shares, waits_for};

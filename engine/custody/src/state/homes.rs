@@ -1,6 +1,12 @@
 //! What belongs to each home, and which of its clusters this custodian serves.
 //!
-//! See `docs/decisions/0045-several-homes.md`.
+//! A key id ends with a tag of its home. Without the tag, a home that learns another's key id could
+//! have a tombstone stored for it at a custodian that lacks the share. Shares are not stored by
+//! home and key id, because logs, proofs and shreds name a key by its id alone.
+//!
+//! An account has a separate release budget at each home. Otherwise any home with a grant could use
+//! it up, and every home could watch it. `docs/reasons.md` has the reasons for the design of
+//! several homes.
 
 use crate::state::rows::Withdrawals;
 use crate::state::{tables, view};

@@ -1,6 +1,11 @@
 //! Decides which nodes and key slots may get a custodian's keys, and which keys a node accepts.
 //!
-//! The reasons are in `docs/decisions/0022-officers-approve-key-access.md`.
+//! Officers approve a node's transfer key and not its TLS key, which operators can replace alone.
+//! They approve the fingerprint of a finished key slot, because an operator could use a general
+//! permission for a passphrase of their own.
+//!
+//! A node asks both its own state and the leader. Its own state may be from before the first share,
+//! when nothing needs an approval.
 
 use crate::state::log::waiting::has_stored_shares;
 use crate::state::rows::VersionState;

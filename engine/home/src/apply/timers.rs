@@ -1,6 +1,10 @@
 //! Starts the timers of seen objects, and ends all timers that are due.
 //!
 //! Only the undisputed time of a `Sweep` or `EndDue` ends a timer, so no single clock can.
+//!
+//! The timer of a seen object ends in a deletion that its recipient has signed. An expiring key
+//! would add little, because the object's first key must be destroyed, too, and only a deletion
+//! does that.
 
 use crate::apply::context::Context;
 use crate::apply::deletions::{

@@ -13,6 +13,10 @@
 //!
 //! The leader hands each deletion statement to the custodians. A restore gets
 //! them back and repeats them, so that it shows no deleted content.
+//!
+//! A shard serves users only while it is open. The phase is replicated, because a file on one node
+//! would not stop another node from leading and serving first. A recovered shard stays closed until
+//! a takeover, because its former nodes have the same token and could return.
 
 pub mod compare;
 pub mod incarnation;

@@ -12,7 +12,14 @@
 //!
 //! Invariant: an item that was removed in an era is encrypted under a key that was in use in that
 //! era, or it is on the list of the era's first key. So it needs no key that other holders let go.
-//! See `docs/decisions/0078-preserve-held-content.md`.
+//!
+//! Removed rows move to tables that no query of a user reads, so none can show them by mistake.
+//! Postponing the deletion would show members what its author has deleted. On the new key's list,
+//! the records would open for every reader's grant. Asking the custodians before each deletion
+//! would stop deletions whenever they are away.
+//!
+//! The holders must satisfy a policy, so one custodian cannot make a home keep content. The rows
+//! outlast the hold by a day, so that a late renewal or a custodian's rollback does not lose them.
 
 use super::read::{has_waited, retired};
 use super::rows::{Era, HoldRow, Preserved};

@@ -8,7 +8,16 @@
 //!
 //! Each epoch counts its *removals*. Each of its keys *covers* a number of them: it opens nothing
 //! that those removed. A deletion notes the count, and is complete when every key that covers
-//! fewer is destroyed. See `docs/decisions/0012-replace-the-key.md`.
+//! fewer is destroyed.
+//!
+//! The list of record keys is committed with the new key's shares, before any share is sent. So any
+//! leader can finish without knowing either key. A key seals only one list, because a refused list
+//! would stay in the log and open what a corrected one leaves out.
+//!
+//! A deletion that arrives after the list was made waits for the next key. It does not cancel the
+//! switch, so frequent deletions cannot delay earlier ones. The new key is not leased, so
+//! replacements cannot extend a lease. `docs/reasons.md` explains why the data is not encrypted
+//! again.
 
 pub mod admin_list;
 pub mod hand_over;

@@ -1,4 +1,9 @@
 //! Determines what a deletion removes, and which epochs its statement must name.
+//!
+//! Raft logs can hold copies of a message under other keys. For example, a write is encrypted in
+//! epoch 4 and refused, and its retry is stored in epoch 5. So a deletion also covers the epochs of
+//! a message's former and refused revisions, and recent *stained* epochs. An epoch is stained if
+//! the home refused a write under its key, or if the raft term changed while it was open.
 
 use super::read::rekey;
 use super::stalled::stalled_epochs;

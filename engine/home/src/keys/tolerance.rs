@@ -1,6 +1,11 @@
 //! Computes the fault tolerance of stored data from the shares that custodians have confirmed.
 //!
 //! A shard counts the keys of its epochs by class, so the work does not grow with their number.
+//!
+//! A custodian that answers need not have a share of every key, so answers alone would overstate
+//! the tolerance. A deletion switches to its new key at the write margin, and the tolerance is
+//! lower until the other shares arrive. Waiting for every custodian would let one of them delay all
+//! deletions.
 
 use crate::moves::state;
 use crate::read;

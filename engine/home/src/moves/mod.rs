@@ -7,6 +7,10 @@
 //!
 //! The words with capitals are [commands](crate::command::MoveStep). Nothing is destroyed before
 //! `Switch`, so a new leader simply moves the keys of an interrupted batch again.
+//!
+//! `Switch` is one command for a whole batch, so it is atomic with respect to deletions and
+//! crashes. Smaller batches would shorten it, but each batch costs every new custodian two
+//! decapsulations for each dealer.
 
 pub mod decide;
 pub mod in_use;

@@ -1,4 +1,8 @@
 //! The shares that never reached their custodian, and that the other custodians must repair.
+//!
+//! A home seals each share to a key that lives for six days, so a custodian that is down for longer
+//! loses that share. Sealing it to a long-lived key would undo the purge after a deletion. Waiting
+//! until a user opens the key would leave old chats with too few shares.
 
 use crate::rows::{EpochRow, KvResult, LeafState, table};
 use quorate_core::types::kv::KvRead;

@@ -1,4 +1,9 @@
 //! Decides whether a chunk has enough copies for a promotion or a removal of a voter.
+//!
+//! Raft does not know the files of chunks, so a removed node could take the last copy with it. At
+//! least half of the resulting voters must therefore confirm a copy, and a new voter must be among
+//! them. The change names the voters for which it was checked, so that two commands cannot each
+//! rely on the node that the other removes.
 
 use quorate_core::types::NodeId;
 use std::collections::BTreeSet;

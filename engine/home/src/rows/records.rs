@@ -1,4 +1,9 @@
 //! Stores a record, and reads its header without its content.
+//!
+//! The store cannot tell a row's size without loading it, and a record can have a mebibyte. So a
+//! record above 2 KiB has a second row with its size and its metadata. Pages are measured and
+//! deletions are planned with these rows, so that one account cannot make a shard load hundreds of
+//! mebibytes. Code that changes a record's row must keep the second row in step.
 
 use super::table;
 use super::{KvResult, RecordHeader, RecordRow};

@@ -2,6 +2,10 @@
 //!
 //! The code that deletes chats, closes accounts, writes and loads backups, and sweeps reads these
 //! properties from [`TABLES`](super::table::TABLES). It has no list of tables of its own.
+//!
+//! No property has a default, because a forgotten table would leave deleted data on the disk. The
+//! compiler cannot tell whether a row describes a past event, so a reviewer must question each
+//! table that never expires or that the whole shard owns.
 
 use crate::limits::METADATA_MS_MAX;
 use quorate_core::types::table::{StartsWith, Table};

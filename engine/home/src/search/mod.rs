@@ -2,6 +2,8 @@
 //!
 //! A home stores no index. It joins the texts of an epoch into a [`TextBlock`], and scans that.
 //! A block may be older than a deletion, so [`Search::is_shown`] has the last word on each match.
+//! So deletions and timers need not invalidate a block, and all members share one.
+//! `docs/reasons.md` explains why there is no index.
 
 mod block;
 

@@ -10,6 +10,9 @@
 //! The state keeps the root of each bundle and the keys, so it can verify every file. A file's name
 //! and bytes depend only on its content, so two writers never conflict. Disclosed fields expire
 //! when their key is deleted, whatever the storage does with the file.
+//!
+//! The keys are not wrapped, because they are exactly as confidential as the rows that they
+//! replace.
 
 mod files;
 

@@ -1,6 +1,11 @@
 //! Moves shares to the current wrapping key after a rotation, at a limited rate.
 //!
 //! Progress is not stored. Each share names its version, so a new leader simply scans again.
+//!
+//! Every share is encrypted again, so a rotation takes time in proportion to their number. A key
+//! for each group of shares would not save that: an old disk and today's group key would open the
+//! group's destroyed shares, so nearly every group would need a new key. Nodes do not rewrap their
+//! own rows, because their states would then differ.
 
 use super::rotation::RewrapProgress;
 use crate::consensus::unexpected;

@@ -1,4 +1,9 @@
 //! Decides what the node of a restore drill may ask for.
+//!
+//! A drill proves a backup by decrypting it, so it needs real shares, but it must not take over.
+//! Its node therefore has a certificate with a role of its own, whose requests are refused by
+//! default. A signed token beside a home's certificate would not do: before the first takeover, the
+//! node could leave the token out and act as the home.
 
 use crate::consensus::{RequestResult, invalid};
 use quorate_protocol::peer::{CustodianRequest, Reason, ReleaseRequest, ReshareRequest};

@@ -2,6 +2,11 @@
 //!
 //! Accounts can have several branches, so custodians compare sets of statements instead of tips.
 //! A statement that too few peers hold appears in the status, like a chat's in `branches.rs`.
+//!
+//! Officers can decide to keep such a statement of a chat, but not of an account. A liar could show
+//! them one that nobody vouched for, such as the end of a vetoed recovery. Their custodian and the
+//! liar would then be a blocking set, and a third custodian would give the account to the new
+//! device, too.
 
 use crate::problem::cut_off;
 use crate::statements::branches::BRANCHES_MAX;

@@ -3,6 +3,10 @@
 //! Each file is sealed to the *credential key*, whose seed is in the vault. Writing needs only the
 //! public key, so it works at a locked node. A node that has always had a key file has no
 //! credential key, and its files are plain.
+//!
+//! The credentials are not inside the vault, because `prepare`, `enrol` and an ACME hook would then
+//! each need a slot's secret. A home's cluster token is not sealed: every custodian knows it, and
+//! it counts only together with a node's key.
 
 use super::files::{self, Access, FileError};
 use parking_lot::RwLock;

@@ -4,6 +4,9 @@
 //! covers deployment, role, name and identity key, so it stays the same when nodes or the CA change.
 //! The identity key's signature covers the [exact text](Exact). A higher `revision` replaces a lower
 //! one, never the other way round.
+//!
+//! A descriptor has the lowest valid generation of each node's issuing key, and no list of keys.
+//! With a list, a peer that was down would refuse the very node that could tell it of the new key.
 
 use super::files::{self, Access, FileError};
 use crate::config::ClusterRole;

@@ -3,6 +3,15 @@
 //! ```text
 //!  ca.crt (key offline) ─▶ issuer.crt (400 days) ─▶ node.crt, client-plane.crt (90 days)
 //! ```
+//!
+//! Renewal needs no network, no quorum and no person, so it also works after a node was off for
+//! months. An online CA would give every node a key that can name other nodes, and a cluster with
+//! expired certificates could not elect the leader that renews them. Some TLS clients refuse
+//! certificates that last ten years.
+//!
+//! X.509 cannot constrain the path of a URI, so our verifiers accept an issuing certificate only
+//! for the node that it names. A new CA certifies only new keys, because a thief could use the new
+//! issuing certificate with an old key.
 
 use super::ca::{self, NODE_CERT_DAYS, PkiError, cert_error};
 use super::credentials::{Credentials, is_sealed};

@@ -1,4 +1,8 @@
 //! The rustls configuration of each plane.
+//!
+//! Browsers trust only public CAs, so the client plane can have a second certificate from one. It
+//! does not replace the home's own, because any public CA could then impersonate the home to every
+//! client. Nodes have no ACME client, because operators already have one.
 
 use super::ca::{self, PkiError, cert_error};
 use super::descriptor::Descriptor;

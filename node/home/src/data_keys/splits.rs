@@ -2,6 +2,11 @@
 //!
 //! A reader tries the generation in the key's row, then the row's fallback, and then each later
 //! generation that custodians claim to hold. Only the key's check value says which one is right.
+//!
+//! After a restore, several generations can have a quorum, and a custodian can lie about what it
+//! holds. So claims only put the generations in order. The newest can be wrong, and the oldest can
+//! be half destroyed. If a move had several to choose from, all shares stay until a read has opened
+//! the new ones.
 
 use crate::context::Context;
 use crate::error::{Result, not_done};

@@ -2,6 +2,9 @@
 //!
 //! A request alternates between short turns on a blocking thread and waiting for keys. It holds no
 //! key between two blocks, so a freeze stops it, and waiting takes nothing from other requests.
+//!
+//! Searches have leases of their own, with a separate limit. In one shared table, they would either
+//! evict the keys of readers or find no room.
 
 use crate::access::{self, AuthorizedCaller};
 use crate::data_keys::DataKeys;

@@ -3,6 +3,9 @@
 //! A batch shares one append, one sync and one apply on each node. Each command keeps its own log
 //! entry and reply, so a refused one does not affect the others. There is no timer, so a single
 //! client sees no extra delay. A large enough batch does not wait for those before it.
+//!
+//! A small batch does wait. If each batch started at once, batches would shrink to a few commands,
+//! and each would still cost a sync on every node.
 
 use crate::error::{OperationError, Result, not_done};
 use crate::shard::ShardGroup;

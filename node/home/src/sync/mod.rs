@@ -6,6 +6,10 @@
 //!
 //! A stream has a set of changed chats instead of a queue, so a slow reader costs no more memory.
 //! The listener closes a connection that reads nothing for 30 s.
+//!
+//! Each stream lets the listener accept one more connection. A higher fixed limit would give that
+//! memory to callers without an account, too. A stream cannot renew its grant, because a new stream
+//! sends no row that the client already has.
 
 mod stream;
 

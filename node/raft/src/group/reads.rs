@@ -4,6 +4,9 @@
 //! node's vote after a read began, no other node can have committed anything before that read.
 //! Peers answer this question from memory, without their raft task, and only as many are asked as a
 //! majority needs. openraft's own round decides every other case. Neither relies on a clock.
+//!
+//! Lease reads are not safe in openraft 0.10. A node that restarts forgets its promise to wait and
+//! votes at once, so a second leader can exist while the first one still trusts its lease.
 
 use crate::storage::log_store::LogStore;
 use crate::storage::state_machine::{StateMachine, StateReader};

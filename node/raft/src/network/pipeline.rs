@@ -6,6 +6,10 @@
 //!
 //! Delays are always safe, and an entry is still committed only when a majority has synced it.
 //! Answers need more care, because openraft trusts them: see [`Pipeline::accept`].
+//!
+//! The order of the answers decides which follower gets fewer appends. A fixed choice would need
+//! rules for slow and failed nodes. In return, such a follower has each entry about 10 ms later,
+//! and so do its event streams.
 
 use crate::{LogId, TypeConfig};
 use futures::future::{BoxFuture, MaybeDone, maybe_done};

@@ -8,6 +8,15 @@
 //! Invariant: each page that a commit needs matches its checksum, also after a power cut. redb
 //! never overwrites such a page, and a two-phase commit syncs both files before it takes effect.
 //! A free page need not match.
+//!
+//! A checksum in each row could not show that a row is missing, such as a freeze or a tombstone. A
+//! page has no room for one, and longer pages would share sectors, which a power cut can tear.
+//! redb's own check needs the database for itself, and most machines have no file system with
+//! checksums.
+//!
+//! These checksums miss a bit that flips in memory, and a write that is lost in both files. The
+//! name of the last commit becomes durable only with the next commit. After a power cut before
+//! that, a damaged header can select the commit before the last one unnoticed.
 
 use super::free_pages::{PAGE_BYTES, selected_commit};
 use quorate_deployment::pki::files::{rename_durably, sync_parent};

@@ -3,6 +3,8 @@
 //! A commit with *quick repair* stores the state of redb's page allocator in a system table. The
 //! layout is file format 3, which `docs/design.md` in redb's repository specifies. Numbers are
 //! little-endian. Any other format is an error, so that no page is mistaken for a free one.
+//!
+//! Check this module whenever you upgrade redb. A test compares its result with redb's own count.
 
 use quorate_core::types::kv::Row;
 use std::fs::File;

@@ -9,6 +9,10 @@
 //!
 //! Other small rows also take the cursor if enough of them fall between the same two stored rows, as
 //! keys with a time do. That needs one search for all of them.
+//!
+//! Other ways to save space cost more. With compression, a record's size would tell more about its
+//! text. With several messages in one row, each edit would rewrite the others. A table of authors
+//! would name those of deleted messages. redb's compaction moves pages without filling them.
 
 use quorate_core::types::layers::Rows;
 use redb::{Error, ReadableTable, Table};

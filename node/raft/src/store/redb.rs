@@ -11,6 +11,11 @@
 //! ```
 //!
 //! `docs/dependencies.md` has the power cut tests that led to this choice.
+//!
+//! The buffer is large because chat ids are hashes, so writes to different chats rarely share a
+//! page. Storing all rows of a chat together would help, but deletions, backups and migrations rely
+//! on keys that begin with their table. A log-structured store would need its own tests of power
+//! cuts, and would return space later.
 
 use super::checksums::{self, BLOCK_PAGES, Checksums, DiskReader};
 use super::filters::{Fence, Fences, KeyFilter, hash};

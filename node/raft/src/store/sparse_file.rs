@@ -2,6 +2,13 @@
 //!
 //! A page may become a hole if a durable commit lists it as free, and redb has not written it since
 //! that commit began. redb never reads a free page, and always writes whole pages.
+//!
+//! redb's file shrinks only at its end. Its compaction stops all readers and writers, and a copy
+//! into a new file needs the free space that a full disk lacks.
+//!
+//! Only homes punch holes. A mistake in reading the list of free pages would destroy rows on all
+//! nodes alike, and a custodian has no backup. Erasure does not rely on holes: an old share in a
+//! free page becomes unreadable when its wrapping key is destroyed.
 
 use super::checksums::Checksums;
 use super::free_pages::{PAGE_BYTES, PageSet};

@@ -2,6 +2,9 @@
 //!
 //! A thief of the disk could show any key that is on it. So the operator plane has a new key at
 //! each start, whose fingerprint appears only on the node's own machine.
+//!
+//! No peer unlocks a node. There is no local socket for unlocking either, because the log would
+//! lack the operator's name. `lock` replaces the process, so no cache has to be found and wiped.
 
 use super::operator::handler::{Caller, Reply, confirm};
 use super::operator::keys::check_freeze;

@@ -1,4 +1,11 @@
 //! What a node needs before it votes, and what must stay when one leaves: key slots and keys.
+//!
+//! A learner takes the key slots of the voter that adds it. Of its own slots, it keeps only those
+//! that it opens by itself, because a TPM or a token may belong to one machine.
+//!
+//! A custodian's founding nodes vote from their first start, because raft must run before a key
+//! version can come into use. If the first node began alone, it would be a majority, and shares
+//! could depend on one disk.
 
 use super::state::NodeState;
 use async_trait::async_trait;

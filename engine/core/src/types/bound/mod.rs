@@ -14,6 +14,11 @@
 //! keep to the same constant: a row that cannot be decoded stops every node.
 //!
 //! In tests, [`largest_encoding`] finds the fields that lack a bound.
+//!
+//! A bound also applies to stored rows and raft commands, so lowering one changes the format.
+//! Bounded types would check the sender, too, but every place that builds a message would then have
+//! to handle an error. One limit in bytes for a whole reply would let one item take the room of
+//! all.
 
 mod layout;
 mod measure;

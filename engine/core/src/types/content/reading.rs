@@ -2,6 +2,11 @@
 //!
 //! Content is untrusted. A [`Reading`] exists for every JSON object, shortens names and removes their
 //! invisible characters, and has only links to the web. No release of a key depends on this module.
+//!
+//! Telegram writes each text twice. Only `text` is read, so that a member cannot have one text
+//! shown and another searched or reported. That a message is imported proves nothing, because any
+//! member can import any file. So clients show the storing account with every claimed sender and
+//! date.
 
 use super::wording::{ACTIONS, FILE_DETAILS, FILE_KINDS, MEDIA, OTHER_ACTION};
 use super::{ContentView, REPLY_TO};

@@ -19,6 +19,9 @@
 //! ```
 //!
 //! A state machine declares all its tables in one [`tables!`](crate::tables).
+//!
+//! The declarations use plain generics and `macro_rules!`, because a derive macro would make builds
+//! slower and hide the bytes of keys.
 
 mod key;
 mod level;

@@ -6,6 +6,13 @@
 //!
 //! A bundle's rows are dropped only if a majority of the nodes has found its files, and it has not
 //! changed since the upload. Rows come back only if they are the archived ones.
+//!
+//! The archive's URL is in the replicated state and not in a setting, because nodes could disagree
+//! about a setting, and an edit could lose entries.
+//!
+//! Officers can declare bundles lost, so that a stop can finish. That deletes nothing: the leader
+//! skips only a bundle that it cannot read, and the state keeps its keys. Pruning would not serve,
+//! because it needs an auditor's signature and removes all older entries, too.
 
 use crate::apply::{Draft, Run};
 use crate::command::reply::Effect;

@@ -3,6 +3,11 @@
 //! Cancellations are treated alike. Storing a pending deletion begins its 24 hours.
 //! Each statement gets one log entry, when it is first stored. Entries stay for ever, so an account
 //! that exceeds its budget has its statements kept without one.
+//!
+//! The home names the keys that a statement must destroy, because a custodian cannot derive them: a
+//! statement also names epochs whose keys an earlier edit has replaced. The entry lists these keys
+//! because, after a year, the log does not say to which chat a key belongs. Without this entry, a
+//! home that never asks for the erasure would leave no trace.
 
 use crate::apply::{Draft, Run};
 use crate::command::KeepDeletions;

@@ -3,10 +3,21 @@
 //! Custodians cannot tell whether a new key opens anything, so every replacement counts. All keys
 //! of one epoch count once in an hour, because they open the same records. A token bucket would
 //! allow twice the limit in a day, so this counts by the hour instead.
-//! See `docs/decisions/0019-brakes-for-erasure.md`.
 //!
 //! Each account also has a budget of its own for recent keys, which pays first.
-//! See `docs/decisions/0058-accounts-pay-for-recent-keys.md`.
+//!
+//! Custodians share no counter, because each must decide while the others are away. So a home can
+//! destroy too few shares of many keys first, and finish them all on one day: the limit holds for
+//! the sum of the days of a breach.
+//!
+//! An account's part of the home's budget shrinks as that budget empties. A fixed small part would
+//! make one person wait for weeks after deleting a few old chats, and a part that is guaranteed to
+//! every account would lift the limit. An ended chat counts for its creator, because any other
+//! member may have been added without consent.
+//!
+//! The budget for recent keys is not a percentage of these keys, because a hostile home could raise
+//! that by storing junk. Drafts pay from it like other edits. If their keys expired instead, the
+//! text of a sent draft would outlive the deletion of its message.
 
 use super::charges::{ChargeKind, DAY_MS, HOUR_MS, HomeErasures};
 use super::made_ms;

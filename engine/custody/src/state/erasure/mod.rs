@@ -1,6 +1,14 @@
 //! Decides what a request to erase shares does, and when a destroyed share counts as purged.
 //!
 //! `apply` carries out the plan. The leader computes it too, to answer repetitions without raft.
+//!
+//! A frozen custodian stores nothing of a request, and beyond the budget it only lists the request.
+//! An honest home asks again, and a home that was cleaned does not repeat an attacker's requests.
+//!
+//! A statement destroys no key in use that was made more than a day after it. The age of the epoch
+//! would be a simpler test, but a home could make future epochs look old by storing junk keys for
+//! them. A statement also destroys no key that was made after its device was revoked. If that keeps
+//! a deletion from finishing, the revocation wins, and the content stays hidden.
 
 pub(crate) mod announcements;
 pub(crate) mod budget;

@@ -7,7 +7,11 @@
 //!
 //! Invariant: a chat that has ended and still has a share here has a timer. So a closed account
 //! without a timer has no share left in any chat that ended with it.
-//! See `docs/decisions/0077-erase-closed-accounts.md`.
+//!
+//! Without these timers, a hostile, broken or withdrawn home could keep the keys for ever. Once the
+//! erasure has begun, the chat takes no new share, or a home could keep the timer busy with junk.
+//! The attestation for a closed account names no chat, because anybody can ask for it, and a home
+//! must not learn the account's chats at other homes.
 
 use crate::state::rows::ErasureTimer;
 use crate::state::{chains, tables, view};

@@ -1,4 +1,8 @@
 //! Decides which bundles of the log go to the archive, come back, or lose their files.
+//!
+//! Leaf hashes leave the state together with their entries. So a bundle waits until every witness
+//! has cosigned it, and no lagging witness needs the bucket. A witness that is down therefore
+//! pauses the archive.
 
 use crate::state::chains::custodians;
 use crate::state::log::audits::{entry_time, fields_kept_from, kept_from};

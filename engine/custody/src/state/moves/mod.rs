@@ -8,6 +8,10 @@
 //! - A received generation is not older than any that is held here, or that has moved away.
 //!
 //! If one key of a batch fails, the whole batch is refused.
+//!
+//! New custodians check the set of dealers before they store anything. A check at the retirement
+//! would come too late: a refresh of wrong shares has spare dealers who all agree, and it retires
+//! every older generation.
 
 pub(crate) mod held_retirements;
 pub(crate) mod inherited_freezes;

@@ -2,7 +2,15 @@
 //!
 //! A mandate opens a key whose round is at most the one that its statement names. So a key must
 //! have a higher round than each statement that it covers, and no higher one than any other.
-//! See `docs/decisions/0068-rounds.md`.
+//!
+//! A statement that is carried out later holds the round back: new keys keep the old round, so that
+//! the statement can still open them. Otherwise an edit would close the key to a pending deletion,
+//! or to the deletion of a seen object. Pending deletions have a second round, so that their day of
+//! waiting keeps no other mandate alive.
+//!
+//! So a finished statement can open a new key in two cases: while the timer of a seen object runs
+//! in its epoch, or if it was pending and another deletion there still is. The home replaces that
+//! key again afterwards. `docs/reasons.md` has the rejected alternatives.
 
 use crate::apply::context::Context;
 use crate::deletion::read::replaced_epochs;

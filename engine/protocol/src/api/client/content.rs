@@ -1,4 +1,8 @@
 //! Message content and its size limits.
+//!
+//! Nodes keep content as text, and never build a tree of its values. A limit on the number of
+//! values would not do: honest messages with many formatted words would reach any limit that
+//! protects a node.
 
 use crate::code::ErrorCode;
 use crate::operation::InvalidRequest;

@@ -1,4 +1,9 @@
 //! The reasons for which an order's result may lack content. It is complete only without any.
+//!
+//! A doubt is a gap. An import is one, because custodians cannot see the dates of imported
+//! messages, and would have to release epochs outside the order to find them. A restore is one even
+//! if the lost time is outside the order's dates, because it also drops older records that are
+//! damaged or were edited later. Deleted and expired messages are no gap.
 
 use super::objects::ObjectsManifest;
 use super::{Listing, Manifest, Withheld, WithheldEpoch};

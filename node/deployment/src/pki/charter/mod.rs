@@ -2,7 +2,15 @@
 //!
 //! A home assembles it from signed descriptors, and nobody has to trust that home for it. People
 //! compare its hash, and each company accepts it for itself. A revision states everything again, so
-//! a company that has missed some can accept the newest. See `docs/decisions/0032-one-charter.md`.
+//! a company that has missed some can accept the newest.
+//!
+//! A revision names up to 64 ancestors. So a company can pass over a revision that has expired or
+//! that it objects to, but it never goes back or to another branch. A revision can merge branches,
+//! and is then accepted like any other.
+//!
+//! The charter names only the first officers, so no revision can add one. A company changes its
+//! nodes and people alone. A new CA, legal entity or jurisdiction needs a revision.
+//! `docs/reasons.md` has the rejected alternatives.
 
 mod acceptance;
 #[cfg(test)]

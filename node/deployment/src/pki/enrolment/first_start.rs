@@ -6,6 +6,10 @@
 //!
 //! The file is outside the data directory. So a node whose data is lost, or is not mounted,
 //! knows that it is not new.
+//!
+//! An option like etcd's `--initial-cluster-state` would stay in the configuration, and be wrong
+//! for every later start. Asking the custodians would make a first start need a quorum, and a
+//! custodian has nobody to ask.
 
 use crate::pki::files::{self, Access, FileError};
 use quorate_core::types::WallMs;

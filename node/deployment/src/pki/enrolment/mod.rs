@@ -5,6 +5,9 @@
 //! ```
 //!
 //! Both messages are public. A token is useless without the key that the request names.
+//!
+//! A node's first token decides which company it belongs to, so both messages need a channel that
+//! nobody can change, such as SSH.
 
 mod first_start;
 mod request;

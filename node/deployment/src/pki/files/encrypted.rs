@@ -2,6 +2,13 @@
 //!
 //! [`super::read_secret`] decrypts them. Files that are written together share their salt, and the
 //! process keeps each derived key, so one command asks once for each passphrase.
+//!
+//! Encrypted PKCS #8 would fit only some of the files, and both it and age would add a second key
+//! derivation. The sign-in service uses these files instead of key slots, because all its keys can
+//! be replaced, and it has no operator plane through which to unlock it.
+//!
+//! Not every key has a passphrase by default: timers run audits, and a freeze must not wait for a
+//! forgotten passphrase.
 
 use super::{Access, FileError, content};
 use parking_lot::Mutex;

@@ -2,7 +2,18 @@
 //!
 //! A trust directory keeps the revisions that its company has accepted. A charter's list of
 //! ancestors cannot replace them, because it also names revisions that everybody refused.
-//! See `docs/decisions/0073-evidence-and-revisions.md`.
+//!
+//! Evidence must hold under one revision since its date. It carries no charter of its own, because
+//! a thief would attach one from before the stolen keys were retired. It names no revision by
+//! number, because the home would choose that number.
+//!
+//! Only the verifier can bring retired keys back, by stating since when the file has existed
+//! (`--received`). This is validation with a proof of existence, as in ETSI EN 319 102-1. The
+//! successor descriptor says when a key was retired, so that every trust directory gives the same
+//! answer. A period that officers ended counts at no date, because a thief of its log key could
+//! sign a later end.
+//!
+//! Only a contradiction makes evidence false. An unknown CA, key or revision makes it inconclusive.
 
 use super::{TrustError, TrustStore};
 use crate::config::ClusterRole;

@@ -1,4 +1,9 @@
 //! Keeps views of all shards at one instant while a backup reads them.
+//!
+//! A continuous backup writes the present values of the changed rows, so every round is an ordinary
+//! backup. It does not copy the raft log: only the version that wrote a log can replay it, the logs
+//! of the shards have no common instant, and they contain refused content. The keys of the changed
+//! rows are only in one node's memory, so a restart or an overflow leads to a full backup.
 
 use super::served::ServedPages;
 use super::shards::{catch_up, catch_up_with, commit, commit_everywhere};

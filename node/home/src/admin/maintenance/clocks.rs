@@ -1,4 +1,9 @@
 //! Compares this node's clock with the custodians', and repairs entry times that ran ahead.
+//!
+//! A node uses the time that a majority of the custodians agree on, and advances it by its
+//! monotonic clock, because the system clock can jump between two comparisons. Rows are deleted for
+//! their age only up to a time that both the leader's system clock and most custodians confirm. So
+//! custodians can move a home's time, but cannot make it delete receipts early.
 
 use crate::context::custodians::custodian_node;
 use crate::context::{Context, LedShard};

@@ -1,4 +1,8 @@
 //! Listing and cancelling pending deletions.
+//!
+//! A cancellation is confirmed only when a blocking set of custodians has stored it. Otherwise a
+//! restore could find the deletion and miss its cancellation. While custodians are away, the home
+//! still cancels and reports the outcome as unknown, because the 24 hours would go on.
 
 use super::{refused, signer};
 use crate::access;

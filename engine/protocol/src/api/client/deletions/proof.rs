@@ -2,6 +2,14 @@
 //!
 //! Custodians know nothing about messages, so only the home can say which key encrypted which
 //! message. `docs/deletion.md` states what a proof shows in spite of that.
+//!
+//! A device cannot check the last epoch that a `clear` names, so a hostile home could propose an
+//! early one. Each attestation therefore says when the chat's oldest remaining key was made. A
+//! `clear` is proven only if a blocking set holds no key from before the statement.
+//!
+//! That set must also block the charter's present policy, because during a move the home could
+//! report only the keys of the old custodians. Custodians do not refuse a `clear` that ends too
+//! early: that would destroy fewer keys, and prove nothing.
 
 use super::{Deletion, DeletionLevel, OldKey, ShareStatus};
 use crate::api::registry;
