@@ -187,7 +187,7 @@ class Device(Signer):
         statement = self.sign("quorate/membership/1", {"genesis": genesis})
         chat = derive("quorate/chat-genesis/1", statement["payload"].encode())
         token = self.grant("write", chat)
-        request = {"idempotency_key": secrets.token_hex(16), "profile": {"title": title}, "genesis": statement}
+        request = {"idempotency_key": secrets.token_hex(16), "profile": {"name": title}, "genesis": statement}
         self.call_home(token, "POST", "/v1/chats", request)
         return chat, token
 

@@ -1,4 +1,12 @@
-//! Deletes a message's files with it (`docs/decisions/0109-a-file-belongs-to-one-message.md`).
+//! Deletes a message's files with it.
+//!
+//! A message names its files inside its encrypted content, so only clients know the link. Each
+//! client uploads an object for one message only. Counting the messages that name an object would
+//! mean opening the whole history for each deletion.
+//!
+//! A message's files are the objects that it names and that its sender uploaded, so nobody can have
+//! another member's object deleted. If the client cannot read the message and the chat has files,
+//! it deletes nothing, because only the message says which files are its own.
 
 use super::{Client, ClientError, Replacement};
 use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};

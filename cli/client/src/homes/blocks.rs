@@ -2,6 +2,8 @@
 //!
 //! Homes have no connections to each other, so only a device can do that. It copies from no other
 //! home and lifts only its own copies, so that a hostile one can neither invent nor end blocks.
+//!
+//! Custodians could pass blocks on, but they would then learn who blocks whom.
 
 use super::{Homes, MissingHomes};
 use crate::client::{Client, Inbox};

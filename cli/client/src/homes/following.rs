@@ -1,6 +1,11 @@
 //! A stream of the messages, edits and deletions of all chats, which continues from a cursor.
 //!
 //! The sync stream says which chats have changed. This stream then reads what is new in them.
+//!
+//! The cursor is the client's progress in each chat. Homes store nothing for it, because a queue
+//! for each device would need storage, expiry and a backup. The stream puts each checkpoint behind
+//! the changes that it covers, so a program cannot save one too early. After a restore it goes back
+//! to the first message that was sent since then, because the home uses ids again.
 
 use super::Homes;
 use super::change::{Change, ChatUpdate};

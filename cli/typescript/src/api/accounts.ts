@@ -311,7 +311,16 @@ export interface ExportResult extends FromHomes {
   skipped: { home: string | undefined; item: string; code: string }[];
 }
 
-/** An account on this device. */
+/**
+ * An account on this device.
+ *
+ * The SDK renews a device that is in use, 14 days before it expires. Tabs and processes that share
+ * a store take turns.
+ *
+ * While the account's home is down, `revokeDevice`, a veto, a renewal and a recovery with the code
+ * go through another home. Drafts, contacts, approving a device, a new recovery code and `announce`
+ * need the account's home.
+ */
 export interface Session {
   readonly account: string;
   readonly device: string;
@@ -371,7 +380,12 @@ export interface Session {
   keyHolders(): Promise<KeyHolders>;
   /** Predicts how long `export` takes. It needs no key. */
   estimateExport(options?: Abortable): Promise<ExportEstimate>;
-  /** Writes the account's data at all homes as a signed ZIP archive, and closes `sink`. */
+  /**
+   * Writes the account's data at all homes as a signed ZIP archive, and closes `sink`.
+   *
+   * It opens the keys of all dates. A home that exceeds `homeLimits` is missing, with the code
+   * `export_limit`. Continue with `previous` then.
+   */
   export(sink: WritableStream<Uint8Array>, options?: ExportOptions): Promise<ExportResult>;
 
   /** Gets all drafts by chat id. */

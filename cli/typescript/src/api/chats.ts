@@ -33,7 +33,13 @@ export interface MissingHome {
   error: QuorateError;
 }
 
-/** Part of the result of each call that asks all homes. Such a call fails only if none answers. */
+/**
+ * Part of the result of each call that asks all homes. Such a call fails only if none answers.
+ *
+ * The first call waits about 3 s for a home that hangs, and later ones skip it until it answers.
+ * A home that is only slow gets 10 s for its inbox, and 20 s for each step after another home has
+ * answered. Then it is missing, with the code `home_slow`.
+ */
 export interface FromHomes {
   /** Tell the user of these. */
   missingHomes: MissingHome[];
@@ -419,11 +425,17 @@ export interface SearchResult extends FromHomes {
   unusedHomes: string[];
 }
 
-/** A chat. Changes of members return once enough custodians' signatures are verified. */
+/**
+ * A chat. Its calls go only to the home that its genesis names.
+ *
+ * A change of members returns once enough custodians' signatures are verified. The SDK saves the
+ * signed change first, and submits the same one if you repeat the call.
+ */
 export interface Chat {
   readonly id: string;
   /** Gets state and title. */
   info(options?: Abortable & { previews?: boolean }): Promise<InboxEntry>;
+  /** Gets a page of messages. Pass each to `readContent` to show it. */
   history(options?: HistoryOptions): Promise<HistoryPage>;
   /** Gets a message, or undefined if it was deleted. */
   message(id: number, options?: KeyOptions): Promise<Message | undefined>;
@@ -490,5 +502,6 @@ export interface Chat {
     { id: string; account: string; scope: DeletionScope; untilMs: number }[]
   >;
   cancelDeletion(id: string): Promise<void>;
+  /** Says which custodians can open this chat, and whether they answer now. */
   keyHolders(): Promise<KeyHolders>;
 }
