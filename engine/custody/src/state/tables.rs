@@ -1,4 +1,6 @@
-//! All tables of a custodian. `docs/format.md` describes their rows.
+//! All tables of a custodian.
+//!
+//! The types of a declaration give the layout of its rows, by the rules in `docs/format.md`.
 //!
 //! Each table says whom its rows are about, and how long they are kept: `until` an event,
 //! `for_ever` with a reason, or for a year. Rows that are kept for a year expire without further
@@ -65,7 +67,7 @@ quorate_core::tables! {
     /// Entries by index. They name accounts and chats only by salted hashes.
     LOG_ENTRY: Table<u64, Raw> = quorate_log::ENTRIES,
         { about: About::Key, kept: until("it is audited and pruned, or archived") };
-    /// Hashes of subtrees, by level and index.
+    /// Hashes of perfect subtrees, by level and index. Level 0 has rows only for deleted entries.
     LOG_NODE: Table<(u8, u64), RawArray<32>> = quorate_log::NODES,
         { about: About::Custodian, kept: for_ever("proofs about old checkpoints need the hashes") };
     /// The disclosed fields of each entry. Their expiry starts that of other metadata.
@@ -106,6 +108,8 @@ quorate_core::tables! {
     pub(crate) PRUNED: Table<(), PrunedRow> = Table::new(0x59, "pruned-entries").up_to(4 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
     /// The newest recorded checkpoint of each peer.
+    ///
+    /// Writing it, or `COSIGNED`, makes no log entry: each entry would need cosignatures again.
     pub(crate) WITNESSED: Table<CustodianId, WitnessedRow> =
         Table::new(0x41, "witnessed-checkpoint").up_to(256 << 10),
         { about: About::Custodian, kept: until("the next one replaces it") };
@@ -241,6 +245,8 @@ quorate_core::tables! {
         Table::new(0xa6, "account-erasures").up_to(256 << 10),
         { about: About::Account, kept: a_year_by::<AccountId, _, _>() };
     /// The units that were paid for an epoch's erasures, by hour: for old and for recent keys.
+    ///
+    /// A key is 720,720 units.
     pub(crate) CHARGED_EPOCH: Table<(u64, ChatId, EpochNo, HomeId), [u64; 2]> =
         Table::new(0xa5, "charged-epoch"),
         { about: About::Chat, kept: a_year_in_order() };
@@ -328,6 +334,8 @@ quorate_core::tables! {
     pub(crate) MEMBER: Table<(ChatId, AccountId), Member> = Table::new(0x23, "member"),
         { about: About::Account, kept: until("the member leaves") };
     /// The members of each chat in the order in which they would become its acting admin.
+    ///
+    /// The rank is 0 for admins, and otherwise 1 more than the number of the adding statement.
     pub(crate) MEMBER_RANK: Table<(ChatId, u64, AccountId), Nothing> =
         Table::new(0x7d, "member-rank"),
         { about: About::Account, kept: until("the member leaves, or closes its account") };

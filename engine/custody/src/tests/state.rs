@@ -306,12 +306,11 @@ fn shares_are_released_after_each_step_of_a_migration() {
 }
 
 #[test]
-fn the_format_page_describes_every_table() {
+fn the_format_page_leads_to_a_description_of_every_table() {
     let page = include_str!("../../../../docs/format.md");
-    let section = page.split("\n## ").find(|text| text.starts_with("Custodian\n")).unwrap();
-    let numbers: String = section.lines().filter_map(|line| line.split('|').nth(1)).collect();
-    for table in TABLES {
-        let number = format!("`{:#04x}`", table.id.number);
-        assert!(numbers.contains(&number), "docs/format.md lacks {number} ({})", table.id.name);
-    }
+    assert!(page.contains("(../engine/custody/src/state/tables.rs)"));
+    let lines: Vec<&str> = include_str!("../state/tables.rs").lines().map(str::trim).collect();
+    let declares = |line: &str| line.contains(": Table<") || line.contains(": TimeIndex<");
+    let described = lines.windows(2).filter(|pair| pair[0].starts_with("///") && declares(pair[1]));
+    assert_eq!(described.count(), TABLES.len(), "give each table a doc comment");
 }
