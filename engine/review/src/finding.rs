@@ -48,10 +48,10 @@ names!(Claim { Proven => "proven", Attested => "attested", Declared => "declared
 names!(Severity { Breach => "BREACH", Warning => "WARNING", Note => "note" });
 
 macro_rules! codes {
-    ($($(#[$doc:meta])* $name:ident: $text:literal, $severity:ident, $claim:ident, $next:literal;)+) => {
+    ($($(#[doc = $doc:literal])+ $name:ident: $text:literal, $severity:ident, $claim:ident, $next:literal;)+) => {
         /// Kinds of findings. Their names are part of the interface.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        pub enum Code { $($(#[$doc])* #[serde(rename = $text)] $name),+ }
+        pub enum Code { $($(#[doc = $doc])+ #[serde(rename = $text)] $name),+ }
 
         impl Code {
             pub const ALL: &[Self] = &[$(Self::$name),+];
@@ -64,6 +64,10 @@ macro_rules! codes {
             pub fn claim(self) -> Claim {
                 match self { $(Self::$name => Claim::$claim),+ }
             }
+            /// Returns what the finding means: the variant's doc comment, on one line.
+            pub fn meaning(self) -> &'static str {
+                match self { $(Self::$name => concat!($($doc),+).trim_start()),+ }
+            }
             /// Returns the recommended action.
             pub fn next(self) -> &'static str {
                 match self { $(Self::$name => $next),+ }
@@ -72,206 +76,313 @@ macro_rules! codes {
     };
 }
 
+// `docs/audit/findings.md` is generated from this list, so write the doc comments for auditors.
 codes! {
-    /// The checkpoint lacks a trusted signature or enough cosignatures.
+    /// The checkpoint lacks the log key's signature, or has too few cosignatures.
     LogNotBelieved: "log_not_believed", Breach, Proven,
         "keep the checkpoint; ask another node, then the custodian's officers for a signed explanation";
-    /// The log of the previous audit is not a prefix of this one.
+    /// Old entries were changed, removed or reordered since the last audit.
+    ///
+    /// This counts even if no witness had cosigned them. Once you acknowledge the finding, later
+    /// audits compare with the new history.
     LogRewritten: "log_rewritten", Breach, Proven,
         "keep both checkpoints as evidence and tell the officers of the other custodians";
-    /// A witness had cosigned more entries than the custodian showed afterwards.
+    /// The custodian showed the auditor a shorter log than it showed its witnesses.
     LogOutdated: "log_outdated", Breach, Proven,
         "run the audit again; if the finding remains, ask the custodian's officers for the missing entries, and tell the other custodians";
-    /// The custodian signed a different history for a witness.
+    /// The custodian showed the auditor a different log than it showed its witnesses.
     LogForked: "log_forked", Breach, Proven,
         "export a bundle as evidence, tell the officers of the other custodians, and do not trust this log";
-    /// A custodian lost entries that others had cosigned.
+    /// The custodian was restored from an older copy, and lost cosigned entries.
+    ///
+    /// The finding says which entries were lost, and who accepted that. A rollback also gives
+    /// `log_rewritten` if you had audited those entries, and `receipt_contradicted` for each lost
+    /// release.
     LogRolledBack: "log_rolled_back", Warning, Attested,
         "ask the officers which freezes, shreds, removals of officers or auditors and withdrawn orders fell into that time, and check that each was repeated; earlier audits and the home's receipts may show the lost entries";
     /// The audit has not read a former custodian's log up to a final checkpoint.
     LogEnded: "log_ended", Note, Attested,
         "if an earlier auditor kept this log, continue from that directory; ask the former custodian to confirm that it destroyed its keys and disks";
-    /// An officers' statement lacks the signatures that the log's own roster requires.
+    /// A decision lacks the signatures of a quorum of the officers in the log.
+    ///
+    /// The audit also reports a permission that took effect after it was cancelled, and an account
+    /// that was closed without its owner's statement or absence.
     DecisionUnauthorised: "decision_unauthorised", Breach, Proven,
         "the custodian's software or its list of officers was tampered with: have it frozen, and tell its known officers";
-    /// Officers were replaced without the endorsements that the entry needs or cites.
+    /// Officers were replaced, and the other custodians' logs lack the endorsements.
     EndorsementMissing: "endorsement_missing", Breach, Proven,
         "treat the custodian as taken over: tell its former officers and the other custodians";
-    /// Disclosed fields were erased, so nobody can check whom those entries concern.
+    /// The custodian erased which people and chats some entries are about.
     FieldsErased: "fields_erased", Warning, Proven,
         "ask the officers who requested the erasure, and on what legal basis";
-    /// The home received shares, and the entry says that none were released.
+    /// The home says that it got shares, and the entry says that they were refused.
     ReleaseConcealed: "release_logged_as_refusal", Breach, Declared,
         "either the custodian hides a release or the home misreports a refusal: look up the request in the other custodians' logs";
-    /// Hashes, root and entries are inconsistent.
+    /// The log's hashes, root and entries do not match.
     LogBroken: "log_broken", Breach, Proven,
         "fetch the log again into a new directory; if the finding remains, do not trust this log";
-    /// An entry is dated before its predecessor.
+    /// An entry has an earlier date than the one before it, or the wrong number.
+    ///
+    /// An earlier date is allowed only if officers set the time back and witnesses cosigned that.
     LogBackdated: "log_backdated", Breach, Proven,
         "ask the officers why an entry was written after the fact";
-    /// A disclosed field does not match the entry's commitment.
+    /// A disclosed field names another person or chat than its entry recorded.
     FieldFalse: "opening_false", Breach, Declared,
         "fetch the log again, because your copy may have been changed; if the finding stays, ask the officers for the right account or chat";
-    /// Disclosed fields are missing, but no entry records their erasure.
+    /// The custodian does not show a disclosed field, and has not logged its erasure.
+    ///
+    /// The audit also reports an entry that leaves out a required field.
     FieldWithheld: "opening_withheld", Warning, Declared,
         "ask the custodian for the fields; without them the entry cannot be checked";
-    /// A release has no grant, mandate or order.
+    /// No signed grant, deletion statement or order in the log allows a release.
+    ///
+    /// For example, the key is older than 30 days, and no user signed for its date. The audit also
+    /// reports shares that were moved without the officers' approval.
     ReleaseUnjustified: "release_unjustified", Breach, Proven,
         "freeze the custodian until its officers explain the entry";
-    /// A grant or mandate was used after its maximum lifetime.
+    /// The custodian released shares under a grant or deletion that was too old.
+    ///
+    /// A grant lasts at most 15 minutes. A deletion statement lasts 60 days, not counting freezes.
     AuthorityOutlived: "authority_outlived", Breach, Proven,
         "the custodian runs modified software: have it frozen and inspected";
-    /// A mandate released shares to too many lease keys, or of a key of a later round.
+    /// A deletion statement was used too often, or for a key of a later round.
     MandateExceeded: "mandate_exceeded", Breach, Proven,
         "freeze the custodian and compare its software with the version it declares";
-    /// A release went to an unknown or revoked device, or to a non-member.
+    /// The custodian released shares for an unknown or revoked device, or a non-member.
+    ///
+    /// Two cases are allowed: a grant for a chat that allowed subscribers, and a deletion statement
+    /// whose signer has since left the chat or closed the account.
     ReleaseToStranger: "release_to_stranger", Breach, Proven,
         "tell the members of the chat; have the custodian frozen until its officers explain the entry";
-    /// A custodian accepted a statement of an account, a chat or an authority against the rules.
+    /// The custodian accepted a statement that the rules refuse.
+    ///
+    /// The statement is of an account, a chat or an authority's key. The audit also reports an
+    /// entry that differs from its statement, names other signers, or has no evidence. It continues
+    /// without that statement.
     StatementInvalid: "statement_invalid", Breach, Proven,
         "the custodian runs modified software: have it frozen and inspected, and tell the account's owner or the chat's members";
-    /// A release went to a device whose enrolment is in no other custodian's log.
+    /// The custodian released shares for a device that only its own log has enrolled.
+    ///
+    /// Two other logs know the account, and still lack the device four days later.
     DeviceUnconfirmed: "device_unconfirmed", Warning, Attested,
         "ask the account's owner whether the device is theirs, and the custodian's officers for its signed enrolment; without one, the custodian signed the grant itself";
-    /// Logs disagree on a key's date or rounds. The home or a custodian has lied.
+    /// A custodian logged another date or round for a key than other holders did.
+    ///
+    /// At least half of the key's holders disagree with it. Either it lies so that its releases
+    /// look allowed, or the home sent it other values.
     TermsDiffer: "terms_differ", Warning, Attested,
         "ask the custodian's officers and the home's operator to explain, because one of them runs modified software; do not rely on the dates of this custodian's releases";
+    /// The custodian released a share of a frozen chat.
     ReleaseFrozen: "release_while_frozen", Breach, Proven,
         "the freeze failed: treat the frozen chats as exposed";
+    /// The custodian released a share that it had logged as destroyed.
     ReleaseDestroyed: "release_after_destruction", Breach, Proven,
         "a destroyed share exists: treat the deletion as not done, and ask where the copy came from";
     /// The released share was never stored, or belongs to another home or chat.
     ReleaseNotHeld: "release_of_foreign_share", Breach, Proven,
         "ask the officers where the share came from";
-    /// A share of a chat was stored for, or released to, a home that its genesis does not name.
+    /// The custodian served a home that the chat's first statement does not name.
+    ///
+    /// It released shares to that home, or stored a share from it although it had that statement.
+    /// If logs disagree about the statement, the majority decides.
     WrongHome: "wrong_home", Breach, Proven,
         "the custodian runs modified software: have it inspected, tell the chat's members, and ask the other home's operator why it asked";
-    /// No deletion, expiry or decision of the officers allowed the destruction at that time.
+    /// No deletion, expiry or decision allowed a share's destruction at that time.
+    ///
+    /// For example, the erasure came too early, was cancelled, or fell into a freeze or a legal
+    /// hold. In a move, the log must have the confirmation of every new custodian; if a rollback
+    /// lost that entry, the audit reports only `log_rolled_back`.
     DestroyedWithoutCause: "destroyed_without_cause", Breach, Proven,
         "the custodian runs modified software: have it inspected, and check that the other custodians still hold these keys";
-    /// A deletion destroyed a share although the epoch's new key never arrived.
+    /// A deletion destroyed a share, although the epoch's new key never arrived.
+    ///
+    /// The custodian had waited a day for its share of that key.
     DestroyedWithoutSuccessor: "destroyed_without_successor", Warning, Proven,
         "ask the home's operator why the new key was not delivered, and check that the chat can still be read";
-    /// A share is held four days after its deletion or expiry, without a legal hold.
+    /// A custodian without a legal hold has a share four days after it should be gone.
+    ///
+    /// The four days begin when the key expires, or when any log shows that a deletion erased the
+    /// key or a move replaced its shares. They also run while the erasure waits for this
+    /// custodian's budget.
     DeletionOverdue: "deletion_overdue", Warning, Proven,
         "ask the home's operator whether the custodian was asked to destroy the shares, and its officers why it has not";
     /// A custodian logged a deletion that no signed statement supports.
+    ///
+    /// The statement is missing, or does not name these keys.
     DeletionInvented: "deletion_invented", Breach, Proven,
         "the custodian runs modified software: have it inspected";
-    /// Four days after a deletion, its home has not had enough shares destroyed.
+    /// Four days after a deletion, its keys can still be opened.
+    ///
+    /// The home has not had enough shares destroyed. The finding has the deletion's id, and ends
+    /// when the keys are destroyed.
     DeletionUnfinished: "deletion_unfinished", Warning, Attested,
         "treat the content as not deleted, and ask the home's operator what the deletion waits for; if the home has lost it, for example with an old disk, its signer must delete again";
-    /// A custodian refused keys that did not fit their chat's timer, and never stored them.
+    /// A custodian refused keys whose expiry did not fit their chat's timer.
+    ///
+    /// It never stored them.
     TimerMismatch: "timer_mismatch", Note, Attested,
         "ask the home's operator to explain: a wrong clock or a timer that changed during a write causes a few, and many mean that the home tries to ignore timers";
+    /// The custodian released more shares than its own release budgets allow.
     BudgetExceeded: "budget_exceeded", Breach, Proven,
         "compare the custodian's software with the version it declares";
+    /// The custodian released shares under an order that was not in force.
+    ///
+    /// The order was not approved, in its cool-off, withdrawn or expired.
     OrderNotInForce: "order_not_in_force", Breach, Attested,
         "tell the court and the officers; the disclosed data must not be used";
-    /// A release covers a chat or date outside the order.
+    /// The custodian released shares of a chat or a date outside the order.
     OrderWider: "order_wider_than_approved", Breach, Proven,
         "tell the court and the officers; data outside the order must not be used";
+    /// The custodian released shares under an order whose signed text nobody shows.
     SignedOrderMissing: "signed_order_missing", Warning, Declared,
         "ask the custodian for the signed order; its hash must equal the order id in the log";
     /// New officers were appointed without the quorum of the former ones.
     OfficersReplaced: "officers_replaced", Warning, Proven,
         "ask the former officers and the endorsing custodians to confirm that the quorum was lost";
-    /// A receipt lacks its custodian's signature.
+    /// The home shows a receipt that no custodian signed, or one for another home.
     ReceiptInvented: "receipt_invented", Breach, Declared,
         "get the journal again from the home's operator: if it has this receipt, the home forged it; otherwise your copy was changed";
+    /// The custodian signed a receipt that its log contradicts.
     ReceiptContradicted: "receipt_contradicted", Breach, Proven,
         "the custodian released without this entry, or rewrote it: keep the receipt as evidence";
-    /// A receipt's entry was not published in time.
+    /// The custodian signed a receipt, and did not publish its entry in time.
     ReceiptUnproven: "receipt_unproven", Breach, Attested,
         "fetch the log again; if the entry still is not there, the custodian owes an explanation";
+    /// A log has a release, and the home shows no receipt for it.
+    ///
+    /// This also happens in honest deployments: when a home's node crashes, an answer is lost, or a
+    /// custodian stalls for some seconds.
     ReceiptHidden: "release_without_receipt", Warning, Declared,
         "a single case may be a lost reply; many mean that the home hides releases";
-    /// An order's signed result cites a release that is not in the log.
+    /// The home signed an order's result that names a release which is in no log.
     ResultContradicted: "result_contradicted", Breach, Proven,
         "keep the result as evidence: either the home or the custodian signed a false statement";
+    /// The home splits keys under a policy that a custodian's officers never approved.
     PolicyNotApproved: "policy_not_approved", Warning, Proven,
         "ask that custodian's officers to approve the policy; until then it accepts no shares";
-    /// A custodian stored a share under a policy that a move had ended there, or after it left.
+    /// A custodian stored a new key's share under a policy that did not apply to it.
+    ///
+    /// A move in its own log had ended that policy, or no policy names this custodian, or it had
+    /// left.
     StoredAfterMove: "stored_after_move", Breach, Proven,
         "the custodian runs modified software: have it inspected, and ask the home's operator why it still uses the old policy";
-    /// Shares were dealt to a sealing key that is not in its custodian's log.
+    /// A custodian encrypted parts of its shares to an unlogged key.
+    ///
+    /// In a move, custodians *deal* such parts to each other's sealing keys. The receiver's log key
+    /// signed this sealing key, but the receiver's log does not have it.
     DealtToUnknownKey: "dealt_to_unknown_key", Warning, Attested,
         "run the audit again; if the finding remains, treat the receiver's log key and a key of a home's node as stolen, have the custodians frozen, and treat the dealt keys as exposed";
-    /// Shares were dealt, and no log confirms their arrival or their receiver's key.
+    /// A custodian dealt shares over a day ago, and no custodian stored new ones.
+    ///
+    /// The audit also reports this if the receiver's log does not cover the time of its sealing
+    /// key.
     DealingUnconfirmed: "dealing_unconfirmed", Note, Attested,
         "ask the home's operator whether it began this move or refresh, and have it finished; if not, somebody else has a key of a home's node";
-    /// A new key was split under a former policy, after a move or after the time for one.
+    /// A new key has shares under a former policy.
+    ///
+    /// They were stored over a day after two logs showed the move, or after the 90 days for
+    /// starting it. If only one log has the key, either the home or that custodian is at fault.
     OldPolicyUsed: "old_policy_used", Warning, Attested,
         "ask the home's operator whether the home runs from old disks, and have it move these keys to the charter's policy (`quorate move start`)";
-    /// Custodians count separately although they share an owner, CA or key.
+    /// Custodians that count separately have the same owner, CA or key.
     OneCustodian: "one_custodian", Breach, Attested,
         "put them into one failure domain, or replace one; until then the policy is weaker than it appears";
-    /// One failure domain satisfies the policy alone.
+    /// One failure domain, such as the custodians of one country, can open chats alone.
     OpensTogether: "opens_together", Breach, Attested,
         "raise the threshold or nest the group as one member; then move the keys to the new policy";
-    /// The same people are or were a quorum of officers at custodians that count separately.
+    /// The same keys are or were a quorum of officers at independent custodians.
+    ///
+    /// The finding stays after these officers have left, so acknowledge it then.
     SameOfficers: "same_officers", Breach, Proven,
         "have each of these custodians appoint officers of its own, and check every order and move that the shared officers approved";
-    /// A custodian shares the home's jurisdiction, owner or CA.
+    /// A custodian has the same country, owner or CA as a home.
     NearHome: "near_home", Breach, Attested,
         "replace it: an authority that can compel the home can also compel this custodian";
-    /// Clusters share a jurisdiction, provider or network, or too few officers to decide.
+    /// Custodians share a country, a provider, a network or a few officers.
+    ///
+    /// These officers are too few to decide for two independent custodians.
     SharedGround: "shared_ground", Note, Attested,
         "separate them where possible";
-    /// A key's fault tolerance is below its policy's write margin.
+    /// A key's fault tolerance is below the write margin of its policy.
+    ///
+    /// A share that officers shredded counts as missing, until a custodian destroys another share
+    /// because the key is not needed any more.
     MarginLost: "margin_lost", Warning, Proven,
         "find out which custodian lacks its share and why; rewrite important data under a new key";
+    /// Too few custodians hold a key to open it.
+    ///
+    /// A key that shreds made unreadable stays lost, even if it is deleted later.
     KeyLost: "key_lost", Warning, Proven,
         "if officers shredded them, ask why, and tell the chats' members; otherwise check whether the home used these keys, and have the custodians search for the missing shares now";
-    /// An admin key has fewer shares than its policy's write margin asks for.
+    /// Too few custodians hold a key with which admins read removed texts.
+    ///
+    /// A home that crashes while it sends the shares never uses that key. The key expires within 72
+    /// hours.
     AdminKeyIncomplete: "admin_key_incomplete", Note, Proven,
         "if the home crashed or lost custodians at that time, wait until the key expires; otherwise ask why its shares are missing";
-    /// A descriptor in the bundle has a different identity key than the trusted one.
+    /// A bundle has another identity key under the name of a company that you trust.
     IdentityOther: "identity_other", Breach, Proven,
         "compare fingerprints by telephone before you trust anything in this bundle";
+    /// A custodian says that shares in its log are missing or cannot be decrypted.
     ShareLost: "share_lost", Warning, Attested,
         "have its operators replace the affected node; if all nodes lack the shares, rewrite important data under new keys";
-    /// A custodian signed a false answer in a possession check.
+    /// A custodian signed that it opened a share, and a decoy shows that it did not.
+    ///
+    /// None of its answers about its shares count from then on.
     PossessionFalse: "possession_false", Breach, Attested,
         "distrust this custodian's answers; keep this one as evidence, and ask its officers which software it runs";
+    /// The custodian answered a possession check, and its log lacks the question.
     PossessionUnrecorded: "possession_unrecorded", Breach, Proven,
         "keep the answer as evidence: the custodian unwrapped shares without a log entry, or rewrote its log";
-    /// An authorised set of custodians failed to decrypt.
+    /// Custodians that together should open a chat did not open it.
     DrillFailed: "drill_failed", Breach, Declared,
         "find out who refused and why; until it is fixed, chats depend on custodians outside this set";
-    /// An unauthorised set of custodians decrypted.
+    /// Custodians that must not be enough opened a chat.
     DrillOpened: "drill_opened", Breach, Declared,
         "have the home stopped until its operators explain where the missing shares came from";
-    /// The home cites a release that is not in the log, or from outside the drill's set.
+    /// The logs contradict the home's report of a drill.
+    ///
+    /// The home cites a release that is in no log, or that came from a custodian outside the
+    /// drill's set.
     DrillContradicted: "drill_contradicted", Breach, Proven,
         "the home misreported the drill: do not trust its unverified statements";
-    /// A node ran a program that is in none of the given manifests.
+    /// A node ran a program that is in no manifest that you gave with `--releases`.
     ProgramUnpublished: "program_unpublished", Warning, Attested,
         "if it is another release, add its manifest with --releases; otherwise ask the operator for the source of this program";
+    /// A custodian deleted entries that no auditor had signed for.
     PrunedUnaudited: "pruned_unaudited", Breach, Proven,
         "the custodian runs modified software: have it inspected, and ask for the entries";
-    /// The home declared a restore or a takeover, and custodians have logged it.
+    /// The home was restored, or one of its clusters took over from another.
     ///
-    /// Logs do not show single messages, so they cannot show that none was lost.
+    /// Messages may be lost. Logs do not show single messages, so they cannot show which ones.
     HomeRestored: "home_restored", Warning, Attested,
         "ask the home's operator which messages were lost, whether their users were told, and whether later takedowns were repeated";
-    /// The home lost history that custodians had recorded, and declared no restore.
+    /// The home went back to older data, and declared no restore.
+    ///
+    /// Its register lacks a checkpoint or a takeover that two custodians recorded.
     HomeRolledBack: "home_rolled_back", Breach, Attested,
         "ask the home's operator which data it went back to, and why; deleted messages, removed members and revoked credentials of that time may be back";
-    /// A revision removed a home, and the audit has no journal that covers its last releases.
+    /// A revision removed a home, and no journal covers its last releases.
     HomeUnaudited: "home_unaudited", Warning, Declared,
         "put the former home's descriptor into the trust directory and add its last journal with --journal; if there is none, acknowledge that its releases cannot be compared with receipts";
-    /// A restore lost a disclosure of metadata.
+    /// A restore lost a disclosure of metadata, and nobody has entered it again.
     DisclosureLost: "disclosure_lost", Warning, Attested,
         "ask the home's operator to enter it again with `quorate home disclosure enter`, with exactly the same values";
-    /// A disclosure of metadata has a date far from the time when custodians recorded it.
+    /// A disclosure of metadata is dated over 30 days from when custodians recorded it.
     DisclosureMisdated: "disclosure_misdated", Warning, Attested,
         "ask the home's operator when it happened, and why it was not entered then; a report that was published for its date lacks it";
+    /// The home removed or changed a disclosure of metadata in its register.
     RegisterWithdrawn: "register_withdrawn", Breach, Attested,
         "the home removed or changed a disclosure: ask its operator what was disclosed, and to whom";
-    /// Only one custodian recorded an entry that the register lacks.
+    /// The home's register lacks an entry that only one custodian recorded.
+    ///
+    /// No restore explains that. Either party can be wrong, so the finding names both.
     RegisterDisputed: "register_disputed", Warning, Declared,
         "either the home lost the entry or the custodian invented it: ask both operators what happened at that time";
+    /// Custodians have not recorded an entry of the home's register after a day.
+    ///
+    /// One custodian lacks a disclosure of metadata, or all of them lack a checkpoint, a restore or
+    /// a service credential.
     RegisterUnwitnessed: "register_unwitnessed", Warning, Proven,
         "check that the home can reach the custodians; until they have recorded an entry, the home could remove it";
 }

@@ -1,7 +1,14 @@
 //! The state of one log's audit, from which the next audit continues.
 //!
 //! It is a cache: an audit that lacks it, or has a reason to doubt it, starts at the first entry
-//! and finds the same. See `docs/decisions/0079-audits-continue.md`.
+//! and finds the same. So there is one set of checks, and a bundle needs no state. The auditor
+//! signs the state, because whoever can write the directory could otherwise write "no findings".
+//!
+//! The checks that compare logs still run over all keys each time. They depend on today's date,
+//! policies and custodians, so no earlier result would stay true.
+//!
+//! A state in the bundle would make a stranger repeat only a part of the audit, and take the
+//! auditor's word for the rest.
 
 use crate::input::ReceiptLine;
 use crate::input::expiry::{Expiry, Retention};

@@ -2,6 +2,9 @@
 //!
 //! Officers sign each revision, and their custodian logs it. One log proves nothing about the other
 //! custodians, so a revision counts only if enough custodians of the one before it accepted it.
+//!
+//! The auditor's own copy of the charter does not decide whom to audit, because nobody signs that
+//! file, and a bundle's author could replace it to hide a custodian.
 
 use crate::input::Party;
 use crate::replay::Replay;

@@ -2,6 +2,9 @@
 //!
 //! Every roster that a log has ever had counts, so a removal before the audit hides nothing.
 //! Officers are compared by their keys: one person with two keys goes unnoticed.
+//!
+//! Trial deployments get no exception, because the audited companies would sign such a mark
+//! themselves.
 
 use super::placement::branches;
 use crate::finding::{Code, Findings, names};

@@ -28,7 +28,9 @@ pub struct ReleaseManifest {
 }
 
 impl ReleaseManifest {
-    /// Parses the text of a manifest, without its signatures. `docs/releases.md` has the format.
+    /// Parses the text of a manifest, without its signatures.
+    ///
+    /// `docs/audit/reference.md` has the format.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut lines = text.lines();
         if lines.next() != Some(HEADER) {

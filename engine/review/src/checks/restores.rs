@@ -3,6 +3,10 @@
 //! A restore loses the receipts and the register's entries since its backup. Custodians' logs
 //! still have both, and also the takeover that ends the lost time. Entries that are lost at any
 //! other time show a rollback. That takes two custodians, because one can invent a record or its time.
+//!
+//! Every restore is a warning. A message under a leased key leaves no entry, so no log can show
+//! that none was lost. If the home declared what it lost, it would decide whether its own audit is
+//! clean.
 
 use super::PROOF_MS_MAX;
 use super::register::{Register, Restore, confirmed_ms};

@@ -2,6 +2,11 @@
 //!
 //! Nobody serves a former custodian's log. The audit has the copy that it fetched last, if any, and
 //! the last checkpoint that each remaining custodian cosigned. It reports the difference as unknown.
+//!
+//! Unread entries of a former custodian are only a note. Nobody can supply them, so every later
+//! audit would otherwise be inconclusive. The others keep no copy of these entries, because more
+//! companies would then store who read what. A name stands for one log for ever, so a company that
+//! returns joins under another name.
 
 use super::charter::{AgreedRevision, CharterHistory};
 use super::log::{LogKeys, LogRead};

@@ -2,6 +2,10 @@
 //!
 //! The log has no vouchers. So a statement is a finding only if the rules refuse it even with the
 //! word of all peers. If it is valid only with that word, it is counted.
+//!
+//! A statement that no other log has is no finding, because a home can give a valid statement to
+//! one honest custodian only. Withdrawals of authorities are not followed: the audit would have to
+//! imitate the custodian's rules for dates, and one mistake would blame an honest custodian.
 
 use super::Replay;
 use super::disclosed_fields::DisclosedFields;

@@ -2,6 +2,9 @@
 //!
 //! Once a custodian has destroyed a share or scheduled that, the home has done its part there.
 //! `find_overdue` then checks the custodian.
+//!
+//! The custodians that logged a key must satisfy a policy, and so must those that still hold it. So
+//! one custodian can neither accuse the home nor cover for it.
 
 use super::deletions::OVERDUE_MS;
 use super::disclosed_fields::DisclosedFields;

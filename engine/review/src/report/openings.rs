@@ -1,4 +1,7 @@
 //! Counts requests for a chat's keys. A request counts once, however many custodians answered it.
+//!
+//! The auditor's own list says which chats were tests. The reason `drill` in a log cannot, because
+//! the home chooses it.
 
 use crate::examine::Audit;
 use crate::input::{Files, TEST_CHATS, read_json};
