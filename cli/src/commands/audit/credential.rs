@@ -17,6 +17,9 @@ use serde::Serialize;
 #[derive(Debug, clap::Subcommand)]
 pub enum CredentialCommand {
     /// Propose to admit an auditor at one or more custodians
+    ///
+    /// It ends with exit code 0 once each custodian has accepted your signature, with 6 if some
+    /// refused or did not answer, and with 5 if all did.
     Issue {
         #[command(flatten)]
         auditor: AuditorArgs,
@@ -29,6 +32,9 @@ pub enum CredentialCommand {
         custodians: Vec<String>,
     },
     /// Propose to dismiss an auditor
+    ///
+    /// It ends with exit code 0 once each custodian has accepted your signature, with 6 if some
+    /// refused or did not answer, and with 5 if all did.
     Revoke {
         /// Name or id, as `audit credential list` shows it
         auditor: String,

@@ -46,6 +46,9 @@ pub enum LogCommand {
         names: NamesArgs,
     },
     /// Check a custodian's whole log: hashes, root, signature, and that nothing was rewritten
+    ///
+    /// It ends with exit code 1 for a finding. It ends with 2 if the other custodians do not
+    /// confirm the checkpoint, if --key is not admitted, or if the oldest entries are gone.
     Verify {
         #[command(flatten)]
         args: LogArgs,
@@ -60,6 +63,9 @@ pub enum LogCommand {
         no_witnesses: bool,
     },
     /// Print this deployment's log policy: which logs and cosignatures to trust
+    ///
+    /// Give the file to other commands with --policy. It names retired keys in comments, which
+    /// other programs ignore, so write it again after custodians have renewed their keys.
     Policy {
         /// Cosignatures of other custodians that a checkpoint needs [default: more than half]
         #[arg(long, value_name = "N")]

@@ -51,28 +51,79 @@ pub enum AuditCommand {
     #[command(subcommand)]
     Credential(credential::CredentialCommand),
     /// Collect all evidence that can be reached, audit it, and print a checklist
+    ///
+    /// It ends with exit code 1 if findings are open, and with 2 if something could not be checked.
+    /// docs/audit/findings.md explains each finding.
     Run(run::Run),
     /// Audit on a schedule, and report what is new as JSON lines, to syslog, and as metrics
+    ///
+    /// Syslog gets the facility 13 (log audit), over TCP with octet counting. A breach has the
+    /// severity critical, and a note has notice. You may rotate the file of --events, and
+    /// acknowledge findings while this runs.
     Watch(watch::Watch),
     /// List who requested the keys of which chat, when and why, and who released them; offline
+    ///
+    /// No log says who used a new key, so --person leaves those lines out. It ends with exit code 2
+    /// if the answer may be incomplete.
     Access(questions::AccessArgs),
     /// List who was admitted and what officers decided; offline
+    ///
+    /// It ends with exit code 2 if the answer may be incomplete.
     Changes(questions::Question),
     /// Erase from a kept directory who requested keys more than 12 months ago
+    ///
+    /// It also deletes the files that moved to superseded/ that long ago. Later audits cannot check
+    /// whom the erased releases were for.
     Expire(watch::Expire),
     /// Check that custodians still have their shares, and verify their answers with decoy chats
+    ///
+    /// You need an account at the home. Make the decoys long before you need them, because a new
+    /// chat is easy to recognise. Their grants name all dates, so delete decoys.json now and then
+    /// to get new ones.
+    ///
+    /// All decoys belong to one account. To use several accounts, give each its own keystore and
+    /// directory.
+    ///
+    /// A custodian answers 16,384 questions of up to 256 keys in an hour, for all its auditors
+    /// together. It ends with exit code 1 if findings are open, and with 2 if something could not
+    /// be checked.
     Possession(possession::PossessionArgs),
     /// Read a chat with every smallest set of custodians that may decrypt it, and with every largest set that may not
+    ///
+    /// You need an account at the home, but no auditor's key. It tries at most 512 sets of each
+    /// kind for each policy.
+    ///
+    /// It ends with exit code 1 for a finding. If a custodian is frozen, refuses or cannot be
+    /// reached, it keeps the former result and ends with 2.
     Drill(drill::DrillArgs),
     /// Check that custodians are independent: owners, countries, providers, keys
+    ///
+    /// Without --bundle it asks nobody, and does not compare officers. It ends with exit code 1 if
+    /// findings are open, and with 2 if something could not be checked.
     Placement(findings::Placement),
     /// Check disclosure orders: documents, approvals, and what was released
+    ///
+    /// A key opens a whole epoch, so this also counts how much was opened outside an order's dates.
+    /// An executed order needs its document and its result.
+    ///
+    /// It ends with exit code 1 if findings are open, and with 2 if something could not be checked.
     Orders(findings::Orders),
     /// Fetch everything into one file, for others to check
+    ///
+    /// It ends with exit code 0 even if there are findings, and with 6 if the bundle lacks an input
+    /// of a check.
     Export(run::Export),
     /// Check a bundle offline
+    ///
+    /// Without --releases, it uses the manifests and keys that the bundle's author chose, and
+    /// prints those keys.
+    ///
+    /// It ends with exit code 1 if findings are open, and with 2 if something could not be checked.
     Verify(run::Verify),
     /// Check a bundle and sign the conclusion
+    ///
+    /// With --tell, it does not sign for a log that the audit did not read completely, or that has
+    /// findings of its own.
     Sign(statement::Sign),
     /// Write a home's signed journal to a file, for an auditor who does not operate that home
     Journal {
@@ -88,6 +139,8 @@ pub enum AuditCommand {
     /// Sign who is responsible for a finding, and why it is acceptable or what is being done
     Acknowledge(findings::Acknowledge),
     /// Write the transparency report of a period, or verify one
+    ///
+    /// It ends with exit code 1 if findings are open, and with 2 if something could not be checked.
     Report(Box<report::ReportArgs>),
 }
 

@@ -24,6 +24,8 @@ const COSIGNED_TRIES: usize = 5;
 #[derive(Debug, clap::Subcommand)]
 pub enum ReceiptCommand {
     /// Write a receipt from the home's journal to a file, with its proof
+    ///
+    /// The home keeps each receipt with its proof for 400 days, so this needs no custodian.
     Save {
         /// The custodian
         custodian: String,
@@ -35,6 +37,10 @@ pub enum ReceiptCommand {
         out: PathBuf,
     },
     /// Verify a saved receipt offline
+    ///
+    /// It ends with exit code 2 if the receipt's keys are retired. Use --received then, or save the
+    /// receipt again: the new file proves its entry's number and hash, but not its time (exit code
+    /// 6).
     Verify {
         /// The file
         file: PathBuf,

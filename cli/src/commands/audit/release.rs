@@ -23,6 +23,8 @@ const KEY_OWNER: &str = "maintainer";
 #[derive(Debug, clap::Subcommand)]
 pub enum ReleaseCommand {
     /// Check a manifest's signature, and that files belong to that release
+    ///
+    /// It ends with exit code 1 if the signature is wrong, or if a file is not part of the release.
     Verify {
         /// The file MANIFEST of the release
         manifest: PathBuf,

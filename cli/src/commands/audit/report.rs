@@ -45,6 +45,10 @@ pub struct ReportArgs {
 #[derive(Debug, clap::Subcommand)]
 enum VerifyCommand {
     /// Compute a report again from its bundle, and compare
+    ///
+    /// Exit code 0 means that the report matches the bundle, even if it has findings. If the
+    /// command prints fingerprints, compare them with their owners: anybody can make a bundle of
+    /// invented custodians.
     Verify {
         /// The report, as HTML or JSON
         report: PathBuf,

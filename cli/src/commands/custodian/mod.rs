@@ -61,6 +61,8 @@ pub enum CustodianCommand {
     ///
     /// It takes effect once a quorum of officers has approved it and other custodians have cosigned that. It releases
     /// nothing, and members who delete see it. Repeat it for another 90 days.
+    ///
+    /// The exit code is 0 even if the hold still waits for officers or cosignatures.
     Hold {
         #[command(flatten)]
         at: At,

@@ -14,6 +14,9 @@ use std::path::PathBuf;
 #[derive(Debug, clap::Subcommand)]
 pub enum DisclosureCommand {
     /// Register a disclosure permanently; custodians record its hash
+    ///
+    /// Entering the same values twice makes one entry. If a restore loses an entry, enter it again
+    /// with the same values. Audits warn if --date is over 30 days from today.
     Enter {
         /// The law and file number
         #[arg(long)]

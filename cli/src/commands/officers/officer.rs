@@ -34,11 +34,25 @@ pub enum OfficerCommand {
         new_key: NewKeyArgs,
     },
     /// Read a charter or a revision, and sign it for your custodian. This works offline
+    ///
+    /// A revision takes effect once a quorum has signed it and other custodians have cosigned that.
+    /// Your custodian accepts one revision for each number, and can be up to 64 behind. Keys of
+    /// former policies may then move to the revision's policy for 90 days.
+    ///
+    /// While it waits for cosignatures, each officer who signed it can withdraw it. A revision that
+    /// was withdrawn, failed or expired cannot be submitted again: ask the home for the next one.
+    ///
+    /// It ends with exit code 2 if you did not confirm the hash, and with 5 if the charter is
+    /// refused.
     Accept(OfficerAcceptArgs),
     /// Write a statement that replaces officers who have lost their quorum for good
     ///
     /// Within 14 days, all new officers sign it, more than half of the other custodians endorse it
     /// (`officer propose … endorse-officers`), and you submit it.
+    ///
+    /// The endorsing custodians must be reachable then, and the former officers must have approved
+    /// them. Keys that the statement leaves out never return, and permissions that wait for
+    /// cosignatures are cancelled. Earlier approvals, the waits and the minimum for policies stay.
     Recover(RosterArgs),
     /// Show a custodian's officers, rules and open proposals
     List {
@@ -46,6 +60,14 @@ pub enum OfficerCommand {
         custodian: String,
     },
     /// Propose something to the officers; this counts as your approval
+    ///
+    /// The exit code is 0 once your signature is accepted, even if the decision still waits for
+    /// other officers or for cosignatures. Do not repeat the command then.
+    ///
+    /// A decision that allows more fails if its approvers are no longer a quorum when it is
+    /// cosigned. It also fails if, more than two minutes after it was proposed, an operator froze
+    /// what it would thaw, the officers decided otherwise, or the custodian noticed a rollback. If
+    /// a new proposal fails in this way, check this machine's clock.
     Propose(Box<Propose>),
     /// Sign a statement in a file
     Sign {

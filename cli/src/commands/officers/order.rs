@@ -28,6 +28,12 @@ const EPOCHS_SHOWN_MAX: usize = 64;
 #[derive(Debug, clap::Subcommand)]
 pub enum OrderCommand {
     /// Write and sign an order, and submit it to custodians that you operate
+    ///
+    /// An order names up to 64 chats and 64 accounts. Its accounts may lead to 256 chats and 16,384
+    /// memberships at a custodian; split a larger order by dates, by accounts or with --chat-range.
+    ///
+    /// It ends with exit code 6 if some custodians refused or did not answer, and with 5 if all
+    /// did. Repeat it within 12 hours with the same --out to submit the same order again.
     Open(Box<OrderArgs>),
     /// Show an order, its state, and every chat and key epoch that it covers
     Show {
@@ -45,6 +51,9 @@ pub enum OrderCommand {
         pending: bool,
     },
     /// Approve an order; its submitter cannot
+    ///
+    /// An approval stops counting when its officer leaves. The exit code is 0 once your signature
+    /// is accepted, even if other officers still have to decide.
     Approve(VoteArgs),
     /// Reject an order permanently; this also revokes your own approval
     Reject(VoteArgs),
@@ -57,8 +66,21 @@ pub enum OrderCommand {
         out: PathBuf,
     },
     /// Have a home disclose its part of what enough custodians approved, encrypted for the recipient
+    ///
+    /// It ends with exit code 4 if too few custodians have approved the order and ended their
+    /// cool-off, and with 6 if it wrote a result that may lack content.
+    ///
+    /// If it fails after it has opened some keys, it keeps those parts in DIR.failed-TIME. Give
+    /// that directory to the auditors, together with the later result.
     Execute(Execute),
     /// Verify the homes' results, check that none is missing, and decrypt them with the recipient's key
+    ///
+    /// Name a copy of any company's trust directory with --trust. It ends with exit code 6 if it
+    /// decrypted a result that is incomplete or unproven, and with 2 if that directory lacks the
+    /// signers.
+    ///
+    /// If you interrupt it, decrypted files may stay in FILE.quorate-partial. Repeat the command,
+    /// or delete that directory.
     OpenResult(OpenResult),
 }
 

@@ -108,6 +108,8 @@ pub struct AuditorArgs {
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum ProposalArgs {
     /// Add an officer; the new key signs as well
+    ///
+    /// A custodian has at most 16 officers.
     AddOfficer {
         /// The officer, as NAME=KEY
         #[arg(value_name = "NAME=KEY", value_parser = officer)]
@@ -127,6 +129,8 @@ pub enum ProposalArgs {
         public: OfficerKey,
     },
     /// Change how many officers must agree
+    ///
+    /// The quorum is at least 2. With three or more officers, it is at most one fewer than all.
     SetQuorum {
         /// How many
         quorum: u8,
@@ -202,6 +206,9 @@ pub enum ProposalArgs {
     /// Keep the shares whose erasure is pending; `custodian erasures` lists them
     ///
     /// Members who deleted see this. A deletion statement that is signed later starts the erasure again.
+    ///
+    /// In a chat that has ended, only a freeze or a legal hold keeps the keys. A deletion that is
+    /// still in its 24 hours is no erasure yet, and only an admin of the chat can cancel it.
     #[command(group = clap::ArgGroup::new("erasures").required(true))]
     CancelErasures {
         /// Those that this home asked for
@@ -212,6 +219,9 @@ pub enum ProposalArgs {
         chat: Option<ChatId>,
     },
     /// Change how many keys a home can have destroyed in a day; the larger of --keys and --percent applies
+    ///
+    /// Beyond the budget, an erasure waits until the home asks again. `--recent 0` switches the
+    /// accounts' own budgets off.
     SetErasureBudget {
         /// The home's name
         home: HomeId,
@@ -226,12 +236,18 @@ pub enum ProposalArgs {
         recent: u16,
     },
     /// Change how many keys this custodian releases to each home; one node gets a quarter
+    ///
+    /// Half of the hourly number can be released at once. A home with one shard asks from one node,
+    /// so give it four times what it needs. A raise also refills what the homes have used.
     SetReleaseBudget {
         /// Without a decision, it is 33554432
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(i64::from(RELEASE_BUDGET_MIN)..))]
         keys_per_hour: u32,
     },
     /// Give an account, such as a bot, a larger release budget
+    ///
+    /// It applies at each home separately, and replaces the account's earlier raise. Searches,
+    /// restore drills and deletions never use it.
     RaiseAccountBudget {
         /// The account's id
         account: AccountId,
@@ -245,6 +261,9 @@ pub enum ProposalArgs {
     /// Give one device a release budget for one export; `account export --estimate` prints the values
     ///
     /// First confirm with the account's owner, through an identity authority, that they want this export.
+    ///
+    /// The number of keys comes from the homes, so a hostile one can inflate it. The budget applies
+    /// at each home separately, serves only this device's reads, and replaces an earlier one.
     AllowExport {
         /// The account's id
         account: AccountId,
@@ -316,6 +335,9 @@ pub enum ProposalArgs {
         statement: PathBuf,
     },
     /// Stop serving a home, until a later revision of the charter readmits it
+    ///
+    /// To readmit it, ask the home for `quorate setup revise --readmit NAME`. That revision must be
+    /// dated after your withdrawal.
     WithdrawHome {
         /// Its name
         home: HomeId,
