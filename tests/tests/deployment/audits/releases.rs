@@ -1,4 +1,4 @@
-//! Signs a manifest, and compares files and running nodes with it, as `docs/releases.md` says.
+//! Signs a manifest, and compares files and running nodes with it, as `docs/audit.md` says.
 
 use super::audit::{auditor, text, value};
 use super::verdicts::{run, select, state_of, until};
