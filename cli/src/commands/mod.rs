@@ -51,6 +51,13 @@ use std::sync::{Arc, OnceLock};
 use transfer::{export, import, object};
 
 /// Cloud chats whose keys are split among independent custodians.
+///
+/// Results go to standard output, and errors to standard error. A closed pipe is not an error. Text output replaces
+/// control characters, so that a message cannot control your terminal; JSON output keeps them. QUORATE_LOG=debug
+/// prints a debug log, which has no secrets.
+///
+/// If a node fails or is silent for 30 seconds, a command tries another, usually up to six times. It uses the proxy
+/// in HTTPS_PROXY.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = quorate_protocol::program::VERSION_TEXT, after_help = EXIT_CODES_HELP, propagate_version = true, disable_help_subcommand = true)]
 pub struct Cli {
@@ -139,6 +146,11 @@ pub enum ChattingCommand {
     ///
     /// With --name, a local deployment (`dev`, `deploy init`) enrols an account at once, without a login. With --name and
     /// --authority, this writes a request for an authority's staff (`quorate identity enrol`); finish with --complete.
+    ///
+    /// BROWSER names the program that opens the login page. If the command is interrupted, run it again.
+    ///
+    /// The keystore is the directory in --keystore. Otherwise it is DEPLOYMENT/keystores/NAME in a local deployment,
+    /// and $XDG_CONFIG_HOME/quorate/keystore or ~/.config/quorate/keystore elsewhere.
     Login(Box<login::LoginArgs>),
     /// Manage your names and logins, block others, and export, restrict or close your account
     #[command(subcommand)]
@@ -153,16 +165,53 @@ pub enum ChattingCommand {
     #[command(subcommand)]
     Recover(recover::RecoverCommand),
     /// Show your chats with their unread messages, the latest first; mark them as read
+    ///
+    /// A read mark only grows, and sending a message moves it there. The partner in a dialogue sees your mark,
+    /// unless you have blocked them. In a channel, a mark adds a view to each of the last 32 messages that it
+    /// passes.
+    ///
+    /// If one of several homes is down, the command names it, shows the other chats, and exits with 0.
     Inbox(inbox::InboxArgs),
     /// Print the messages of all your chats as they arrive, until interrupted
+    ///
+    /// This marks nothing as read. It keeps trying while a home is down, and exits with 7 if this device is revoked.
+    ///
+    /// With --json, each line has an `event`. After `watching`, every later change is printed. `message` is a new or
+    /// edited message, and `deleted`, `deletion_pending` and `deletion_cancelled` report deletions. After `missed`
+    /// or `deletion_cancelled`, read that chat again. `joined` and `left` say that a chat has entered or left your
+    /// inbox. `takedown` begins a takedown, or ends it if `reason` is null. `notice` reports a change of your
+    /// account.
+    ///
+    /// `unread` says that a request has new messages: the requests of one home get only 100 titles and messages an
+    /// hour. `restored` says that the home was restored, so it may have lost printed messages and may use their ids
+    /// again.
     Watch(watch_all::WatchArgs),
     /// Manage the address book that your devices share
     #[command(subcommand)]
     Contact(contact::ContactCommand),
     /// Save unsent messages for all your devices, and send them
+    ///
+    /// If two devices save a draft for one chat at the same time, both drafts stay until you save again. `message
+    /// send` does not delete a draft. Reading drafts or contacts needs one key for each week in which one of them
+    /// was saved.
     #[command(subcommand)]
     Draft(draft::DraftCommand),
     /// Manage chats and their members
+    ///
+    /// A CHAT is an id or its first 4 or more digits, the title of a chat that you have accepted, or @username or a
+    /// contact's name for your dialogue with that person. A chat that you have not accepted needs 8 digits, and one
+    /// that you are not in needs its full id. An ACCOUNT is an id, @username, a contact's name, or the start of a
+    /// known member's id. Case and accents do not matter.
+    ///
+    /// A command exits with 5 if a name has several matches (name_ambiguous), or stood for another chat or person
+    /// last time (name_moved). Give the short id then, which is the first 20 digits of the id.
+    ///
+    /// The home can forge titles and contacts. So a command that signs a change or a deletion, or opens old dates,
+    /// accepts only an id, a short id, @username, or a name that you wrote yourself. It exits with 5 for any other
+    /// name (name_unsigned).
+    ///
+    /// The device keeps titles and contacts in the encrypted file names.cache in its keystore. You can delete that
+    /// file.
     #[command(subcommand)]
     Chat(chat::ChatCommand),
     /// Send, read, edit and delete messages
@@ -172,6 +221,22 @@ pub enum ChattingCommand {
     ///
     /// Case, accents and vowel marks do not matter. The newest hits come first, and the last line says how far back the
     /// search looked. The home sees the words. Without --chat and --from, it also finds chats by title.
+    ///
+    /// The search covers texts, the names of files, and attached songs, places, contacts, polls and to-do lists. A
+    /// word in Latin, Greek or Cyrillic letters matches at the start of a word, and other scripts match anywhere.
+    /// Imported messages have the date and sender that their importer claims.
+    ///
+    /// Without --all, a search stops after about 1,024 keys at a home. It always leaves a quarter of your release
+    /// budget for reading, and reads at most 100 titles that this device lacks.
+    ///
+    /// The exit code is 0, also without a hit. It is 6 if the budget ran out, a home or a chat could not be
+    /// searched, or a hit could not be read.
+    ///
+    /// With --json, each line has an `event`: `hit`, `chat` for a matching title, `progress`, and finally `summary`.
+    /// A hit has `chat`, `id`, `at_ms`, and either `error` or `message` and `excerpt`, whose `marks` count bytes. In
+    /// the summary, `complete` says that the search covered all messages of these chats. `end` is `finished`,
+    /// `limit`, `keys`, `account_budget` or `custodian_budget`. `older_ms` is the latest date that was not open, and
+    /// `skipped`, `missing_homes` and `unused_homes` name what was left out.
     Search(chats::search::SearchArgs),
     /// Upload, download and delete photos, videos and documents
     #[command(subcommand)]
@@ -241,6 +306,8 @@ pub enum OperatingCommand {
     /// Show the deployment's clusters, fault tolerance and warnings
     ///
     /// This needs the home's operator certificate or a login. Without either, it shows only whether the service is available.
+    ///
+    /// The exit code is 4 if the status shows an outage, or if the service is not available.
     Status(status::StatusArgs),
     /// Operate a home
     #[command(subcommand)]
@@ -258,6 +325,12 @@ pub enum OperatingCommand {
     ///
     /// Commands ask for a key's passphrase on the terminal. If QUORATE_PASSPHRASE_COMMAND is set, they run that shell command
     /// instead, with the file's path in QUORATE_KEY_FILE. The options below give the new passphrase, or the one to test.
+    ///
+    /// A passphrase is one line of 12 to 1,024 bytes, and white space at its end is ignored. Files that you name
+    /// together need only one question later. Only `quorate` can read an encrypted file.
+    ///
+    /// Nobody can recover a forgotten passphrase. A change does not reach copies of the file or the disk's free
+    /// blocks, so replace the key if those may be stolen.
     Passphrase(passphrase::PassphraseArgs),
     /// Manage a cluster's nodes and leaders
     #[command(subcommand)]
@@ -360,6 +433,15 @@ pub enum TryingCommand {
     ///
     /// `share-stores`, `releases` and `scale` ask a custodian directly, as the home's first node. They leave unused shares there, and
     /// work only on local deployments (`dev`, `deploy init`).
+    ///
+    /// `releases` also leaves 48 accounts for each second, and its releases have the reason `drill` in the log.
+    /// `scale` keeps its progress in scale.json in the deployment's directory, whose device keys expire after 30
+    /// days.
+    ///
+    /// Use an account of its own, and release builds. The first two operations of each client count for the
+    /// throughput, but not for the percentiles. `reads` and `pages` first compare one reply from each chat with what
+    /// was written; the timed requests receive whole replies, but do not parse them. After ten minutes, more than
+    /// 4,096 chats need a raised release budget.
     Bench(Box<bench::BenchArgs>),
     /// Print completions for a shell
     Completions {

@@ -19,6 +19,13 @@ pub enum AccountCommand {
     #[command(flatten)]
     Logins(LoginsCommand),
     /// Close the account for ever, and destroy the chats that nobody else can read
+    ///
+    /// The other person keeps a dialogue. In a group or channel, your messages stay, and you are listed as closed.
+    /// If you were its last admin, the longest-standing member becomes one.
+    ///
+    /// With --without-code, the exit code is 0 also when the command has only announced the closing; `done` is then
+    /// false in JSON. If one of several homes is down, the exit code is 3, and that home learns of the closing when
+    /// it returns.
     Close {
         /// Confirm that it cannot be undone
         #[arg(long)]
@@ -42,6 +49,16 @@ pub enum AccountCommand {
     #[command(flatten)]
     Blocks(BlocksCommand),
     /// Write all chats, files and facts about the account; run it again to continue
+    ///
+    /// A second run keeps the complete chats that have not changed, and begins the others again. It misses files
+    /// that were uploaded to a kept chat without a message. It moves chats that you have left or deleted to
+    /// DIR.removed, or to DIR/UNSIGNED if that fails; delete those unless you need them.
+    ///
+    /// If custodians refuse one key of a chat, the export skips that chat. Your devices share one release budget, so
+    /// their reads can be refused during an export.
+    ///
+    /// The exit code is 6 if something was skipped, and 3 if a home is missing. With --estimate and --json, the
+    /// result has `chats`, `messages`, `keys`, `transfer_s`, `wait_s`, `ask_officers` and `missing_homes`.
     Export {
         /// An empty or new directory
         #[arg(required_unless_present = "estimate")]
@@ -57,11 +74,15 @@ pub enum AccountCommand {
         megabytes_per_home: u64,
     },
     /// Check an export against its signed hashes, offline
+    ///
+    /// The exit code is 6 if the export lacks a home.
     VerifyExport {
         /// The export's directory
         dir: PathBuf,
     },
     /// Ask the custodians whether they have erased a closed account; this needs no login
+    ///
+    /// The exit code is 3 until enough custodians have attested the erasure.
     Erasure {
         /// The id of the closed account
         account: AccountId,
@@ -70,6 +91,9 @@ pub enum AccountCommand {
         proof: Option<PathBuf>,
     },
     /// Check the saved proof of an account's erasure, offline
+    ///
+    /// The exit code is 3 if too few custodians have attested the erasure. It is 2 if the trust directory lacks a
+    /// signer, or if the proof needs retired keys (see --received).
     VerifyErasure {
         /// The file that `account erasure --proof` wrote
         file: PathBuf,

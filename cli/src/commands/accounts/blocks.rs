@@ -13,13 +13,19 @@ use std::collections::BTreeSet;
 #[derive(Debug, clap::Subcommand)]
 pub enum BlocksCommand {
     /// Keep an account from writing to you in dialogues, and from adding you to chats
+    ///
+    /// The account does not see your read marks, and your inbox hides its requests. You stay a member of those
+    /// chats: `chat list --by-id` lists them, and `chat leave` declines one.
+    ///
+    /// If a home or one of its shards misses the change, `account blocks` lists the block as incomplete. Repeat the
+    /// command then.
     Block {
-        /// A contact's name, or an account id
+        /// An @username, a contact's name, or an account id
         account: AccountArg,
     },
     /// End a block
     Unblock {
-        /// A contact's name, or an account id
+        /// An @username, a contact's name, or an account id
         account: AccountArg,
     },
     /// List the accounts that you have blocked

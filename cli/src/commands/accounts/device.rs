@@ -22,6 +22,12 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, clap::Subcommand)]
 pub enum DeviceCommand {
     /// List the account's devices, forks and pending recovery
+    ///
+    /// A fork consists of changes that did not follow each other. If it is merged, only check that you know every
+    /// device. If it is disputed, you can still renew and revoke devices; for other changes, ask the named
+    /// custodians' officers to settle it.
+    ///
+    /// If only some custodians have revoked a lost device, revoke it again.
     List,
     /// Name this device, so that you recognise it on your other devices
     Name {
@@ -64,6 +70,11 @@ pub enum DeviceCommand {
     /// Extend this device's access by 30 days
     Renew,
     /// Revoke a device permanently; goes straight to the custodians if the home ignores it for 10 s
+    ///
+    /// To reach the custodians, client.toml needs their addresses in its table `audit`. Devices that the revoked one
+    /// added stay, and the command lists them. It also revokes any that this device does not know of.
+    ///
+    /// If you have no device left, an identity authority can revoke one with `quorate identity revoke`.
     Revoke {
         /// The device
         device: DeviceId,

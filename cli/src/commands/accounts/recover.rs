@@ -18,6 +18,10 @@ pub enum RecoverCommand {
     /// Replace the recovery code, with which `quorate login --recover` gets you back in at once
     NewCode(NewCodeArgs),
     /// Without the recovery code: make a keystore for a new device and begin the waiting period
+    ///
+    /// The two authorities must belong to different legal entities that run no home, and must not rely on the same
+    /// login provider. A login with --no-browser cannot begin a recovery. Each custodian's officers set the wait,
+    /// between 3 and 10 days.
     Begin(Box<Begin>),
     /// Stop a recovery or an announcement; an expired device, or one that an authority revoked, can do so too
     Veto {

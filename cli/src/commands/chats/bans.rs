@@ -10,6 +10,9 @@ use serde_json::json;
 #[derive(Debug, clap::Subcommand)]
 pub enum BansCommand {
     /// Keep an account from writing in a chat and from joining it; needs the creator or an admin
+    ///
+    /// The account need not be a member, and adding it does not lift the ban. To ban an admin, make them a member
+    /// first.
     Ban(Member),
     /// Lift a ban
     Unban(Member),

@@ -17,6 +17,8 @@ use std::path::PathBuf;
 #[derive(Debug, clap::Subcommand)]
 pub enum BotCommand {
     /// Create an account for a bot, which renews itself without a login; needs your online login
+    ///
+    /// You can later renew or revoke the bot's device, but make no other change to its account.
     Create {
         /// New directory for the bot's keystore
         dir: PathBuf,
@@ -25,17 +27,25 @@ pub enum BotCommand {
         username: Option<String>,
     },
     /// Add an account as a bot, which gets none of the chat's keys; needs the creator or an admin
+    ///
+    /// In a channel, a bot must be an admin to answer. Remove or ban it like any member.
+    ///
+    /// A bot hides its own answers with `message delete --keep-files`. The next deletion in their epoch destroys
+    /// them, and so does an admin's `deletion retry`.
     Add {
         /// The chat
         chat: ChatArg,
-        /// A contact's name, or an account id
+        /// An @username, a contact's name, or an account id
         bot: AccountArg,
     },
     /// Send a command to a chat, and forward it to one of the chat's bots
+    ///
+    /// The copy goes to your dialogue with the bot. If you have none with a timer, this creates one with a timer of
+    /// 30 days.
     Ask {
         /// The chat
         chat: ChatArg,
-        /// A contact's name, or an account id
+        /// An @username, a contact's name, or an account id
         bot: AccountArg,
         #[command(flatten)]
         command: Text,

@@ -26,6 +26,9 @@ use serde_json::json;
 #[derive(Debug, clap::Subcommand)]
 pub enum ChatCommand {
     /// Create a chat
+    ///
+    /// Without a title or --key, --with returns the untitled dialogue that either of you has begun, and accepts it.
+    /// While one of several homes is down, it creates no untitled dialogue, because one may exist there.
     Create {
         /// Title
         #[arg(required_unless_present_any = ["profile", "with"])]
@@ -39,7 +42,7 @@ pub enum ChatCommand {
         /// Kind of chat; it cannot be changed later [default: group, or dialogue with --with]
         #[arg(long, value_enum)]
         kind: Option<KindArg>,
-        /// The other person of a dialogue: a contact's name, or an account id
+        /// The other person of a dialogue: an @username, a contact's name, or an account id
         #[arg(long, value_name = "ACCOUNT")]
         with: Option<AccountArg>,
         /// Let anyone join and read all messages
@@ -70,12 +73,26 @@ pub enum ChatCommand {
         no_profile: bool,
     },
     /// Delete all messages and files for everyone; the profile and the members stay
+    ///
+    /// In a shared chat, the deletion is pending for 24 hours. Members can write meanwhile, and their new messages
+    /// stay. A chat still counts as shared for 24 hours after a member has left.
     Clear(WholeChatArgs),
     /// Delete the chat for everyone; its id can never be used again
+    ///
+    /// In a shared chat, the deletion is pending for 24 hours, and nobody can write meanwhile. To cancel the
+    /// deletion of a dialogue, give its id, because @username then stands for a new dialogue.
     Delete(WholeChatArgs),
     /// Let this device clear, delete, leave or hand over a chat in which nobody else could stop a thief
     ///
     /// Run it when a command asks for it. With the recovery code, it counts at once and for a day.
+    ///
+    /// A chat is guarded while it has fewer than two admins, and for 14 days after its admins change. There, an
+    /// admin needs an announcement to clear or delete the chat, or to delete or edit more than 100 messages and
+    /// files in 24 hours. Only content that is older than a day counts. You need none on a chat's first day. If you
+    /// became an admin later, your announcement counts only from 14 days after that, even with the code.
+    ///
+    /// In any chat, you also need one to delete more than 100 such messages in 24 hours with --for-me, to leave as
+    /// the last member, or to leave a dialogue that has more than 100.
     Announce {
         /// The chat
         chat: ChatArg,
@@ -85,6 +102,8 @@ pub enum ChatCommand {
     /// Hide all your messages and files for everyone, also after you have left
     ///
     /// This opens no key. The next deletion in each epoch destroys them.
+    ///
+    /// It does not work after an admin has removed you.
     HideOwn {
         /// The chat; its full id if you have left
         chat: ChatArg,

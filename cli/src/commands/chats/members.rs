@@ -61,6 +61,9 @@ pub enum MembersCommand {
         after: Option<AccountId>,
     },
     /// Add an account to a chat; needs the creator or an admin
+    ///
+    /// You cannot give more history than you may read. If you joined later, also give your own --from-epoch, which
+    /// `chat members` shows.
     Add {
         #[command(flatten)]
         member: Member,
@@ -71,6 +74,9 @@ pub enum MembersCommand {
         reads: NewMemberArgs,
     },
     /// Add all accounts in a file as members; needs the creator or an admin
+    ///
+    /// Members keep their role and history, so you can repeat the command. It leaves out accounts that have blocked
+    /// you, and then exits with 6. One admin can add 400,000 members at once, and then 1,500 an hour.
     AddMany {
         /// The chat
         chat: ChatArg,
@@ -95,11 +101,20 @@ pub enum MembersCommand {
         role: RoleArg,
     },
     /// Leave a chat, or end a subscription; if you are its last member, this deletes the chat
+    ///
+    /// If others stay, one of them must be an admin who has accepted the chat. The last member cannot leave while
+    /// the chat allows subscribers, or for 24 hours after they or a removed member lost access. To get a proof,
+    /// delete the chat instead.
     Leave {
         /// The chat
         chat: ChatArg,
     },
     /// Create an invitation link; anyone who has it can join
+    ///
+    /// The link ends when its admin leaves, is removed or is demoted, and when a member who joined with it is
+    /// removed. A home that sees a link with --history can join with it.
+    ///
+    /// A chat can have 256 invites. Those of a revoked device count until an admin revokes them.
     Invite {
         /// The chat
         chat: ChatArg,
@@ -121,6 +136,12 @@ pub enum MembersCommand {
         chat: ChatArg,
     },
     /// Let every account read a public chat without joining; needs the creator or an admin
+    ///
+    /// Subscribers can read, search and download, but cannot list the members. A subscriber who writes in a group
+    /// joins it first. A member reads only from its own first epoch, even if subscribers can read earlier ones; to
+    /// read those, leave and join again.
+    ///
+    /// If the chat was private in between, run this again. Within 24 hours, that brings the former subscribers back.
     AllowSubscribers {
         /// The chat
         chat: ChatArg,
@@ -161,7 +182,7 @@ pub struct NewMemberArgs {
 pub struct Member {
     /// The chat
     pub(super) chat: ChatArg,
-    /// A contact's name, or an account id
+    /// An @username, a contact's name, or an account id
     pub(super) account: AccountArg,
 }
 

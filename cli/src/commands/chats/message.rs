@@ -89,8 +89,13 @@ pub enum MessageCommand {
     /// Send a copy of a message to the moderators; they get nothing else of the chat
     Report(ReportArgs),
     /// Show a range of messages
+    ///
+    /// If the range has messages whose dates are not open, the command names the gap on standard error and
+    /// continues. With --json, that is an event `closed` with `chat`, `id`, `date_ms` and `more`.
     History(HistoryArgs),
     /// Print messages as they arrive, until interrupted
+    ///
+    /// The command exits with 7 when you are removed from the chat.
     Watch {
         /// The chat
         chat: ChatArg,
@@ -99,6 +104,16 @@ pub enum MessageCommand {
     ///
     /// Admins, and both people in a dialogue, can delete any message. Other members can delete their own, which admins can
     /// then read for another 48 hours.
+    ///
+    /// A single id must exist, and a range covers the messages that you can see. To delete a message for everyone
+    /// after --for-me, give its single id and --keep-files. When both people in a dialogue have used --for-me, the
+    /// message is deleted for everyone.
+    ///
+    /// A file stays if somebody other than the sender uploaded it, or if it is older than your membership. The
+    /// command names such files.
+    ///
+    /// If you may not open a message's key, the command only hides the message. That applies to messages from an
+    /// earlier membership, and to --for-me without --since for messages that are over 30 days old.
     Delete(DeleteMessagesArgs),
     /// Show one message
     Get {

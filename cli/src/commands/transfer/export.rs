@@ -24,6 +24,12 @@ pub enum ExportCommand {
     ///
     /// This opens the whole history of the named chat to the home. With --since, it opens only those dates, also of the chats
     /// that an archive's import made, and fails if a message is outside them.
+    ///
+    /// Messages that you did not import yourself name the account that stored them as their sender. With --since, an
+    /// archive's export skips chats that it continued in another deployment directory; export those by name.
+    ///
+    /// The exit code is 5 if media files would go into a directory that has other files. It is 6 if something was
+    /// skipped, or if a file with an unsafe path was written to quorate-renamed/.
     Telegram(TelegramExport),
 }
 

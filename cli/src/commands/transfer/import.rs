@@ -20,6 +20,22 @@ const SHOWN_MAX: usize = 20;
 #[derive(Debug, clap::Subcommand)]
 pub enum ImportCommand {
     /// Import Telegram Desktop's JSON export; run it again to continue, or with a newer export to add its new messages
+    ///
+    /// The file must be a regular file, with at most 100,000 chats and 64 MiB outside of messages. Media files must
+    /// be regular files below its directory. The import refuses symbolic links, absolute paths and most hidden
+    /// files.
+    ///
+    /// The import reads UTF-8 and UTF-16, control characters, and fields without quotes. Of a message that it cannot
+    /// read, it keeps the bytes; of a value above 16 MiB, it keeps the first 1,024.
+    ///
+    /// A newer export continues a chat that has the same Telegram id and at least one message with the same id and
+    /// date. Use the same deployment directory and --home. If client/secret in that directory is lost, an unfinished
+    /// import begins again as a new one.
+    ///
+    /// The exit code is 2 if the file is not a Telegram export or has nothing to import. It is 5 if another import
+    /// is continuing chats, or if the home has lost the archive. It is 6 if the summary names something that was
+    /// left out: unreadable messages, `files_failed`, `chats_shared`, `chats_lost`, or messages that were `deleted`
+    /// at the home.
     Telegram(TelegramImport),
 }
 

@@ -26,6 +26,9 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, clap::Subcommand)]
 pub enum ObjectCommand {
     /// Upload a file; run it again to continue an interrupted upload
+    ///
+    /// The same path, length and time of last change give the same object. Without --key, the command cannot tell a
+    /// repetition from a new upload, so it uploads a deleted file again.
     Put {
         /// The chat
         chat: ChatArg,
@@ -54,6 +57,9 @@ pub enum ObjectCommand {
         quiet: bool,
     },
     /// Download an object; run it again to continue an interrupted download
+    ///
+    /// The file gets mode 0600. Without --out, it has the name that its uploader chose, or ID-NAME if that name is
+    /// unsafe.
     Get {
         /// The chat
         chat: ChatArg,

@@ -81,6 +81,10 @@ pub enum DeletionCommand {
         chat: ChatArg,
     },
     /// Show how far a deletion has come, and what it waits for
+    ///
+    /// Only the account that signed a deletion can see it, for a year. Admins can also see any `chat clear`.
+    ///
+    /// The command exits with 3 if --wait ends before its level, and with 5 if the deletion was cancelled.
     Show {
         /// The chat
         chat: ChatArg,
@@ -101,6 +105,12 @@ pub enum DeletionCommand {
         chat: ChatArg,
     },
     /// Cancel pending deletions, as an admin or a person in a dialogue
+    ///
+    /// An admin who was demoted or removed can still cancel, if that happened after the deletion or up to 24 hours
+    /// before it. Content that has expired, or that another deletion covers, does not return.
+    ///
+    /// The command exits with 5 if a deletion is not pending. It exits with 3 if too few custodians have stored the
+    /// cancellation; repeat it then, or a restore could make the deletion pending again.
     Cancel {
         /// The chat
         chat: ChatArg,
@@ -109,6 +119,9 @@ pub enum DeletionCommand {
         ids: Vec<StatementHash>,
     },
     /// Sign a deletion again, after a custodian has cancelled or refused it, or its device was revoked
+    ///
+    /// Without an id, an admin lets the home replace the keys of up to 64 waiting epochs, and deletes nothing more.
+    /// If older epochs wait too, the command exits with 7 and prints their dates.
     Retry {
         /// The chat
         chat: ChatArg,
@@ -126,6 +139,12 @@ pub enum DeletionCommand {
         until: WaitArgs,
     },
     /// Verify a saved proof offline, with the descriptors of the deployment or of --trust
+    ///
+    /// The command ignores the level that the home reports. It names each attestation that fails a check, and counts
+    /// the others.
+    ///
+    /// It exits with 1 if the proof is false, 2 if the trust directory lacks a signer, 3 if the proof shows a lower
+    /// level than --level, and 6 if it needs retired keys (see --received).
     Verify {
         /// The file that `deletion show --proof` wrote
         file: PathBuf,
