@@ -1,6 +1,20 @@
 //! Judges an audit: an event of the run must explain each finding, and each misdeed needs one.
 //!
 //! An event explains only the findings that cite its own entries or keys.
+//!
+//! | finding | passes only for |
+//! |---|---|
+//! | `release_without_receipt` | the simulation's own request, a receipt that old disks lost, or a fault of its custodian or of the node that asked |
+//! | `release_unjustified`, `authority_outlived` | a hostile custodian's own request |
+//! | `log_rolled_back`, `log_rewritten`, and contradicted receipts | the entries that old disks have lost, or that record the loss |
+//! | `home_rolled_back`, and entries that a register lacks | the period that this home's old disks have lost |
+//! | `home_restored` | a home that has tried a restore or a takeover |
+//! | `disclosure_misdated` | a disclosure that the run dated back, or that fewer than three custodians recorded at once |
+//! | `old_policy_used` | the replaced policy, at a home whose old disks have lost the move |
+//! | `margin_lost`, `key_lost`, `deletion_overdue`, `destroyed_without_successor` | keys whose shares the run has lost, shredded, or kept from being delivered |
+//! | a missing result of an order | an order that this home failed to execute |
+//! | `deletion_unfinished` | the cases in `deletions.rs` |
+//! | late work, missing cosignatures, and checks that could not be made | a first attempt, or one that a fault disturbed. The auditor then tries again |
 
 use crate::deployment::{DAY_MS, SECOND_MS, THRESHOLD, site_of};
 use crate::machine::{Host, now_ms};

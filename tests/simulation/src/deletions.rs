@@ -1,4 +1,9 @@
 //! What an audit must, and may, say about deletions that are not finished.
+//!
+//! `deletion_unfinished` says that custodians can still open a key of an old deletion. The finding
+//! passes if the home itself lists the deletion as waiting, or if a hostile home misused or lost
+//! the statement. It fails if the home has never waited for that key, because the home has then
+//! missed it. It also fails if too few stores have the key, because the audit is then wrong.
 
 use crate::audits::Finding;
 use crate::deployment::{DAY_MS, MINUTE_MS, THRESHOLD};

@@ -1,4 +1,4 @@
-//! The promises that a run checks. `docs/simulation.md` lists their hostile parties and exceptions.
+//! The promises that a run checks. `violation.rs` lists their hostile parties and exceptions.
 
 use crate::actions::keep_proof;
 use crate::deployment::{ALL_DATES, DAY_MS, HOUR_MS, THRESHOLD};

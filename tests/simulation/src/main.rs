@@ -6,7 +6,29 @@
 //!           └── shrink ◀── violation ◀── invariants ◀─┴─ model and commands  sockets, one thread
 //! ```
 //!
-//! `docs/simulation.md` describes the actions and invariants, and what is not simulated.
+//! `docs/testing.md` says how to use it, and `violation.rs` lists the invariants.
+//!
+//! The seed gives each cluster one or three nodes, and each home one or two shards. Any two of
+//! `ch`, `is` and `sg` open a key, and `nz` can replace one of them. Up to three commands run at
+//! once, and only one party is hostile at a time.
+//!
+//! A run consists of periods. After each, attacks and freezes end, and an *inspection* checks the
+//! charter, the chats, the deletions, the archived logs and the workers. All clocks then jump by
+//! more than three weeks. At the end, faults stop, and inspections follow each other a day apart
+//! until no deletion waits.
+//!
+//! # What is not simulated
+//!
+//! - Backups, buckets, certificates and people's files lose nothing in a crash. Truncations and
+//!   holes are durable at once. The thread that stops a node whose disk hangs does not run.
+//! - Nobody else acts during a drill, or while an admin sets a timer, clears a chat or cancels
+//!   that. An interrupted command still runs its destructors.
+//! - People's clocks are always right, and a socket accepts any amount of data.
+//! - Certificates have Ed25519 keys instead of P-256, because no seed repeats an ECDSA signature.
+//! - These features are missing: `message send --file`, browsers, service credentials, imports, S3,
+//!   sealed custodians, custodians that join later, the removal of a home, more than two homes, the
+//!   restore of a home whose nodes have changed, changes of people and officers, forks that
+//!   officers must settle, vetoes, upgrades under faults, and metrics.
 
 mod actions;
 mod audits;
@@ -50,6 +72,13 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 ///
 /// It needs neither root nor a network. A seed repeats its run exactly, with the same build.
 /// QUORATE_LOG=info shows the nodes' logs. QUORATE_PLANTED=NAME plants a fault in them.
+/// With TMPDIR=/dev/shm, the nodes' files stay in memory.
+///
+/// A run's trace is a hash of all packets' times and sizes, and of all output. So equal traces mean
+/// equal runs.
+///
+/// Log lines begin with the node's address, 10.0.CLUSTER.NODE. The clusters are 0 ae (the first
+/// home), 1 ch, 2 is, 3 sg, 4 nz, 5 us (the second home), and 9 for a restored copy of a home.
 #[derive(Parser)]
 #[command(
     version,
@@ -72,6 +101,11 @@ struct Options {
     #[arg(long, value_name = "COUNT")]
     jobs: Option<std::num::NonZeroUsize>,
     /// Run the steps in a file that a failed run wrote
+    ///
+    /// The file has the line `seed NUMBER`, then optionally `homes 2` and `faults NUMBER`, and one
+    /// line `ACTION NUMBER` for each step. Commas also separate steps. Before the first step, anna
+    /// has made chat 0 at the home ae, written one message, and added bo and cy. With two homes, bo
+    /// has made chat 1 at the home us, and added the other two.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "runs", "minutes", "homes"])]
     replay: Option<PathBuf>,
     /// Treat this known failure as a new one, to get a short run that shows it
@@ -87,9 +121,16 @@ struct Options {
     #[arg(long, value_name = "DIR", default_value = ".")]
     out: PathBuf,
     /// Print every step and command to standard error
+    ///
+    /// Each answer shows the trace so far. If one seed gives two traces, compare the two outputs to
+    /// find the first command that differs.
     #[arg(long)]
     verbose: bool,
     /// Print JSON: one line for each run, and one with the totals
+    ///
+    /// A run has `seed`, `homes`, `steps`, `faults`, `trace`, `known_failures` and `failure`, which
+    /// is null or has `invariant` and `what`. The totals have `runs`, `faults`, `known_failures`
+    /// and `actions`.
     #[arg(long)]
     json: bool,
     /// List the actions that runs are drawn from

@@ -1,6 +1,21 @@
 //! Searches all orders of events for a way in which one party takes an account or closes a chat.
 //!
-//! `docs/testing/parties.md` describes the model, its bounds and its results.
+//! The search calls the real state machines of custodians and homes, and the functions by which
+//! their nodes decide. Custodians' signatures are only names. In a trace, A, B and so on are honest
+//! custodians, and L lies.
+//!
+//! - Every message can be lost, repeated or late. The liar says anything to anybody. A restored
+//!   home returns once to any earlier state, and the clock jumps at any moment.
+//! - The attacker signs each statement of its list at most once, and no more of them than the
+//!   scenario's bound. The nightly part `exhaustive` raises most bounds by one.
+//! - Safety is checked in every state. Progress is checked whenever honest parties have nothing
+//!   left to tell each other: a removal or a recovery must then reach every honest custodian.
+//!
+//! It leaves out the nodes' own code and timing, clients, sign-in, deletions, budgets, expired
+//! devices, wrong clocks, the end of honest custodians' keys, a home's undoing of a statement,
+//! moves, officers and nested policies. It assumes that a home repeats what a custodian has missed.
+//! It treats custodians with the same statements and state as equal, and where hashes break a tie,
+//! it sees only one of the orders.
 
 mod acts;
 mod model;

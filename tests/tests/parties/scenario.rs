@@ -27,10 +27,14 @@ pub enum Finding {
     WaitSkipped,
     /// A statement of the thief first changes the account after a confirmed recovery.
     LateAfterRecovery,
-    // Limits, which `docs/testing/parties.md` explains.
+    // Limits, whose consequences are in `docs/limits.md`.
+    /// A thief that has waited and has vouchers still counts after a revocation.
     LateAfterRevocation,
+    /// A restored home reuses a number. If a custodian lies, officers must settle the chat.
     SplitAfterRestore,
+    /// A thief's revocation reached only some custodians. The recovery code still works.
     RestrictionsDiffer,
+    /// After the liar ended its key, a custodian lacks the renewal of a revoked device.
     BranchesDiffer,
     // Proof that the rules do not simply refuse everything.
     Confirmation,

@@ -2,6 +2,10 @@
 //!
 //! The linker prefers a program's own symbols to those of the C library. So all code gets the
 //! simulated values without a change, including `std`, tokio, openraft and rustls.
+//!
+//! `turmoil` and tokio's paused clock do not fit. Both need tokio's feature `test-util`, which
+//! would then be in the released programs, and both leave `SystemTime` alone, which certificates
+//! and backups use. The replaced functions are global, so each run has its own process.
 #![allow(unsafe_code)]
 
 use super::{Pid, kernel};

@@ -1,4 +1,8 @@
-//! A hostile home tries to get old keys with what devices sign. See `docs/simulation.md`.
+//! A hostile home tries to get old keys with what devices sign.
+//!
+//! The home falsifies its replies while a user reads, searches, edits and deletes. It then tries
+//! each grant and statement that it has seen on every old key. As a control, the user names one
+//! month.
 
 use super::proxy::{self, Lie, Proxy};
 use super::{ask_many, grant_of, release_request};

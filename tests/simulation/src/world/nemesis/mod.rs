@@ -3,6 +3,10 @@
 //! Each command, and each jump of the clocks, can bring a fault. Every fault ends after its own
 //! time, and no action ends it sooner. All times here are [uptimes](World::uptime_ms), so a fault
 //! of some seconds lasts for weeks if the clocks jump meanwhile.
+//!
+//! Faults come with commands, because a rate for each second would spend most of them on idle
+//! nodes. A check that expects success must therefore repeat its command with `insist` or
+//! `outlast_faults`, and compare with the time at which that command began.
 
 mod draw;
 mod rates;

@@ -21,16 +21,27 @@ use strum::IntoEnumIterator;
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 pub enum FaultKind {
+    /// Like `kill -9`, between two tasks or inside an fsync.
     Crash,
+    /// A crash in which the disk loses a random part of its unsynced data.
     PowerCut,
+    /// The processes stand still.
     Pause,
+    /// Packets are held back in one or both directions.
     Partition,
+    /// Packets take up to a second.
     Delay,
+    /// All connections break.
     Reset,
+    /// The write-ahead log and blocking work wait.
     DiskStall,
+    /// Only a part of the reserve is left, or every write fails.
     DiskFull,
+    /// One byte of a node's data changes. The next inspection replaces the node.
     Rot,
+    /// The clocks of one company are up to a day wrong, and come back.
     Clock,
+    /// A command ends in the middle. Operators, officers and auditors then repeat it.
     Interrupt,
 }
 
