@@ -4,6 +4,11 @@
 //! ```text
 //! cargo run --example registers -- OPERATIONS CLIENTS KEYS INFO_PER_MILLE SEED DIR
 //! ```
+//!
+//! To check `good.jsonl` and `stale.jsonl` with porcupine, read each call as one `Operation`, whose
+//! `Call` and `Return` are the `:index` of its two lines. An indeterminate write returns after
+//! everything else. Leave out failed operations and unanswered reads. The model is a register for
+//! each key, whose first value is `null`.
 #![expect(clippy::print_stdout, reason = "it is a program")]
 
 use quorate_jepsen::checker::TestRecord;

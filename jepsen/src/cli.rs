@@ -23,6 +23,17 @@ const AFTER_HELP: &str = "Exit codes:\n  \
     2  none says false, at least one cannot tell\n  \
     3  wrong usage, a failure of the harness, or a fault that this machine cannot inject";
 
+const SUITE_HELP: &str = "Suites:\n  \
+    smoke    short runs with common faults\n  \
+    nightly  runs of up to five minutes with mixed faults\n  \
+    sweep    a crash at each durable step; needs a debug build of quorate-node\n  \
+    upgrade  upgrades and downgrades among other faults\n\n\
+    An inconclusive run is repeated once, with another seed.\n\n\
+    Environment, also for `run`:\n  \
+    QUORATE_BIN         directory of the programs [default: this program's own build]\n  \
+    QUORATE_NEXT_NODE   the quorate-node to upgrade to [default: a simulated next version]\n  \
+    QUORATE_DEBUG_NODE  absolute path of a debug quorate-node, for the faults liar and crash";
+
 /// Inject faults into a deployment of real processes, and check what its clients saw
 #[derive(Debug, Parser)]
 #[command(name = "quorate-jepsen", version, after_help = AFTER_HELP)]
@@ -40,6 +51,7 @@ enum Command {
     /// Start a cluster, run clients and faults, and print a verdict
     Run(Run),
     /// Start a fixed list of runs
+    #[command(after_help = SUITE_HELP)]
     Suite(Suite),
     /// Repeat a run with other seeds until a verdict is false
     Soak(Soak),

@@ -1,4 +1,18 @@
 //! The directory of a run: `store/TEST/TIME/`; `latest` links to the newest.
+//!
+//! | file | content |
+//! |---|---|
+//! | `spec.json`, `schedule.toml` | options and faults, and the command that repeats the run |
+//! | `history.edn`, `history.jsonl` | every operation and every fault |
+//! | `audit.json`, `audit/kept` | the result of the final audit, and the auditor's directory |
+//! | `seen.json`, `own.json` | the harness's own observations, such as whether each fault had an effect |
+//! | `logs/`, `wire/` | each node's output, and with `--capture` its network traffic |
+//! | `records/` | facts beside the history, which `checker/records.rs` lists |
+//! | `attack.json` | what the thief has stolen |
+//! | `attack.loot.json` | what the thief found, which stays when the disks are deleted |
+//! | `disks/`, `stolen/` | every node's disk, if a check failed or with `--keep` |
+//!
+//! `analyze/report` lists the results and plots.
 
 use crate::history::{History, edn, jsonl};
 use anyhow::Context;

@@ -7,7 +7,52 @@
 //! ```
 //!
 //! Checkers only read files. If a record is missing or insufficient, the verdict is `unknown`,
-//! never `true`. `README.md` describes the operations and records.
+//! never `true`.
+//!
+//! The worst verdict is that of the run. Each checker's module has the details, and tests with an
+//! input that it accepts and one that it rejects. `run/records.rs` selects the checkers that need
+//! records.
+//!
+//! | checker | workloads or faults | what must hold |
+//! |---|---|---|
+//! | `linearizable-register`, `-members`, `-custody` | `register`, `members`, `custody` | all operations on a key have one order that respects real time |
+//! | `lists` | `append` | readers see the beginning of one list, and nothing repeated, invented, lost or stale |
+//! | `list-append` | `append` | there is no anomaly over several keys, up to strict serializability |
+//! | `no-cross-chat` | `append` | a message appears only in its own chat |
+//! | `set-full` | `set` | acknowledged elements stay |
+//! | `inboxes` | `sync` | an inbox has every acknowledged message and mark, and streams miss no change |
+//! | `deletions` | `deletion`, `moves` | removed and expired texts stay hidden, and all others stay visible |
+//! | `unreadable` | `deletion` | no remaining key decrypts a removed text, and no destroyed key is in the home's memory |
+//! | `moves` | `moves` | new custodians hold each moved key, and old shares were destroyed only after that |
+//! | `imports` | `import` | an export equals the imported file |
+//! | `grants` | `grants`, `moves` | a grant opens what it names while it is valid, and a revoked device reads nothing |
+//! | `disclosures` | `orders` | an order discloses its scope, and nothing without enough custodians |
+//! | `logs-agree` | `log` | all readers see one log that only grows, and receipts are in it |
+//! | `late-nodes`, `deletion-permanence` | `custody` | shredded shares are gone from every node, and one custodian's old disks open nothing |
+//! | `stats`, `responses`, `node-logs` | all | enough operations succeeded, answers have the documented form, and no node panicked |
+//! | `liveness` | all but `import` | operations continue, or stop soon, as each fault expects |
+//! | `refusals` | all | a fault explains every refusal |
+//! | `outages` | `append`, `register`, `set` | no time without service exceeds the limit of its fault |
+//! | `audit` | all | a fault explains every finding of `quorate audit run` |
+//! | `audit-before-release`, `releases-counted` | all | every released share has a log entry from before its release |
+//! | `audit-truth` | all | a custodian's log only grows and never forks |
+//! | `create-atomicity` | all | a key opens with every set of custodians that the policy allows, or with none |
+//! | `convergence` | all | replicas have the same state |
+//! | `theft` | all | data from too few places reveal no key and no message |
+//! | `frozen-releases` | `freeze`, `freeze-all` | no share is released or dealt while everything is frozen |
+//! | `liars-caught` | `liar` | a wrong share is attributed to its custodian |
+//! | `split-view` | `split-view` | an auditor who requires cosignatures accepts only one log |
+//! | `no-release-below-quorum` | `minority` | a custodian node without a majority releases nothing |
+//! | `fsync-discipline` | `eio` | a node whose fsync failed stops, and acknowledges nothing |
+//! | `rollback-detected` | `rollback-custodian` | a custodian that lost entries closes itself |
+//!
+//! The harness adds findings from its own observations:
+//!
+//! - `recovery` is false if, two minutes after the last fault, a node is not ready, a read fails,
+//!   or replicas differ.
+//! - `unexpected-ends` is false if a node's process ended although no fault affected it.
+//! - `coverage` is unknown if the schedule aimed faults at the home or at the custodians, and none
+//!   of those had an effect.
 
 mod attacker;
 pub mod consistency;

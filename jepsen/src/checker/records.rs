@@ -1,6 +1,23 @@
 //! Reads the harness's observations from `records/NAME.jsonl`. Times are relative to the start.
 //!
 //! Each checker defines its record types. They reject unknown fields, so that a typo is noticed.
+//!
+//! | record | source |
+//! |---|---|
+//! | `start` | the start of the run by the custodians' clocks, in Unix milliseconds |
+//! | `heads` | checkpoints of all custodian nodes during the run, and the root of the final log |
+//! | `log`, `entries`, `counts` | the logs on the custodians' disks |
+//! | `releases`, `epochs` | receipts and key splits on the home's disks |
+//! | `shares`, `placements` | shares, tombstones and generations on the custodians' disks |
+//! | `keys`, `memory` | each key's holders and times of erasure; the files with the home's memory |
+//! | `move-steps` | the log entries that stored or destroyed moved shares |
+//! | `hashes` | state hashes after the last read |
+//! | `freezes` | freezes of everything, their ends and releases, in the order of each log |
+//! | `liars` | how many altered shares a custodian gave, and how many the home reports |
+//! | `views` | the checkpoint that a forked log showed, and whether the auditor accepted it |
+//! | `minorities`, `answers` | metrics of the node that was cut off while the home asked it |
+//! | `fsync` | when a node's fsync failed, and when its process ended |
+//! | `rollbacks` | how many entries a custodian lost, and when it reported that it is closed |
 
 use super::TestRecord;
 use serde::de::DeserializeOwned;

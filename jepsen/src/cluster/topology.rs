@@ -17,7 +17,7 @@ const OPTIONS: &str = "[options]\nshards = 2\nsnapshot_entries = 200\n";
 pub const SHORT_LEASES: &str = "lease_ms_max = 5000\n";
 
 /// Why a deployment with several homes is refused.
-pub const ONE_HOME: &str = "the chaos harness can test only one, because its checkers would leave the others out; the simulation tests several (docs/simulation.md)";
+pub const ONE_HOME: &str = "the chaos harness can test only one, because its checkers would leave the others out; the simulation tests several (docs/testing.md)";
 
 /// The clients' address at the switch.
 pub const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);

@@ -2,6 +2,18 @@
 //!
 //! An [`Op`] is one line in Jepsen's format: `{:index 7, :time 12, :process 3, :type :ok, :f :read,
 //! :value [5 1]}`. A [`History`] is a validated list of them.
+//!
+//! An operation is an invocation and at most one completion. A timeout is `info`, except that a
+//! read which times out is `fail`.
+//!
+//! A fault has two pairs of `info` lines, such as `kill` when it begins and `recover-kill` when it
+//! ends. The first pair has a map with these fields:
+//!
+//! | field | content |
+//! |---|---|
+//! | `:outcome` | `:installed`, `:skipped` or `:indeterminate` |
+//! | `:what`, `:nodes`, `:led` | what was done, to which nodes, and which raft groups these led |
+//! | `:expect` | `:progress` if operations must continue, `:stop` if none may succeed |
 
 pub(crate) mod edn;
 pub mod jsonl;

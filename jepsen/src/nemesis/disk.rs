@@ -95,7 +95,8 @@ impl Nemesis for DiskFailure {
             }
             Self::Full => cluster.nodes[at].image.drain()?,
             // Writes whose fsync failed may be lost, and so may some that were confirmed just
-            // before (docs/chaos.md). The node is therefore right to refuse this disk.
+            // before: the loop driver of Linux 6.18 reports success if only a part of a write fits
+            // into its backing store. The node is therefore right to refuse this disk.
             Self::Fsync => {
                 let ended = !cluster.nodes[at].running();
                 cluster.nodes[at].image.feed(IMAGE_MIB)?;

@@ -1,4 +1,7 @@
 //! Two faults at once, written `kill+partition`.
+//!
+//! A stopped node notices no other fault. So `kill`, `pause` and `power` spare the other fault's
+//! targets, and a majority of the home.
 
 use super::{Expect, FaultEffect, Injection, Nemesis, Random, expectation};
 use crate::cluster::Cluster;

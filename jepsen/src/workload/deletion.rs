@@ -1,6 +1,12 @@
 //! Writes, edits, deletes and reads texts, in chats with and without timers.
 //!
 //! Each text is a unique number. At the end, every deletion must have destroyed its old keys.
+//!
+//! | operation | answered |
+//! |---|---|
+//! | `:add [k v]` or `[k v timer_s]`, `:edit [k old new]`, `:delete [k v]` | when it is acknowledged |
+//! | `:read [k]` | `[k [v …]]` |
+//! | `:confirm [k]`, at the end | once the old keys of all deletions are unreadable |
 
 use super::{
     Completion, Invocation, Keys, Workload, content, malformed, new_idempotency_key, new_message,

@@ -1,6 +1,7 @@
 //! Workloads: the operations that clients generate and perform.
 //!
-//! A workload implements [`Workload`], is listed in [`find`] and [`WORKLOADS`], and has checkers.
+//! A workload implements [`Workload`], is listed in [`find`] and [`WORKLOADS`], and has checkers
+//! in `checker::for_workload`. Its module, or that of its checker, describes its operations.
 
 mod append;
 pub mod client;

@@ -2,6 +2,13 @@
 //!
 //! `follow` writes to a chat that nobody else uses meanwhile, because any later change would make
 //! up for one that a stream has missed.
+//!
+//! | operation | answered |
+//! |---|---|
+//! | `:send [k]` | `[k id]` |
+//! | `:mark [k id]` | `[k stored]` |
+//! | `:sync [k]` | `[k last mark]` |
+//! | `:follow [k]` | `[k id seen]`: the last of two new messages, and the last that a stream announced |
 
 use super::{Completion, Environment, Invocation, Keys, Workload, malformed, new_message};
 use crate::history::Value;

@@ -1,4 +1,16 @@
 //! Finds the fault that explains a finding of the audit, by the time and parties of its log entry.
+//!
+//! | finding | is explained by |
+//! |---|---|
+//! | `release_without_receipt` | a fault of that custodian or of the node that asked, or a stall of the harness |
+//! | `log_rolled_back`, `receipt_contradicted`, `receipt_unproven` | a rollback of that custodian |
+//! | `margin_lost` | a rollback or a lost custodian, for the keys whose shares it took |
+//! | `margin_lost`, `key_lost` | a shred in the workload `custody` |
+//! | `home_restored` | a restore |
+//! | `one_custodian`, `opens_together`, `near_home` | the topology |
+//!
+//! A release that a home hides near a fault looks like a lost reply, and passes. An audit also asks
+//! for no receipts of its last minute.
 
 use crate::checker::health::refusals::INVISIBLE;
 use crate::checker::health::stalls;

@@ -2,6 +2,10 @@
 //!
 //! The session runs `agent.sh`, which undoes its faults when its input ends or the heartbeats stop.
 //! So a harness that is killed or cut off leaves no fault behind.
+//!
+//! An installed agent would do the same, but testers would have to trust it and remove it. A lost
+//! session ends the run without a verdict, because a fault may have ended earlier than the history
+//! says.
 
 use crate::machine::{Ticker, poll, say};
 use anyhow::{Context, bail, ensure};
