@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares Quorate with PostgreSQL, etcd and OpenSSL, and prints the first table of docs/benchmarks.md.
+# Compares Quorate with PostgreSQL, etcd and OpenSSL, for docs/benchmarks.md.
 #   compare.sh DIR [ROUNDS [SECONDS]]     DIR: new, on the disk to be measured; default 5 rounds of 3 seconds
 # PARTS selects from: custodian home chats distance import memory sealing. Contenders take turns within each round.
 # `chats` takes its messages from the Telegram export $EXPORT, or generates them. `distance` needs python3 and /dev/net/tun.

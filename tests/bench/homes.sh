@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares three homes with one, and prints the table "Several homes" of docs/benchmarks.md.
+# Compares three homes with one, and measures the others while one home is down.
 #   homes.sh DIR [MESSAGES]     MESSAGES for each home; default 1000000
 # Every cluster has one node. Two deployments take turns to get a tenth of their messages, $BATCH in a request
 # (default 16). Then $ROUNDS rounds (default 3) of $TIME seconds (default 3) measure the loss of a home.

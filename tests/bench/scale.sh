@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures how costs grow with the data, and prints the growth table of docs/benchmarks.md.
+# Measures how costs grow with the data, for docs/benchmarks.md.
 #   scale.sh DIR [MESSAGES]     DIR is kept and can be used again; default 1000000, see `quorate bench --help`
 # Draws DIR/growth.svg if gnuplot is installed. Before: tests/programs.sh
 source "$(dirname "$0")/common.sh"
