@@ -97,6 +97,9 @@ pub struct MoveArgs {
     #[arg(long)]
     no_push: bool,
     /// Make exactly these nodes a new, empty cluster for `quorate home restore`; implies --no-push
+    ///
+    /// On a machine that was a node before, stop the node first. It keeps its passphrase, so prepare it without
+    /// --passphrase.
     #[arg(long)]
     restore: bool,
     /// Make exactly these nodes a new, empty cluster, if you replace machines before any node has run; implies --no-push
@@ -122,6 +125,8 @@ pub struct AllowSlotArgs {
 #[derive(Debug, clap::Args)]
 pub struct ContactChange {
     /// A phone number, an address or a URL. The other companies' statuses and alerts show it
+    ///
+    /// It has up to 200 printable ASCII characters, without double quotes, backslashes or angle brackets.
     #[arg(value_parser = parse_contact, required_unless_present = "remove")]
     contact: Option<String>,
     /// Publish no contact

@@ -42,10 +42,18 @@ pub enum Command {
     /// Install the certificate and settings from a token, and start the node
     Enrol(Enrol),
     /// Prepare a new node, wait for its token, enrol once, and run. For containers
+    ///
+    /// A new node makes its keys, logs its request, and waits until the token's file appears. It logs why it
+    /// refuses a token, and waits for the next one. At later starts, it only runs.
+    ///
+    /// Keep the passphrase's file off the node's volume. If probes come from outside the container, set
+    /// QUORATE__LISTEN__HEALTH=0.0.0.0:7103.
     Run(Run),
     /// Store a credential from standard input under the node's key slots, even while it is locked
     Seal(Seal),
     /// Show the structure of a stopped node's data directory, without any stored values
+    ///
+    /// It also says whether each store is whole. After a crash, it needs room for a copy of the store in TMPDIR.
     Dump {
         /// The data directory
         dir: PathBuf,
@@ -69,6 +77,17 @@ pub enum Command {
         i_accept_losing_acknowledged_writes: bool,
     },
     /// Continue without a stopped node's damaged pages, if no other node has the data
+    ///
+    /// Only three kinds of row can be given up. A lost record is a message or a chat's profile; older backups keep
+    /// it, and only clearing or deleting the chat is sure to destroy its key. Without its idempotency row, a
+    /// repeated write is stored again. A lost share lowers its key's fault tolerance until the next refresh.
+    ///
+    /// The list of losses stays in data/group-N/salvaged-*.json. The disk needs room for the state once more.
+    /// Repeat the command if it was interrupted.
+    ///
+    /// When it only lists, the exit code is 0 if nothing would be lost, and otherwise 2. It refuses with 1 if
+    /// another table may be damaged, if a pending deletion or a recent write needs a lost row, or if state.sums is
+    /// missing.
     Salvage {
         /// The node's configuration
         #[arg(long, value_name = "FILE")]

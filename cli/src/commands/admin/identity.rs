@@ -33,6 +33,9 @@ pub enum IdentityCommand {
     /// Renew the client certificate before it expires
     Renew(AuthorityArgs),
     /// Create a new statement key, and tell the custodians
+    ///
+    /// This also renews the client certificate. The new keys get the passphrase of statement.key. If you have lost
+    /// that passphrase, remove the file first, and they get the passphrase of the root keys.
     Rotate {
         #[command(flatten)]
         authority: AuthorityArgs,

@@ -37,6 +37,9 @@ pub enum MoveCommand {
     /// Move the shares of all keys to the policy of the accepted charter
     ///
     /// No key is opened, and everything stays readable. The custodians must have accepted that revision.
+    ///
+    /// Without --yes, the exit code is 0 for any plan. With it, the code is 5 if obstacles prevent the start, and 6
+    /// if some keys could not move.
     Start {
         /// Also go on without this custodian, which the charter does not declare lost; repeat for more
         #[arg(long, value_name = "NAME")]
@@ -45,6 +48,8 @@ pub enum MoveCommand {
         args: MoveArgs,
     },
     /// Show how far the latest move has come, and what it waits for
+    ///
+    /// With --wait, the exit code is 5 if the move is paused, and 6 if some keys could not move.
     Status {
         /// Show progress until the move has finished or is paused
         #[arg(long)]

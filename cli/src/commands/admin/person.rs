@@ -35,6 +35,9 @@ pub enum PersonCommand {
         /// The line that `quorate person request` printed
         request: PersonKey,
         /// Any of view, backup, operate and freeze, separated by commas
+        ///
+        /// view reads every status and list. freeze also freezes a custodian. backup makes, checks and prunes
+        /// backups. operate makes every other change, and includes view. A restore needs both backup and operate.
         #[arg(long)]
         roles: Roles,
         #[command(flatten)]

@@ -18,6 +18,8 @@ pub enum ArchiveCommand {
     ///
     /// Every node must be running and reach the bucket. Each reads the credentials from its own file bucket.env.
     /// Repeat the command to change --keep-hours, or to cancel a stop.
+    ///
+    /// Only whole bundles of 256 entries move. Under systemd, add a shared directory to ReadWritePaths.
     Start {
         /// The custodian
         custodian: String,
@@ -31,16 +33,24 @@ pub enum ArchiveCommand {
     /// Bring all entries back to the nodes, in the background
     ///
     /// Keep the bucket until `archive status` says that the archive is off.
+    ///
+    /// The stop waits at a damaged file, until you restore it or the officers decide `declare-bundles-lost`. If
+    /// such files turn up later, start the archive at the same URL, wait until it has passed them, and stop it
+    /// again.
     Stop {
         /// The custodian
         custodian: String,
     },
     /// Show how much of the log is archived, and check that every node reaches the bucket
+    ///
+    /// The exit code is 3 if a node has a problem.
     Status {
         /// The custodian
         custodian: String,
     },
     /// Read every file of the archive, and name those that are missing or damaged
+    ///
+    /// The exit code is 6 if it names any.
     Verify {
         /// The custodian
         custodian: String,

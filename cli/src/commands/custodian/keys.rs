@@ -38,6 +38,9 @@ const POLL: Duration = Duration::from_millis(200);
 #[derive(Debug, clap::Subcommand)]
 pub enum SlotsCommand {
     /// Unlock nodes: with a passphrase, unlock shares, or the nodes' own provider
+    ///
+    /// The command prints one line for each node. The exit code is 6 if some refused or did not answer, and 5 if
+    /// all did.
     Unlock {
         #[command(flatten)]
         args: UnlockArgs,
@@ -46,6 +49,11 @@ pub enum SlotsCommand {
         frozen: bool,
     },
     /// Lock nodes: they drop their keys and serve nothing until they are unlocked
+    ///
+    /// A locked node takes no freeze, and learns of a revocation only from `setup push --fingerprint`.
+    ///
+    /// The command prints one line for each node. The exit code is 6 if some refused or did not answer, and 5 if
+    /// all did.
     Lock(LockArgs),
     /// Manage key slots: what unlocks the nodes
     #[command(subcommand)]
@@ -117,6 +125,8 @@ pub enum KeysCommand {
         locked: LockedNodes,
     },
     /// Check that a slot would unlock the nodes, without unlocking them
+    ///
+    /// For the passphrase of a slot that still waits for the officers, the exit code is 5.
     Check(UnlockArgs),
     /// Add a key slot or replace it: a passphrase, new unlock shares, or the node's own provider
     ///
@@ -157,6 +167,9 @@ pub enum KeysCommand {
         locked: LockedNodes,
     },
     /// Put a slot that officers approved into use, or copy a slot to the nodes that lack it
+    ///
+    /// The exit code is 0 only if every node uses the slot. Repeat the command if the approval still waits for
+    /// cosignatures.
     SyncSlot {
         #[command(flatten)]
         slot: Slot,

@@ -32,8 +32,14 @@ pub enum CustodianCommand {
     ///
     /// First give each node a new issuing key: `quorate-node prepare ADDRESS --new-key`,
     /// `quorate custodian token DIR --node ID --request REQUEST`, and `quorate-node enrol`.
+    ///
+    /// These keys must be at most 30 days old. Revoke any node that is gone. The sealing and wrapping keys rotate,
+    /// too.
     RenewKeys(renew_keys::RenewKeysArgs),
     /// Show the status of a custodian's nodes
+    ///
+    /// The exit code is 4 if a node shows an outage, such as a freeze of everything. Otherwise it is 6 if some
+    /// nodes did not answer.
     Status {
         /// The custodian
         custodian: String,
@@ -43,6 +49,9 @@ pub enum CustodianCommand {
     /// Stop a custodian from releasing and erasing shares, of one chat or of all
     ///
     /// Only the custodian's officers can end a freeze: `quorate officer propose … thaw`.
+    ///
+    /// One person can have 64 single chats frozen at a time, and can always freeze everything. The exit code is 0
+    /// also while other custodians have not cosigned the freeze, so do not repeat the command.
     Freeze {
         #[command(flatten)]
         at: At,
@@ -63,6 +72,8 @@ pub enum CustodianCommand {
     /// nothing, and members who delete see it. Repeat it for another 90 days.
     ///
     /// The exit code is 0 even if the hold still waits for officers or cosignatures.
+    ///
+    /// The exit code is 0 also while the hold waits for cosignatures.
     Hold {
         #[command(flatten)]
         at: At,
@@ -76,6 +87,9 @@ pub enum CustodianCommand {
         by: Proposer,
     },
     /// Replace all shares with new ones, so that stolen shares become useless, as the home's operator
+    ///
+    /// Without --yes, the exit code is 0 for any plan. With it, the code is 5 if obstacles prevent the start, and 6
+    /// if some keys could not move.
     Refresh(MoveArgs),
     #[command(flatten)]
     Slots(keys::SlotsCommand),

@@ -36,12 +36,47 @@ pub enum HomeCommand {
     #[command(subcommand)]
     Takedown(takedowns::TakedownCommand),
     /// Back up the running home. From then on, deletions wait up to a day for the next backup
+    ///
+    /// Run one backup at a time, because a new one ends a running one. The target must let the command overwrite
+    /// the file `catalog`, and a file system must be able to sync directories. While a kept backup is damaged or
+    /// from a former CA, no data file is removed.
+    ///
+    /// Enough custodians must answer to rule out a takeover. A home that neither wrote the target's newest backup
+    /// nor was restored from that target is refused, so that empty nodes cannot expire the backups of a lost home.
+    ///
+    /// With --follow, the target keeps the last three backups, and one for each full backup. The command waits
+    /// while the home, the target or custodians are unavailable. Other errors end it, so let a service manager
+    /// restart it.
+    ///
+    /// The exit code is 5 if the target lacks the home's newest backup, 1 if the target is full, and 6 if the home
+    /// has lost a chunk.
     Backup(backup::BackupArgs),
     /// Load a backup into new, empty nodes, take over from the old home, and list the losses by chat
+    ///
+    /// Repeat the command after an interruption. Within 30 days, repeating it also prints the losses again. If two
+    /// restores run at once, at most one wins, and the other fails with home_replaced. If both exit with 4, repeat
+    /// one of them.
+    ///
+    /// The exit code is 6 if the home is restored with known losses, and 1 if --verify fails or a file is missing
+    /// or damaged. If both copies of a file without records or chunks are bad, restore an older backup into empty
+    /// nodes.
+    ///
+    /// With --drill, the exit code is 0 if the drill passed, and 6 if it passed but a restore would have losses. It
+    /// is 1 if a file is bad, a record differs or does not open (as during a freeze), or your account has no
+    /// message in the backup. Continue an interrupted drill with --backup ID.
     Restore(backup::restore::RestoreArgs),
     /// Create the node for `restore --drill`, with a certificate that can only read
+    ///
+    /// The command asks for the passphrase even if QUORATE_PASSPHRASE_COMMAND is set, because that command may need
+    /// the lost site. The certificate lasts 7 days, and only a new CA ends it earlier. Drills get at most half of
+    /// an account's release budget.
     NewDrill(backup::drill::NewDrillArgs),
     /// Make custodians serve this cluster and no other, after a forced recovery or to reverse a mistaken restore
+    ///
+    /// It is safe to repeat. Each run is a new takeover, so make a backup afterwards.
+    ///
+    /// The exit code is 6 if the cluster is served, but a recovered home has losses, the keys of some chats are
+    /// gone, or a custodian did not answer the search for the other cluster's keys.
     TakeOver(backup::takeover::TakeoverArgs),
 }
 

@@ -11,11 +11,16 @@ use quorate_protocol::api::operator::{
 #[derive(Debug, clap::Subcommand)]
 pub enum ObjectsCommand {
     /// Show where large objects are stored, and check that every node reaches the bucket
+    ///
+    /// The exit code is 3 if a node cannot use the bucket.
     Status,
     /// Move all large objects to an S3 bucket, or back to the nodes' disks
     ///
     /// Users can read and write meanwhile. Interrupt the command to pause the move, and repeat it to resume.
     /// Each node reads the bucket's credentials from its own file bucket.env.
+    ///
+    /// If you start another move before this one has ended, files may remain in the bucket. The exit code is 6 if
+    /// --skip-lost gave up chunks.
     Move {
         /// s3://BUCKET/PREFIX, or `disks`
         target: String,

@@ -69,6 +69,8 @@ pub struct ReviseArgs {
     #[arg(long, value_name = "CHARTER")]
     after: Option<PathBuf>,
     /// Also follow this competing revision, which some companies have accepted, and add its members; repeat for each
+    ///
+    /// If the branches give one name to two companies, remove that name, and let both join again under new names.
     #[arg(long, value_name = "CHARTER")]
     merge: Vec<PathBuf>,
     #[command(flatten)]

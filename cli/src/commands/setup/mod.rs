@@ -54,19 +54,30 @@ pub enum SetupCommand {
     /// Accept a charter or a revision for your company, after you have compared its hash with the others
     ///
     /// The first time, this writes client.toml and a token for each node. Later, it sends the revision to your nodes.
+    ///
+    /// In a script, read the hash with `setup show`, and give it with --hash. The exit code is 2 if you did not
+    /// confirm the hash, and 5 if the charter is refused.
     Accept(accept::AcceptArgs),
     /// Send your nodes what you have accepted or changed offline, and fetch the others' new addresses
     ///
     /// This needs no root key, so it works in a copy of your directory without ca.key and identity.key.
+    ///
+    /// It succeeds if one node confirms, because the others fetch the change from that node.
     Push(LockedNodes),
     /// Sign that your company has a feature level, so that a revision can raise the deployment to it
     ///
     /// Finalize the upgrade of your nodes first. No later descriptor of your company can have a lower level.
+    ///
+    /// The exit code is 5 if your cluster has a lower level. A company without nodes is compared with this
+    /// program's level.
     SignLevel(level::SignLevelArgs),
     /// Show who waits for whom, and their next command
     ///
     /// Once the set-up is complete, this also checks what your company needs for production. The whole checklist is in
-    /// docs/operations/production.md.
+    /// docs/operations/join.md.
+    ///
+    /// With --wait, the exit code is 5 when it is your turn. The checklist does not change the exit code; a script
+    /// reads `production` in the output of --json.
     Status(status::SetupStatusArgs),
 }
 

@@ -53,8 +53,13 @@ pub struct BackupArgs {
 #[derive(Debug, clap::Subcommand)]
 enum BackupCommand {
     /// Read and check every file of a backup. It needs no running home, and changes nothing
+    ///
+    /// The exit code is 1 if a restore would stop at a bad file. It is 6 if each bad file has an intact copy, or if
+    /// the home itself had lost a chunk. It is 5 if the backup is pruned meanwhile.
     Verify(check::VerifyArgs),
     /// Remove old backups and unused files, and write nothing. It ends a running backup
+    ///
+    /// It needs the running home, and removes nothing if the newest backup lacks a file or has damaged rows.
     Prune(retention::PruneArgs),
 }
 
