@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Runs a home and a sign-in service behind real nginx and HAProxy, as docs/operations/proxies.md configures them.
+# Runs a home and a sign-in service behind real nginx and HAProxy, as docs/operations/network.md configures them.
 #
 #   tests/proxies.sh PROGRAMS_DIR TOOLS_DIR
 #
 # Needs root on Debian. It unpacks the proxies into TOOLS_DIR at the first run, because installing them would start services.
 # Its own network and mounts give it the page's addresses and paths. It changes only `id.example`, because the trial login needs `localhost`.
 set -euo pipefail
-page=$(dirname "$(realpath "$0")")/../docs/operations/proxies.md
+page=$(dirname "$(realpath "$0")")/../docs/operations/network.md
 programs=$(realpath "$1")
 mkdir -p "$2"
 tools=$(realpath "$2")

@@ -1,4 +1,4 @@
-//! A custodian's log in a bucket of a real S3 server, as `docs/operations/archive.md` describes.
+//! A custodian's log in a bucket of a real S3 server, as `docs/operations/buckets.md` describes.
 
 use crate::audits::audit::{auditor, text, value};
 use crate::lifecycle::guide::Shell;
@@ -144,7 +144,7 @@ impl Scene {
     fn choose(&self, name: &str, secret: &str) {
         self.sh.set("NAME", name).set("BUCKET", self.s3.url(name)).set("KEEP_HOURS", 0);
         self.sh.set("NODE_DIR", format!("{name}/node-1")).set("AWS_SECRET_ACCESS_KEY", secret);
-        self.sh.run("objects#give-the-nodes-access");
+        self.sh.run("buckets#give-the-nodes-access");
     }
 
     /// Runs `quorate --json` without a time limit that a long log could reach.
@@ -204,7 +204,7 @@ fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
 
     // The leader dies at each step.
     scene.restart(name, &[("FAILPOINTS", "worker::archive-log=return")]);
-    scene.sh.run_until("archive#start", "Started to archive");
+    scene.sh.run_until("buckets#start-the-archive", "Started to archive");
     for step in ["before-upload", "after-upload", "before-drop", "after-drop"] {
         let armed = format!("custodian-archive-{step}=panic");
         scene.restart(name, &[("FAILPOINTS", &armed)]);
@@ -213,7 +213,7 @@ fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
     scene.restart(name, &[]);
     scene.world.wait_ready();
     scene.wait_archived(520, WAIT);
-    assert!(scene.sh.run("archive#check").contains("Missing or damaged: 0"));
+    assert!(scene.sh.run("buckets#check-the-archive").contains("Missing or damaged: 0"));
     assert_eq!(value(scene.audit(), 0)["logs"][name]["from"], 0);
     assert_eq!(scene.releases(), releases);
 
@@ -259,7 +259,7 @@ fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
     assert!(format!("{shared:?}").contains("another owner"), "{shared:?}");
     let planted = ("QUORATE_PLANTED", "archive-unconfirmed");
     scene.restart(second, &[planted, ("FAILPOINTS", "worker::archive-log=return")]);
-    scene.sh.run_until("archive#start", "Started to archive");
+    scene.sh.run_until("buckets#start-the-archive", "Started to archive");
     scene.restart(second, &[planted, ("FAILPOINTS", "custodian-archive-before-upload=panic")]);
     scene.wait_for_failpoint(second);
     scene.restart(second, &[]);
@@ -268,7 +268,7 @@ fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
     assert!(lost["problems"].to_string().contains("entries/0-"), "{lost}");
 
     // The stop waits for the officers, and audits name the loss from then on.
-    scene.sh.run_until("archive#stop/1", "Began to bring");
+    scene.sh.run_until("buckets#stop-the-archive/1", "Began to bring");
     let names_next_step = || {
         let status = scene.quorate(&["custodian", "archive", "status", second]);
         ensure!(status.out.contains("declare-bundles-lost"), "{status:?}");
@@ -279,8 +279,8 @@ fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
     Shell::at(&scene.world, second, 1)
         .set("FIRST", 0)
         .set("LAST", 0)
-        .run("archive#if-a-file-is-lost");
-    let status = scene.sh.run_until("archive#stop/2", "The archive is off");
+        .run("buckets#if-a-file-is-lost");
+    let status = scene.sh.run_until("buckets#stop-the-archive/2", "The archive is off");
     assert!(status.contains("declared lost"), "{status}");
     let gaps = value(scene.audit(), 2)["inconclusive"].to_string();
     assert!(gaps.contains("entries 0 to 255 of this log are lost"), "{gaps}");
@@ -288,11 +288,11 @@ fn a_log_in_a_bucket_survives_crashes_and_an_outage_and_comes_back() {
     // Everything comes back, although the leader dies on the way.
     scene.choose(name, SECRET);
     scene.restart(name, &[("FAILPOINTS", "worker::archive-log=return")]);
-    scene.sh.run_until("archive#stop/1", "Began to bring");
+    scene.sh.run_until("buckets#stop-the-archive/1", "Began to bring");
     scene.restart(name, &[("FAILPOINTS", "custodian-archive-before-restore=1*off->panic")]);
     scene.wait_for_failpoint(name);
     scene.restart(name, &[]);
-    scene.sh.run_until("archive#stop/2", "The archive is off");
+    scene.sh.run_until("buckets#stop-the-archive/2", "The archive is off");
     scene.s3.pause();
     scene.world.wait_ready();
     assert_eq!(scene.releases(), releases);
@@ -347,7 +347,7 @@ fn archiving_a_million_entries_leaves_a_tenth_of_the_state() {
     let before = measure(&mut scene, "before");
 
     let began = Instant::now();
-    scene.sh.run_until("archive#start", "Started to archive");
+    scene.sh.run_until("buckets#start-the-archive", "Started to archive");
     scene.wait_archived(entries, WAIT + Duration::from_millis(entries));
     println!("archived in {:.1?}", began.elapsed());
     let bucket = scene.s3.bucket(name);

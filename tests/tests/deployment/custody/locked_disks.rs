@@ -141,7 +141,7 @@ fn a_home_node_enrols_again_after_its_slots_are_lost_and_keeps_its_rows() {
         assert_readable(&world, &chat);
     }
     // A sealed node takes a new issuing key while it runs. The operator refuses the old one.
-    shell.run("renew#renew-the-issuing-keys");
+    shell.run("keys#renew-the-issuing-keys");
     until(&shell, "quorate cluster show ae", 0, "leader");
 
     let check = r#"quorate-node --check --config "$NODE_DIR/config.toml""#;

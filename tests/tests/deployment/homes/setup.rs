@@ -1,4 +1,4 @@
-//! Adds, runs and removes a home, with the commands of `docs/operations/homes.md`.
+//! Adds, runs and removes a home, with the commands of `docs/operations/companies.md`.
 
 use super::users::{json, ok, run};
 use crate::lifecycle::guide::Shell;
@@ -90,19 +90,19 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     }
     ok(&world, "anna", "account block bo");
     let (ae, us, both) = (company(&world, HOME), company(&world, SECOND_HOME), Shell::of(&world));
-    assert!(Shell::new(world.scratch()).run("homes#run-several-homes").contains("us/node-3"));
+    assert!(Shell::new(world.scratch()).run("companies#run-several-homes").contains("us/node-3"));
 
-    let invited = ae.run("homes#add-a-home/1");
+    let invited = ae.run("companies#add-a-home/1");
     us.set("INVITATION", invited.lines().find(|line| line.starts_with("invitation:")).unwrap());
     us.set("NODES", world.prepare_cluster(ClusterRole::Home, SECOND_HOME));
     us.set("ENTITY", "Second Home Inc").set("PROVIDER", "us").set("NETWORK", "us");
     let beside_custodian = "quorate --deployment zz setup join $INVITATION zz --as-home --entity Z --keys key-file \
         --jurisdiction ch --nodes $NODES; quorate --deployment ae setup revise zz/zz.answer";
     assert_refused(us.execute(beside_custodian), "ch is in the home's jurisdiction");
-    us.set("KEYS", "key-file").run("homes#add-a-home/2");
+    us.set("KEYS", "key-file").run("companies#add-a-home/2");
     assert_refused(us.execute("quorate setup charter"), "the home that invited you");
     done(ae.set("CHARTER", "second.charter").execute("cp us/us.answer ."));
-    assert!(ae.run("homes#add-a-home/3").contains("NEW: home us"));
+    assert!(ae.run("companies#add-a-home/3").contains("NEW: home us"));
     let second = revision(world.dir().join("second.charter"));
     accept(&world, &[SECOND_HOME, HOME, "ch", "is", "sg", "id-ee", "id-jp"], &second);
     world.start_joined(SECOND_HOME);
@@ -111,7 +111,7 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     assert_readable(&world, HOME, &old);
     check_that_an_earlier_block_holds(&world);
     ok(&world, "dora", "login --name dora --home us");
-    us.run("homes#tell-clients-and-auditors");
+    us.run("companies#tell-clients-and-auditors");
     let file = std::fs::read(world.dir().join("app-trust.json")).unwrap();
     let homes = &serde_json::from_slice::<Value>(&file).unwrap()["homes"];
     assert_eq!([0, 1].map(|n| homes[n]["name"].as_str().unwrap()), [HOME, SECOND_HOME]);
@@ -121,11 +121,11 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     // Its own directory reaches both homes as a user, and needs no --home as an operator.
     let listed = done(us.execute("quorate --home ae status"));
     assert!(listed.contains("The service is available"), "{listed}");
-    let own = us.run_until("homes#choose-the-home-for-a-command/1", "seen from us/1");
+    let own = us.run_until("companies#choose-the-home-for-a-command/1", "seen from us/1");
     assert!(!own.contains("seen from ae/1"), "{own}");
     done(us.execute("quorate move status"));
     assert_refused(both.execute("quorate move status"), "--home");
-    let all = both.run("homes#choose-the-home-for-a-command");
+    let all = both.run("companies#choose-the-home-for-a-command");
     assert!(all.contains("seen from ae/1") && all.contains("seen from us/1"), "{all}");
     let bundle =
         done(both.execute("quorate support-bundle --out s.json; jq '.parts | keys' s.json"));
@@ -139,27 +139,27 @@ fn a_home_joins_a_running_deployment_and_is_removed_again() {
     assert_readable(&world, HOME, &old);
 
     world.d.kill(&node(SECOND_HOME, 1));
-    let status = both.try_run("homes#choose-the-home-for-a-command/1");
+    let status = both.try_run("companies#choose-the-home-for-a-command/1");
     assert!(status.out.contains("seen from ae/1"), "{status:?}");
     assert_refused(status, "home us");
     for name in CUSTODIANS {
-        Shell::at(&world, name, 1).set("OLD", SECOND_HOME).run("homes#remove-a-home/1");
+        Shell::at(&world, name, 1).set("OLD", SECOND_HOME).run("companies#remove-a-home/1");
     }
     // The officers of `ch` have signed the other revision 3.
     ae.set("OLD", SECOND_HOME).set("CHARTER", "third.charter");
-    assert!(ae.run("homes#remove-a-home/2").contains("UNREADABLE: all chats of home us"));
+    assert!(ae.run("companies#remove-a-home/2").contains("UNREADABLE: all chats of home us"));
     assert_refused(try_sign(&ae, "third.charter"), "contradicts revision 3");
     ae.set("OTHER", hostile.0.display()).set("CHARTER", "fourth.charter");
-    ae.run("homes#agree-on-who-writes-a-revision");
+    ae.run("companies#agree-on-who-writes-a-revision");
     done(try_sign(&ae, "fourth.charter"));
-    assert!(ae.run("homes#remove-a-home/2").contains("revision 5"));
+    assert!(ae.run("companies#remove-a-home/2").contains("revision 5"));
     accept(&world, &[HOME, "ch", "is", "sg"], &revision(world.dir().join("fourth.charter")));
     assert!(!world.dir().join("ch/trust/us.json").exists());
     assert_readable(&world, HOME, &old);
     check_that_an_account_outlives_its_home(&world);
 
     ae.set("OTHER", "third.charter").set("CHARTER", "merged.charter");
-    let merged = ae.run("homes#merge-competing-revisions");
+    let merged = ae.run("companies#merge-competing-revisions");
     assert!(merged.contains("MERGED: the competing revision 3"), "{merged}");
 }
 

@@ -1,4 +1,4 @@
-//! Large objects in a bucket of a real S3 server, as `docs/operations/objects.md` describes.
+//! Large objects in a bucket of a real S3 server, as `docs/operations/buckets.md` describes.
 
 use super::guide::Shell;
 use crate::world::{HOME, Ran, World, eventually, node, topology};
@@ -46,7 +46,7 @@ impl Scene {
 
     fn give_access(&self, node: usize, secret: &str) {
         self.sh.set("NODE_DIR", format!("{HOME}/node-{node}")).set("AWS_SECRET_ACCESS_KEY", secret);
-        self.sh.run("objects#give-the-nodes-access");
+        self.sh.run("buckets#give-the-nodes-access");
     }
 
     fn begin(&self, chunks: usize) -> Photo {
@@ -128,7 +128,7 @@ impl Scene {
         let once = Client::new(&endpoints, &ca, Some(self.world.person()), options).unwrap();
         self.s3.pause();
         std::thread::scope(|scope| {
-            scope.spawn(|| fails(self.sh.try_run("objects#check-the-bucket"), 3, "did not answer"));
+            scope.spawn(|| fails(self.sh.try_run("buckets#check-the-bucket"), 3, "did not answer"));
             self.world.send(&self.chat, &["messages need no bucket".into()]);
             let write = once.put_chunk(&self.chat, &id, 0, content);
             let read = once.object_bytes(&self.chat, &photo.0, (0, 1));
@@ -158,12 +158,12 @@ fn objects_move_to_a_bucket_and_back_while_they_are_read_and_written() {
 
     // One node with a wrong key prevents the move.
     s.give_access(3, &format!("{SECRET}-mistyped"));
-    let refused = s.sh.try_run("objects#move-to-a-bucket");
+    let refused = s.sh.try_run("buckets#move-to-a-bucket");
     assert!(refused.err.contains("node 3") && !refused.err.contains(SECRET), "{refused:?}");
     fails(refused, 5, "SignatureDoesNotMatch");
     s.give_access(3, SECRET);
     fails(s.world.quorate(&["home", "objects", "move", "/tmp"]), 2, "must be s3://");
-    assert!(!s.sh.run("objects#check-the-bucket").contains("s3://"));
+    assert!(!s.sh.run("buckets#check-the-bucket").contains("s3://"));
 
     // An interrupted move is reversed, interrupted again, and then finished.
     for target in [Some(s.s3.url("ae")), None] {
@@ -172,8 +172,8 @@ fn objects_move_to_a_bucket_and_back_while_they_are_read_and_written() {
     }
     assert!(!s.files(&photos[2].0).is_empty() && s.files(&photos[3].0).is_empty());
     assert!(s.world.quorate(&["status"]).out.contains("objects is unfinished"));
-    s.run_under_load("objects#move-to-a-bucket", &mut photos);
-    s.sh.run("objects#check-the-bucket");
+    s.run_under_load("buckets#move-to-a-bucket", &mut photos);
+    s.sh.run("buckets#check-the-bucket");
 
     // In the background, nodes free their disks, remove deleted objects, and find damage.
     assert!(!s.files(&deleted.0).is_empty());
@@ -194,10 +194,10 @@ fn objects_move_to_a_bucket_and_back_while_they_are_read_and_written() {
     assert!(error.contains("cannot decrypt"), "{error}");
 
     // The move back stops at the damage, and resumes after its repair, with one node down.
-    fails(s.sh.try_run("objects#move-back/1"), 5, &photos[0].0);
+    fails(s.sh.try_run("buckets#move-back/1"), 5, &photos[0].0);
     s.flip_bit(&photos[0]);
     s.world.d.stop(&node(HOME, 1)).unwrap();
-    s.run_under_load("objects#move-back/1", &mut photos);
+    s.run_under_load("buckets#move-back/1", &mut photos);
     assert_eq!(s.files(""), [""; 0]);
     s.s3.pause();
     s.write_and_read(&mut photos);
@@ -222,7 +222,7 @@ fn a_home_with_a_bucket_survives_a_crash_an_outage_and_a_restore() {
     s.world.d.kill(&home);
     s.world.d.start_all().unwrap();
     s.world.wait_ready();
-    let out = s.sh.run("objects#move-to-a-bucket");
+    let out = s.sh.run("buckets#move-to-a-bucket");
     assert!(out.contains(&format!("Moved {} chunks", 301 - copied)), "{out}");
     s.write_and_read(&mut photos);
     s.check_outage(&photos[2]);
@@ -238,14 +238,14 @@ fn a_home_with_a_bucket_survives_a_crash_an_outage_and_a_restore() {
     s.world.d.start_all().unwrap();
     s.world.wait_ready();
     let old_files = s.files("");
-    s.sh.run("objects#move-to-a-bucket");
+    s.sh.run("buckets#move-to-a-bucket");
     let restored = super::restore::restore(&s.world, &backup, &[]);
     assert_eq!(restored.code, Some(0), "{restored:?}");
     s.write_and_read(&mut photos);
     assert_eq!(s.chunks_on_disks(), 0);
 
     s.flip_bit(&photos.remove(0));
-    fails(s.sh.try_run("objects#move-back/2"), 6, "Skipped 1 lost");
+    fails(s.sh.try_run("buckets#move-back/2"), 6, "Skipped 1 lost");
     s.write_and_read(&mut photos);
     assert_eq!(s.files(""), old_files, "the restored home deletes only its own files");
 }

@@ -198,21 +198,21 @@ fn the_compose_file_runs_a_deployment_with_prometheus() {
     let wait_for = |query: &str| machine.ok(&format!("wait_for_metric '{query}'"));
     machine.ok(r#"build_stand_in_image prometheus 'ENTRYPOINT ["/bin/prometheus"]'"#);
     machine.ok("build_stand_in_image node");
-    machine.ok(&script("trial#start-it"));
+    machine.ok(&script("install#start-the-trial"));
     wait_for("sum(up) == 4");
-    sh.run_until("trial#use-it/1", "fault tolerance: 1");
-    sh.run("trial#use-it/2");
+    sh.run_until("install#use-the-trial/1", "fault tolerance: 1");
+    sh.run("install#use-the-trial/2");
     machine.ok("chat_in_browser");
     wait_for("quorate_home_backup_age_seconds >= 0 < 30");
     wait_for("absent(ALERTS)");
 
-    sh.run("trial#cause-an-outage/1");
+    sh.run("install#cause-an-outage/1");
     wait_for(r#"ALERTS{company="home", alertstate="firing", alertname="QuorateNoKeyCanBeOpened"}"#);
-    sh.run_until("trial#cause-an-outage/2", "Green or black?");
+    sh.run_until("install#cause-an-outage/2", "Green or black?");
     machine.ok("docker-compose --profile backup down");
-    sh.run_until("trial#cause-an-outage/2", "Green or black?");
+    sh.run_until("install#cause-an-outage/2", "Green or black?");
 
-    sh.run("trial#remove-it");
+    sh.run("install#remove-the-trial");
     assert_eq!(machine.ok("podman ps --all --quiet; podman volume ls --quiet"), "");
 }
 
@@ -229,16 +229,16 @@ fn the_helm_chart_runs_on_kubernetes() {
     let path = std::env::var("PATH").unwrap();
     test.env("PATH", format!("/opt/kubernetes/bin:/opt/vault/bin:{path}"));
     for (name, block) in [
-        ("IMAGE", "kubernetes#build-the-image"),
-        ("VAULT", "kubernetes#set-up-vault"),
-        ("PASSPHRASE", "kubernetes#install-the-chart/1"),
-        ("INSTALL", "kubernetes#install-the-chart/2"),
-        ("REQUEST", "kubernetes#install-the-chart/3"),
-        ("TOKEN", "kubernetes#enrol-the-nodes/1"),
-        ("UNLOCK", "kubernetes#enrol-the-nodes/2"),
-        ("FORGET", "kubernetes#enrol-the-nodes/3"),
-        ("EMPTY_VOLUME", "kubernetes#a-volume-is-lost/1"),
-        ("NEW_NODE", "kubernetes#a-volume-is-lost/2"),
+        ("IMAGE", "install#build-the-image"),
+        ("VAULT", "install#set-up-vault"),
+        ("PASSPHRASE", "install#install-the-chart/1"),
+        ("INSTALL", "install#install-the-chart/2"),
+        ("REQUEST", "install#install-the-chart/3"),
+        ("TOKEN", "install#enrol-the-nodes/1"),
+        ("UNLOCK", "install#enrol-the-nodes/2"),
+        ("FORGET", "install#enrol-the-nodes/3"),
+        ("EMPTY_VOLUME", "install#a-volume-is-lost/1"),
+        ("NEW_NODE", "install#a-volume-is-lost/2"),
     ] {
         test.env(format!("PAGE_{name}"), script(block));
     }

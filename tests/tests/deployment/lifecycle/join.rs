@@ -225,7 +225,7 @@ fn seven_companies_follow_the_guide_to_the_first_message_and_replace_a_lost_cust
     assert!(home.run("join#send-the-first-message/3").contains("Hello, custodians"));
     all[0].nodes[0]
         .set("HEALTH", "127.0.0.1:7103")
-        .run_until("watch#what-to-watch", "quorate_http_requests_total");
+        .run_until("monitor#what-to-watch", "quorate_http_requests_total");
     assert_files_are_documented(&all);
 
     all.pop().unwrap().stop();
@@ -275,9 +275,9 @@ fn set_up(all: &[Company]) {
 /// Gives the last company the place of `sg`.
 fn replace_lost(all: &[Company]) {
     let (home, new) = (&all[0].operator, all.last().unwrap());
-    new.answer(&home.run("replace#invite-the-new-custodian"), home);
+    new.answer(&home.run("companies#invite-the-new-custodian"), home);
     home.set("CHANGE", "jp.answer --replace sg=jp --lost sg").set("CHARTER", "second.charter");
-    let written = home.run("replace#revise-the-charter");
+    let written = home.run("companies#revise-the-charter");
     home.send("second.charter", all[1..].iter().flat_map(Company::people));
     for company in all {
         for person in company.people() {
@@ -287,15 +287,15 @@ fn replace_lost(all: &[Company]) {
         }
         let (is_new, mut signatures) = (company.name == new.name, String::new());
         for officer in company.officers.iter().take(if is_new { 3 } else { 2 }) {
-            let screen = officer.enter("replace#accept-the-revision/2", "");
+            let screen = officer.enter("companies#accept-the-revision/2", "");
             let changes = ["NEW: custodian jp", "POLICY: from", "LOST: sg"];
             assert!(is_new || changes.iter().all(|change| screen.contains(change)), "{screen}");
             signatures += &format!(" --signature {}", last_line(&screen));
         }
-        company.operator.set("SIGNATURES", signatures).run("replace#accept-the-revision/1");
+        company.operator.set("SIGNATURES", signatures).run("companies#accept-the-revision/1");
         match company.name {
             "is" => accept_offline(company),
-            _ => drop(company.operator.run("replace#accept-the-revision/3")),
+            _ => drop(company.operator.run("companies#accept-the-revision/3")),
         }
     }
     // The new custodian does not run yet, so the home cannot start the move.
@@ -303,7 +303,7 @@ fn replace_lost(all: &[Company]) {
     new.on_nodes("join#start-the-nodes/1");
     new.operator.run("join#start-the-nodes/2");
     assert_prints(&home.try_run("join#start-the-nodes/2"), 5, &["quorate move start"]);
-    home.run_until("replace#move-the-shares", "Finished");
+    home.run_until("companies#move-the-shares", "Finished");
     home.run_until("join#start-the-nodes/2", "setup revise --remove sg");
 }
 
@@ -334,7 +334,7 @@ fn assert_files_are_documented(all: &[Company]) {
         let names = names.replace("home-ae.crt", "home-NAME.crt");
         let missing: Vec<_> = names.lines().filter(|name| !documented.contains(name)).collect();
         assert_eq!(missing, [""; 0]);
-        let table = read(Path::new("docs/keys.md"));
+        let table = read(Path::new("docs/threat-model.md"));
         let is_unlisted = |name: &&str| name.ends_with(".key") && !table.contains(name);
         assert_eq!(names.lines().find(is_unlisted), None);
     }

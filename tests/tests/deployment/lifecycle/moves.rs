@@ -1,4 +1,4 @@
-//! Moves of shares, with the commands of `docs/operations/replace.md` and `leave.md`.
+//! Moves of shares, with the commands of `docs/operations/companies.md`.
 
 mod restored;
 
@@ -87,7 +87,7 @@ fn company(world: &World, name: &str, charter: &str) -> Shell {
 
 /// Writes the revision `next.charter`.
 fn revise(world: &World, change: &str) {
-    company(world, HOME, NEXT).set("CHANGE", change).run("replace#revise-the-charter");
+    company(world, HOME, NEXT).set("CHANGE", change).run("companies#revise-the-charter");
 }
 
 /// Returns the output of the operators' commands.
@@ -96,16 +96,16 @@ fn accept(world: &World, names: &[&str], charter: &str) -> String {
     let hash = Charter::load(&world.dir().join(charter)).unwrap().hash();
     for name in names {
         let shell = company(world, name, charter);
-        shell.set("HASH", hash).run("replace#accept-the-revision/1");
+        shell.set("HASH", hash).run("companies#accept-the-revision/1");
         let sign = |officer: &&str| {
             shell.set("OFFICER_KEY", format!("officers/{name}/{officer}.key"));
-            let shown = shell.run("replace#accept-the-revision/2");
+            let shown = shell.run("companies#accept-the-revision/2");
             let line = shown.split_whitespace().rfind(|word| word.starts_with("accepted:"));
             format!(" --signature {}", line.unwrap())
         };
         let signatures: String =
             ["anna", "bo"].iter().filter(|_| *name != HOME).map(sign).collect();
-        out += &shell.set("SIGNATURES", signatures).run("replace#accept-the-revision/3");
+        out += &shell.set("SIGNATURES", signatures).run("companies#accept-the-revision/3");
     }
     out
 }
@@ -122,7 +122,7 @@ fn force(home: &Entity, charter: &Charter) {
 /// Checks that neither the command nor the home's node drops a custodian.
 fn assert_needed(world: &World, name: &str) {
     let shell = company(world, HOME, LAST);
-    let refused = shell.set("OLD", name).try_run("leave#end-the-trust");
+    let refused = shell.set("OLD", name).try_run("companies#end-the-trust");
     assert!(refused.err.contains("keys still depend on it"), "{refused:?}");
     sh(&shell, "mkdir copy; tar -c -C ae --exclude=./node-1 . | tar -x -C copy");
     let mut terms = Charter::in_dir(&world.dir().join("copy/trust")).unwrap().next(1);
@@ -140,7 +140,7 @@ fn warns_of_unused_policy(world: &World) -> bool {
 #[track_caller]
 fn assert_refused(shell: &Shell, reason: &str) {
     let refused = eventually(WAIT, || {
-        let ran = shell.try_run("replace#move-the-shares/1");
+        let ran = shell.try_run("companies#move-the-shares/1");
         assert_ne!(ran.code, Some(0), "{ran:?}");
         ensure!(ran.err.contains(reason), "{ran:?}");
         Ok(())
@@ -220,7 +220,7 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
     world.wait(world.d.log_in("subscriber")).unwrap();
     world.d.kill(&node("sg", 1));
 
-    company(&world, HOME, NEXT).run("replace#invite-the-new-custodian");
+    company(&world, HOME, NEXT).run("companies#invite-the-new-custodian");
     let answer = world.join_custodian("nz");
     let unanswered = world.setup(HOME, &["revise", "--replace", "sg=nz"]);
     assert!(
@@ -234,7 +234,7 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
     let without_loss = revision;
     let revision = world.revise(&["--lost", "sg"]);
     accept(&world, &[HOME], revision.0.to_str().unwrap());
-    assert!(shell.run("replace#make-a-plan").contains("no redundancy"));
+    assert!(shell.run("companies#make-a-plan").contains("no redundancy"));
     assert_refused(&shell, "ch refuses: its officers have not");
     let accepted = world.accept("nz", &revision);
     assert_eq!(accepted.code, Some(0), "{accepted:?}");
@@ -262,8 +262,8 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
     force(&home, &charter);
 
     assert!(read(&world, &chats[0], &["is", "nz"]).is_err(), "the control");
-    shell.run_until("replace#move-the-shares/1", "");
-    assert!(shell.run("replace#move-the-shares/2").contains("Finished: moved 6 keys"));
+    shell.run_until("companies#move-the-shares/1", "");
+    assert!(shell.run("companies#move-the-shares/2").contains("Finished: moved 6 keys"));
     assert_eq!(wait_for(&world, is_finished).unproven, 6);
     read_all(&world, &chats[..2], &["is", "nz"]);
     wait_for(&world, |p| p.unproven == 4 && is_finished(p));
@@ -271,7 +271,7 @@ fn a_lost_custodian_is_replaced_and_then_another_one_can_be_lost() {
     assert_eq!((shares.len(), shares[&"sg".parse().unwrap()]), (4, ShareStatus::Lost));
 
     // The node starts with a charter that no longer knows a custodian of its first policy.
-    company(&world, HOME, LAST).set("OLD", "sg").run_until("leave#end-the-trust", "");
+    company(&world, HOME, LAST).set("OLD", "sg").run_until("companies#end-the-trust", "");
     accept(&world, &[HOME], LAST);
     restart(&mut world, HOME, &[]);
     world.wait_ready();
@@ -316,17 +316,17 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
     until(|| shell.execute(start).code == Some(0));
     wait_for(&world, |p| p.remaining == 2 && p.waits_for.iter().any(|why| why.contains("frozen")));
 
-    assert!(shell.run("replace#pause-and-resume/1").contains("4 keys moved, 2 remaining"));
-    assert_ne!(shell.try_run("leave#hand-over-your-shares").code, Some(0));
-    assert!(shell.try_run("leave#end-your-log").err.contains("still holds shares"));
+    assert!(shell.run("companies#pause-and-resume/1").contains("4 keys moved, 2 remaining"));
+    assert_ne!(shell.try_run("companies#hand-over-your-shares").code, Some(0));
+    assert!(shell.try_run("companies#end-your-log").err.contains("still holds shares"));
     let home = company(&world, HOME, LAST);
-    assert!(home.set("OLD", "sg").try_run("leave#end-the-trust").err.contains("is unfinished"));
+    assert!(home.set("OLD", "sg").try_run("companies#end-the-trust").err.contains("is unfinished"));
     sh(&shell, r#"NAME=sg decide thaw --chat "$FROZEN"; quorate device revoke "$PHONE""#);
     let mut keys = read_all(&world, &chats, &[]);
     delete_first(&world, &chats[0]);
     assert!(world.quorate(&["status"]).out.contains("unfinished (keys left: 2)"));
-    shell.run("replace#pause-and-resume/2");
-    shell.run("replace#move-the-shares/2");
+    shell.run("companies#pause-and-resume/2");
+    shell.run("companies#move-the-shares/2");
 
     // These two block only the new policy. The home still has the lease from before the move.
     assert_eq!(world.texts(&chats[1]).len(), 2);
@@ -337,10 +337,10 @@ fn a_custodian_leaves_and_a_freeze_a_deletion_and_a_revocation_from_meanwhile_ho
     until(|| world.wait(world.client().message(&chats[1], 2)).is_err());
     sh(&shell, r#"for c in ch is; do NAME=$c decide thaw --chat "$CHAT"; done"#);
 
-    shell.run("leave#hand-over-your-shares");
-    shell.run_until("leave#end-your-log", "");
-    shell.run_until("leave#save-your-log", "");
-    home.run("leave#end-the-trust");
+    shell.run("companies#hand-over-your-shares");
+    shell.run_until("companies#end-your-log", "");
+    shell.run_until("companies#save-your-log", "");
+    home.run("companies#end-the-trust");
     accept(&world, &[HOME, "ch", "is", "nz"], LAST);
     assert_eq!(generations(&mut world, "sg", &keys).concat(), [0; 0]);
     sh(&shell, "cp -r ae/trust auditor; cp sg/descriptor.json auditor/sg.json");
@@ -383,7 +383,7 @@ fn a_freeze_that_blocks_the_old_policy_also_holds_for_keys_that_have_moved() {
     assert_needed(&world, "sg");
 
     accept(&world, &ALL, NEXT);
-    shell.run_until("replace#move-the-shares", "Finished");
+    shell.run_until("companies#move-the-shares", "Finished");
     assert!(!warns_of_unused_policy(&world));
 
     // `is` and `nz` satisfy the new policy without the two that freeze.
@@ -466,7 +466,7 @@ fn a_refresh_survives_crashes_liars_and_a_home_from_before_it() {
     restart(&mut world, "sg", &[("QUORATE_PLANTED", "dealer-lies")]);
     start(&mut world, &[]);
     read_all(&world, &chats, &[]);
-    let shown = shell.run_until("replace#refresh-all-shares", "Finished: moved 4 keys");
+    let shown = shell.run_until("companies#refresh-all-shares", "Finished: moved 4 keys");
     assert!(shown.contains("  sg dealt wrong shares"), "{shown}");
     read_all(&world, &chats, &["is", "sg"]);
 }
@@ -494,7 +494,7 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     let start_move = || shell.execute("quorate move start --lost sg --yes");
     until(|| start_move().err.contains("ch refuses: too few dealers"));
     sh(&shell, "OLD_POLICIES=$(quorate --json move start | jq -r '.from[].id')");
-    at_each(shell.set("LOST", "sg"), &ALL[..3], "replace#declare-custodians-lost");
+    at_each(shell.set("LOST", "sg"), &ALL[..3], "companies#declare-custodians-lost");
     until(|| start_move().out.contains("Finished"));
     assert!(read(&world, &chats[0], &["is", "nz"]).is_err(), "the new shares are wrong");
     restart(&mut world, "ch", &[]);
@@ -531,7 +531,7 @@ fn neither_an_undetected_lie_nor_a_backup_from_before_a_move_loses_a_key() {
     restart(&mut world, "sg", &[]);
     world.wait_ready();
     accept(&world, &["sg"], NEXT);
-    shell.run_until("replace#refresh-all-shares", "Finished: moved 2 keys to");
+    shell.run_until("companies#refresh-all-shares", "Finished: moved 2 keys to");
     assert!(!asks_for_refresh());
     read_all(&world, &chats, &["is", "nz"]);
 }
@@ -622,7 +622,7 @@ fn a_backup_from_before_a_move_back_gets_the_policy_that_it_had_left() {
     let policy = sh(&shell, "(quorate status || true) | grep ^policy");
     assert!(policy.contains("sg") && !policy.contains("nz"), "{policy}");
     delete_first(&world, &chats[0]);
-    shell.run_until("replace#refresh-all-shares", "Finished");
+    shell.run_until("companies#refresh-all-shares", "Finished");
     assert_eq!(wait_for(&world, is_finished).unmovable, 0);
     read_all(&world, &chats, &["is", "sg"]);
 }

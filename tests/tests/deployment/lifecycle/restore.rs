@@ -180,7 +180,7 @@ fn a_home_is_restored_from_s3_at_new_addresses_and_later_removals_hold() {
     assert_fails(&sh.try_run("restore#restore/4"), "has other data");
 
     // The backup knows nothing of what follows.
-    sh.run_until("replace#refresh-all-shares", "Finished");
+    sh.run_until("companies#refresh-all-shares", "Finished");
     let anna_reads =
         |world: &World| world.quorate_as("anna", &["chat", "show", &group]).code == Some(0);
     assert!(anna_reads(&world));

@@ -39,7 +39,7 @@ fn a_breached_home_returns_with_a_new_ca_and_one_witness_is_enough_if_officers_s
         (Shell::at(&world, HOME, 1), CUSTODIANS.map(|c| Shell::at(&world, c, 1)));
     let [ch, is, _] = &custodians;
     home.set("ACCOUNT", world.person().account()).run("reference#service-credentials");
-    home.set("PASSWORD", "for the browser").run("status#open-the-console");
+    home.set("PASSWORD", "for the browser").run("monitor#open-the-console");
     assert!(!ch.run(STATUS).contains("no majority"));
     ch.set("WITNESSES", 1).run("plan#choose-the-number-of-witnesses");
     ch.run_until(STATUS, "only 1 of 2 witnesses, which is no majority");
@@ -142,7 +142,7 @@ fn holders_take_over_a_custodians_keys_as_the_guide_says() {
     assert_readable(&mut world, &chat);
 }
 
-/// Opens a shell with the variables of `renew.md` for a node.
+/// Opens a shell with the variables of `keys.md` for a node.
 fn on_node(world: &World, cluster: &str, id: u64) -> Shell {
     let (shell, place) = (Shell::at(world, cluster, id), world.d.node(&node(cluster, id)));
     shell.on_node(place.config.parent().unwrap()).set("ADDRESS", place.peer);
@@ -156,13 +156,13 @@ fn running_nodes_renew_their_keys_as_the_guide_says() {
     let chat = world.chat("renewal");
     for (cluster, id) in [(HOME, 1), (HOME, 2), (HOME, 3), ("ch", 1)] {
         let shell = on_node(&world, cluster, id);
-        shell.run("renew#renew-the-issuing-keys");
+        shell.run("keys#renew-the-issuing-keys");
         until(&shell, "cmp $NAME/descriptor.json is/node-1/trust/$NAME.json", 0, "");
         world.wait_ready();
         world.send(&chat, &[format!("{cluster}/{id}")]);
     }
     let ch = on_node(&world, "ch", 1);
-    ch.run_until("renew#renew-the-log-and-witness-keys", "");
+    ch.run_until("keys#renew-the-log-and-witness-keys", "");
     until(&ch, "jq -e .descriptor.period ae/node-1/trust/ch.json", 0, "");
     world.wait_equal_states(HOME, WAIT);
     assert_eq!(world.texts(&chat), ["ae/1", "ae/2", "ae/3", "ch/1"]);
@@ -179,9 +179,9 @@ fn a_home_and_a_custodian_get_new_identity_keys_and_keep_their_shares_and_backup
     let options = [(HOME, &of_home), ("ch", &of_ch)].map(|(name, descriptor)| {
         world.d.kill(&node(name, 1));
         let shell = on_node(&world, name, 1);
-        shell.run("renew#replace-the-identity-key/1");
+        shell.run("keys#replace-the-identity-key/1");
         let fingerprint = Descriptor::load(descriptor).unwrap().fingerprint();
-        shell.set("FINGERPRINT", &fingerprint).run("renew#replace-the-identity-key/2");
+        shell.set("FINGERPRINT", &fingerprint).run("keys#replace-the-identity-key/2");
         format!("--new-identity={fingerprint}")
     });
     let revision = world.revise(&[of_ch.to_str().unwrap()]);
@@ -194,7 +194,7 @@ fn a_home_and_a_custodian_get_new_identity_keys_and_keep_their_shares_and_backup
         accept(&world, company).unwrap();
     }
     world.d.start_node(&node("ch", 1)).unwrap();
-    on_node(&world, "ch", 1).run_until("renew#renew-the-log-and-witness-keys", "");
+    on_node(&world, "ch", 1).run_until("keys#renew-the-log-and-witness-keys", "");
     eventually(WAIT, || accept(&world, "ch")).unwrap();
     // Each revision waits for the cosignatures of both other custodians.
     for name in CUSTODIANS {

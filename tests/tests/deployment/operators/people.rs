@@ -1,4 +1,4 @@
-//! Personal certificates from request to revocation, following docs/operations/people.md.
+//! Personal certificates from request to revocation, following docs/operations/keys.md.
 
 use crate::lifecycle::guide::Shell;
 use crate::world::{HOME, Ran, World, eventually, libfaketime, node, quorate_shifted, topology};
@@ -18,7 +18,7 @@ pub fn add(world: &World, company: &str, name: &str, roles: &str) -> Shell {
     let shell = Shell::new(world.scratch());
     shell.set("COMPANY_DIR", world.dir().join(company).display()).set("OWN_DIR", name);
     shell.set("PERSON", name).set("ROLES", roles).set("QUORATE_DEPLOYMENT", name);
-    shell.run("people#add-a-person");
+    shell.run("keys#add-a-person");
     shell
 }
 
@@ -61,8 +61,8 @@ fn people_act_only_in_their_roles_until_they_expire_or_are_revoked() {
     let left_s = world.metric(&ch, r#"quorate_credential_expires_seconds{kind="person"}"#);
     assert!((4.0..=5.0).contains(&(left_s / 86_400.0)), "{left_s}");
     expect(ada.execute("cp -a ada stolen; cp -a ada foreign"), 0, "");
-    ada.run("people#renew-a-certificate");
-    ada.run("people#add-a-person/3");
+    ada.run("keys#renew-a-certificate");
+    ada.run("keys#add-a-person/3");
     assert!(!format!("{:?}", ada.execute("quorate custodian status ch")).contains(warning));
 
     let foreign = format!("cp cron/operator.* foreign; {FREEZE} --deployment foreign");
@@ -83,9 +83,9 @@ fn people_act_only_in_their_roles_until_they_expire_or_are_revoked() {
     assert!(log.lines().any(|line| line.contains("\"ada\"") && line.contains("role")), "{log}");
 
     world.d.stop(&ch).unwrap();
-    expect(ada.try_run("people#revoke-a-person"), UNAVAILABLE, "may still work");
+    expect(ada.try_run("keys#revoke-a-person"), UNAVAILABLE, "may still work");
     world.d.start_node(&ch).unwrap();
-    ada.run_until("people#revoke-a-person", "Revoked ada");
+    ada.run_until("keys#revoke-a-person", "Revoked ada");
     for dir in ["ada", "stolen"] {
         expect(ada.execute(&format!("{FREEZE} --deployment {dir}")), DENIED, "was revoked");
     }
@@ -95,13 +95,13 @@ fn people_act_only_in_their_roles_until_they_expire_or_are_revoked() {
     let company = world.dir().join("ch");
     let first = quorate_deployment::pki::Entity::open(&company).unwrap().local_operator().unwrap();
     ada.set("PERSON", first.name).set("QUORATE_DEPLOYMENT", company.display());
-    expect(ada.try_run("people#revoke-a-person"), USAGE, "last person who can operate");
+    expect(ada.try_run("keys#revoke-a-person"), USAGE, "last person who can operate");
     for _ in 0..2 {
         expect(ada.execute(r#"quorate person revoke "$PERSON" --yes"#), 0, "Revoked");
     }
     expect(world.quorate(&["cluster", "show", "ch"]), DENIED, "was revoked");
     ada.set("PERSON", "bo").set("ROLES", "operate").set("OWN_DIR", company.display());
-    ada.run("people#add-a-person");
+    ada.run("keys#add-a-person");
     expect(world.quorate(&["cluster", "show", "ch"]), 0, "voter");
 }
 

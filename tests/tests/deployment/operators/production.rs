@@ -1,4 +1,4 @@
-//! The checklist of docs/operations/production.md, as `setup status` checks it.
+//! The checklist of docs/operations/join.md, as `setup status` checks it.
 
 use crate::lifecycle::guide::Shell;
 use crate::world::{HOME, World, eventually, topology};
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Waits until a company's checks have these results, and requires that the page lists all checks.
 #[track_caller]
 fn expect_checks(world: &World, company: &str, expected: &Value) {
-    let page = read(Path::new("docs/operations/production.md"));
+    let page = read(Path::new("docs/operations/join.md"));
     let found = eventually(Duration::from_secs(90), || {
         let ran = world.setup(company, &["status"]);
         ensure!(ran.code == Some(0), "{ran:?}");
@@ -35,7 +35,7 @@ fn setup_status_says_what_production_still_needs_and_what_it_could_not_check() {
     let world = World::start(&topology(1, [3, 1, 1], ""));
     let (shell, ch) = (Shell::new(world.scratch()), world.dir().join("ch"));
     shell.set("QUORATE_DEPLOYMENT", ch.display());
-    shell.run_until("production#checklist", "missing: an auditor is admitted");
+    shell.run_until("join#checklist", "missing: an auditor is admitted");
     let trial = json!({
         "root_keys": false, "contact": false, "key_file": false, "emergency_slot": false,
         "voters": true, "officers": true, "auditor": false,

@@ -164,10 +164,10 @@ fn new_nodes_revocations_and_rotations_reach_all_companies() {
     revoke_first_node(&mut world, &shell);
 
     let name = &world.d.layout.authorities[0].name.clone();
-    shell.set("QUORATE_DEPLOYMENT", name).run("authority#replace-the-statement-key/1");
+    shell.set("QUORATE_DEPLOYMENT", name).run("sign-in#replace-the-statement-key/1");
     wait_spread(&world, name);
     insist(&shell, &format!("rm {name}/ca.key {name}/identity.key"));
-    let sent = shell.run("authority#replace-the-statement-key/2");
+    let sent = shell.run("sign-in#replace-the-statement-key/2");
     assert!(sent.contains("ch, is, sg"), "the authority has found the new node: {sent}");
     let (outside, keystore) = (world.dir().join("ch"), world.scratch().join("user"));
     let user =
@@ -177,7 +177,7 @@ fn new_nodes_revocations_and_rotations_reach_all_companies() {
     assert_eq!(ran.code, Some(0), "{ran:?}");
     std::fs::copy(keystore.join("request.json"), world.dir().join("request.json")).unwrap();
     shell.set("DEVICE", Keystore::load(&keystore).unwrap().device().unwrap());
-    shell.run_until("authority#enrol-a-person", "Confirmed by ch, is, sg");
+    shell.run_until("sign-in#enrol-a-person", "Confirmed by ch, is, sg");
 
     // Without `sg` and the home's lease, a read needs the new node and the stored descriptor.
     world.d.kill(&node("sg", 1));

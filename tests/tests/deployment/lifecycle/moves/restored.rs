@@ -124,7 +124,7 @@ fn a_restored_home_needs_the_custodians_that_only_the_lost_home_used() {
     until(|| status().contains("fault tolerance: 1"));
     assert!(status().contains("may have moved after the restored backup"));
     let removal =
-        company(&world, HOME, "last.charter").set("OLD", "br").try_run("leave#end-the-trust");
+        company(&world, HOME, "last.charter").set("OLD", "br").try_run("companies#end-the-trust");
     assert!(removal.err.contains("keys still depend on it"), "{removal:?}");
     world.d.kill(&node("br", 1));
     until(|| status().contains("fault tolerance: 0"));
