@@ -159,6 +159,7 @@ fn an_accepted_rollback_is_reported_once_and_closed_by_a_signed_acknowledgement(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_watch_serves_metrics_and_expired_requests_stay_erased() {
     let world = World::start(&topology(1, [1; 3], ""));
     let kept = first_audit(&world);

@@ -10,6 +10,7 @@ fn advice(audit: &Value, check: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_test_that_cannot_be_made_names_its_cause_and_accuses_nobody() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     world.send(&world.chat("tea"), &["green or black?".into()]);

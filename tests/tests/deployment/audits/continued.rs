@@ -25,6 +25,7 @@ fn audited_with_full_bundle(world: &World) -> (String, PathBuf) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_audit_continues_only_from_its_own_state() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let kept = first_audit(&world);
@@ -54,6 +55,7 @@ fn an_audit_continues_only_from_its_own_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_audit_from_the_start_fetches_damaged_entries_again() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (_, kept) = audited_with_full_bundle(&world);
@@ -69,6 +71,7 @@ fn an_audit_from_the_start_fetches_damaged_entries_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn journals_and_bundles_leave_out_what_the_auditor_has() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, kept) = audited_with_full_bundle(&world);

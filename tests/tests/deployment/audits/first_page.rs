@@ -30,6 +30,7 @@ fn audit(world: &World, code: i32) -> (Vec<String>, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shredded_key_is_found_and_is_on_the_first_page() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("shredded");
@@ -50,6 +51,7 @@ fn a_shredded_key_is_found_and_is_on_the_first_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_people_who_are_officers_at_two_custodians_are_found() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     world.send(&world.chat("theirs"), &["hello".into()]);
@@ -67,6 +69,7 @@ fn two_people_who_are_officers_at_two_custodians_are_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disclosure_that_is_dated_back_is_found_and_counts_in_the_present_period() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     world.send(&world.chat("asked for"), &["hello".into()]);

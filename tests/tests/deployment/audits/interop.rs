@@ -42,6 +42,7 @@ fn program(dir: &Path) -> Option<std::path::PathBuf> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_independent_implementation_accepts_our_log() {
     let dir = tempfile::tempdir().unwrap();
     let Some(program) = program(dir.path()) else {

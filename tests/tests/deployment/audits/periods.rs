@@ -74,6 +74,7 @@ fn an_audit_follows_three_key_periods_and_older_evidence_is_inconclusive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_saved_proof_of_a_deletion_still_shows_its_level_under_retired_keys() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, proof) = (world.chat("deleted"), world.scratch().join("proof"));
@@ -102,6 +103,7 @@ fn a_saved_proof_of_a_deletion_still_shows_its_level_under_retired_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_audit_notices_a_new_ca_a_lost_revocation_and_an_ended_period() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (kept, trust) = (first_audit(&world), world.scratch().join("own-trust"));

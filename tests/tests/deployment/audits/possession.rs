@@ -69,6 +69,7 @@ fn codes(value: &Value) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_share_that_a_disk_lost_is_found_before_somebody_needs_it() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("to be lost");

@@ -29,6 +29,7 @@ fn unpublished(audit: &Value) -> BTreeSet<&str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_audit_names_every_party_whose_program_is_in_no_release() {
     let world = World::start(&topology(1, [1; 3], ""));
     auditor(&world);

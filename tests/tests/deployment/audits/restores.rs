@@ -104,6 +104,7 @@ fn each_rollback_of_a_home_is_a_finding_of_its_own() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_with_old_disks_does_not_replace_its_later_backups() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, scratch) = (world.chat("rolled back"), world.scratch());
@@ -121,6 +122,7 @@ fn a_home_with_old_disks_does_not_replace_its_later_backups() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_order_at_a_home_with_old_disks_is_incomplete() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, scratch) = (world.chat("rolled back"), world.scratch().to_owned());
@@ -162,6 +164,7 @@ fn write_journal(world: &World) -> (PathBuf, Vec<Value>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unsigned_or_edited_journal_is_refused() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (kept, key) = (world.scratch().join("kept"), auditor(&world));

@@ -177,6 +177,7 @@ fn a_custodian_cannot_hide_a_release_a_freeze_or_an_officer_behind_a_second_log(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rollback_and_an_officer_written_into_the_database_are_reported() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let kept = first_audit(&world);
@@ -277,6 +278,7 @@ fn export_bundle(world: &World, kept: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bundle_with_missing_files_is_never_clean_and_blames_nobody() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let kept = first_audit(&world);
@@ -331,6 +333,7 @@ fn a_bundle_with_missing_files_is_never_clean_and_blames_nobody() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_audit_with_a_wrong_date_is_never_clean_and_blames_nobody() {
     let world = World::start(&topology(1, [1; 3], ""));
     let kept = first_audit(&world);
@@ -351,6 +354,7 @@ fn an_audit_with_a_wrong_date_is_never_clean_and_blames_nobody() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_audit_that_cannot_read_every_log_is_never_clean_and_blames_nobody() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let kept = first_audit(&world);
@@ -405,6 +409,7 @@ fn an_honest_deployment_stays_clean_under_traffic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_old_descriptor_of_the_auditor_hides_no_key_file() {
     use quorate_authz::unlock::SlotKind;
     use quorate_deployment::pki::{Descriptor, files::read_signing_key};

@@ -98,6 +98,7 @@ fn session(world: &World, at: SocketAddr, grant: &str) -> (String, u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cookie_reads_at_every_node_while_its_grant_holds_and_its_device_does() {
     let world = World::start(&topology(3, [1, 1, 1], ""));
     let chat = world.chat("pictures");

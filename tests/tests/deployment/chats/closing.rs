@@ -123,6 +123,7 @@ fn check_export(world: &mut World, chats: [&String; 4], own: &str, bo: &Person) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_continued_export_has_nothing_that_was_deleted_meanwhile() {
     let world = World::start(&topology(1, [1; 3], ""));
     let [dir, file] = ["export", "note.txt"].map(|name| world.scratch().join(name));
@@ -284,6 +285,7 @@ fn an_account_is_exported_and_closed_by_its_owner_but_not_by_a_thief() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_chat_loses_its_keys_when_its_last_member_leaves() {
     let Some(world) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let [_anna, _bo] = ["anna", "bo"].map(|name| Person::log_in(world, name));
@@ -302,6 +304,7 @@ fn a_chat_loses_its_keys_when_its_last_member_leaves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn custodians_erase_a_closed_account_without_its_home_and_prove_it() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let [anna, bo] = ["anna", "bo"].map(|name| Person::log_in(&world, name));

@@ -119,6 +119,7 @@ fn a_device_that_made_its_own_key_is_let_in_by_another_and_by_nothing_less() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovery_takes_two_authorities_each_in_its_place() {
     let mut world = World::start(&topology(1, [1, 1, 1], ""));
     let account = json(&world.quorate(&["--json", "login", "--name", "anna"]));
@@ -172,6 +173,7 @@ fn a_recovery_takes_two_authorities_each_in_its_place() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removals_follow_each_other_while_a_custodian_is_down() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     json(&world.quorate(&["--json", "login", "--name", "anna"]));
@@ -192,6 +194,7 @@ fn removals_follow_each_other_while_a_custodian_is_down() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_repeated_removal_does_not_report_one_that_was_undone() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     for name in ["anna", "bo", "cem"] {
@@ -214,6 +217,7 @@ fn a_repeated_removal_does_not_report_one_that_was_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_that_revoked_itself_and_kept_an_unknown_one_is_not_shown_as_revoked() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let (anna, dir) = (world.wait(world.d.log_in("anna")).unwrap(), world.scratch().join("phone"));

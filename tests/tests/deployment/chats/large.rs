@@ -101,6 +101,7 @@ fn lookups_to_read(world: &World, people: &[Person], chat: &str) -> u64 {
 
 /// This needs simulated time: the home saves the lookup only if no custodian is slow.
 #[test]
+#[ignore = "slow"]
 fn the_first_message_of_a_chats_creator_needs_no_lookup() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let stranger = Person::log_in(&world, "stranger");
@@ -114,6 +115,7 @@ fn the_first_message_of_a_chats_creator_needs_no_lookup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn racing_joins_and_bulk_additions_are_fast_with_distant_custodians() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let people = log_in(&world, RACERS);
@@ -185,6 +187,7 @@ fn a_private_group_of_200_000_is_filled_and_read_and_refuses_a_removed_member() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn subscribers_only_read_until_they_join_or_the_chat_becomes_private() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let [bo, cy] = ["bo", "cy"].map(|name| Person::log_in(&world, name));

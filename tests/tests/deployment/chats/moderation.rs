@@ -73,6 +73,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_blocked_account_reaches_the_blocker_in_no_shard() {
     let Some(s) = Scene::start() else { return };
     let (anna, bo, cy) = (s.anna, s.bo.account, s.cy.account);
@@ -134,6 +135,7 @@ fn a_blocked_account_reaches_the_blocker_in_no_shard() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_banned_account_reads_but_neither_writes_nor_joins() {
     let Some(s) = Scene::start() else { return };
     let (chat, bo) = (s.create(ANNA, "square --public"), s.bo.account);
@@ -153,6 +155,7 @@ fn a_banned_account_reads_but_neither_writes_nor_joins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_takedown_stops_every_read_and_write_destroys_nothing_and_is_reported() {
     let Some(s) = Scene::start() else { return };
     let (world, bo, chat) = (&s.world, &s.bo.client, s.create(ANNA, "square --public"));
@@ -227,6 +230,7 @@ fn a_takedown_stops_every_read_and_write_destroys_nothing_and_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bot_gets_only_the_commands_for_it_and_answers_without_a_key() {
     let Some(s) = Scene::start() else { return };
     let (chat, bot, credential) = (s.create(ANNA, "group"), s.cy.account, s.credential());

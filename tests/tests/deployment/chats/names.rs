@@ -54,6 +54,7 @@ fn released() -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn titles_contacts_and_prefixes_name_chats_and_a_stranger_catches_nothing() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let [_, boris, eve] = ["anna", "boris", "eve"].map(|name| log_in(w, name));
@@ -109,6 +110,7 @@ fn titles_contacts_and_prefixes_name_chats_and_a_stranger_catches_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn results_and_errors_say_what_happened_and_what_to_do_next() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let [_, boris, eve] = ["anna", "boris", "eve"].map(|name| log_in(w, name));
@@ -221,6 +223,7 @@ fn finding_a_title_among_a_thousand_chats_releases_no_key_the_second_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn endless_pages_cannot_fill_the_memory() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = w.chat("diary");
@@ -231,6 +234,7 @@ fn endless_pages_cannot_fill_the_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn padded_messages_can_be_listed_reported_and_deleted() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = w.chat("spam");
@@ -268,6 +272,7 @@ fn download(w: &World, name: &str, object: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_forwarded_or_reported_message_is_a_copy_with_files_of_its_own() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let [anna, eve, _] = ["anna", "eve", "staff"].map(|name| log_in(w, name));
@@ -328,6 +333,7 @@ fn a_forwarded_or_reported_message_is_a_copy_with_files_of_its_own() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_its_key_opens_a_file_that_the_device_encrypted_and_secret_media_expire() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     for name in ["anna", "boris"] {

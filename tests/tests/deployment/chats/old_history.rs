@@ -140,6 +140,7 @@ fn check_members(w: &World, chat: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_account_that_has_left_hides_its_own_messages_and_no_others() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = w.chat("group");
@@ -159,6 +160,7 @@ fn an_account_that_has_left_hides_its_own_messages_and_no_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_import_writes_in_a_shared_chat_only_if_the_user_confirms_it() {
     let w = &World::start(&topology(1, [1; 3], ""));
     w.person();

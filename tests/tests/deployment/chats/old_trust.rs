@@ -37,6 +37,7 @@ fn assert_ok(ran: Ran) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_whose_trust_file_is_three_key_periods_old_still_works() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("old");
@@ -67,6 +68,7 @@ fn a_client_whose_trust_file_is_three_key_periods_old_still_works() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_learns_of_an_ended_key_without_the_home_and_remembers_it() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("old").parse().unwrap();

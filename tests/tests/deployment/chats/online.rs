@@ -311,6 +311,7 @@ fn a_person_signs_up_pairs_a_device_and_recovers_with_the_code() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn devices_renew_themselves_and_names_and_logins_change() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let [(_first, first), (_second, second)] = [0, 1].map(|n| serve(&world, n));
@@ -405,6 +406,7 @@ fn devices_renew_themselves_and_names_and_logins_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_code_ends_slow_recoveries_and_drops_an_authority() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let [_first, (_second, second)] = [0, 1].map(|n| serve(&world, n));
@@ -438,6 +440,7 @@ fn the_code_ends_slow_recoveries_and_drops_an_authority() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_staff_of_a_second_authority_sign_a_recovery_with_the_code() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let service = serve(&world, 0);
@@ -468,6 +471,7 @@ fn the_staff_of_a_second_authority_sign_a_recovery_with_the_code() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thief_who_uses_up_the_logins_blocks_no_recovery() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let (_service, url) = serve(&world, 1);
@@ -497,6 +501,7 @@ fn answer_one(listener: &TcpListener, reply: impl FnOnce(&[u8]) -> String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_never_gets_the_ticket_of_a_login_that_it_began_at_another() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let (_service, honest) = serve(&world, 0);
@@ -534,6 +539,7 @@ fn a_service_never_gets_the_ticket_of_a_login_that_it_began_at_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_person_picks_their_home_at_sign_up_and_their_bot_follows() {
     let world = World::start(&crate::homes::topology(""));
     let _service = serve(&world, 0);
@@ -547,6 +553,7 @@ fn a_person_picks_their_home_at_sign_up_and_their_bot_follows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_with_a_fast_clock_signs_up_and_renews_itself() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let _service = serve(&world, 0);

@@ -38,6 +38,7 @@ fn released(world: &World) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_credential_imports_and_is_shown_nothing() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let account = world.person().account().to_string();

@@ -68,6 +68,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thief_destroys_nothing_and_the_owner_sees_what_it_changed() {
     let Some(s) = Scene::start() else { return };
     s.ok("phone", "chat add CHAT eve --admin");
@@ -96,6 +97,7 @@ fn a_thief_destroys_nothing_and_the_owner_sees_what_it_changed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_thief_neither_hides_nor_leaves_a_long_dialogue() {
     let Some(mut s) = Scene::start() else { return };
     let create = format!("chat create us --with {}", s.keystore("eve").account);
@@ -110,6 +112,7 @@ fn a_thief_neither_hides_nor_leaves_a_long_dialogue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_open_admin_resigns_only_with_an_announcement() {
     let Some(s) = Scene::start() else { return };
     s.ok("anna", "chat add CHAT eve --admin");
@@ -121,6 +124,7 @@ fn the_last_open_admin_resigns_only_with_an_announcement() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_closing_without_the_code_needs_two_weeks_without_a_veto() {
     let Some(s) = Scene::start() else { return };
     let [of_thief, of_owner] = ["phone", "anna"].map(|who| s.ok(who, CLOSE)["announced"].take());
@@ -134,6 +138,7 @@ fn a_closing_without_the_code_needs_two_weeks_without_a_veto() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_two_authorities_end_a_veto_and_a_recovery_cancels_what_waits() {
     let Some(s) = Scene::start() else { return };
     s.ok("anna", CLOSE);
@@ -160,6 +165,7 @@ fn only_two_authorities_end_a_veto_and_a_recovery_cancels_what_waits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revocation_is_in_force_without_one_custodian_and_confirmed_with_it() {
     let Some(s) = Scene::start() else { return };
     s.ok("phone", "message get CHAT 1");

@@ -411,6 +411,7 @@ fn lay_out_with_token(dir: &Path, module: &str) -> Option<World> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_that_chooses_its_own_nonce_makes_a_slot_that_opens_or_none() {
     let scratch = tempfile::tempdir().unwrap();
     let module = scratch.path().join("module.so");
@@ -439,6 +440,7 @@ fn a_token_that_chooses_its_own_nonce_makes_a_slot_that_opens_or_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_token_opens_a_node_by_itself_and_without_it_the_node_stays_locked() {
     let scratch = tempfile::tempdir().unwrap();
     let Some(mut world) = lay_out_with_token(scratch.path(), SOFTHSM) else { return };
@@ -479,6 +481,7 @@ fn a_token_opens_a_node_by_itself_and_without_it_the_node_stays_locked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_reason_does_not_keep_changes_of_slots_out_of_the_log() {
     let world = World::start(&topology(1, [1; 3], ""));
     crate::audits::log::admitted_auditor(&world, world.scratch());

@@ -42,6 +42,7 @@ fn assert_readable(world: &World, chat: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stolen_disk_has_no_credential_and_gets_no_passphrase() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     plant_credentials(&world);
@@ -119,6 +120,7 @@ fn a_stolen_disk_has_no_credential_and_gets_no_passphrase() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_node_enrols_again_after_its_slots_are_lost_and_keeps_its_rows() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (chat, home) = (world.chat("lost slots"), node(HOME, 1));

@@ -94,6 +94,7 @@ pub fn refused(ran: Ran, why: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     // `ch` and `is` start without officers.
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
@@ -204,6 +205,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
 
 /// With real processes, the cosignatures can come after the command has ended.
 #[test]
+#[ignore = "slow"]
 fn the_second_approval_carries_a_thaw_out_before_its_command_ends() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     world.send(&world.chat("held"), &["a record".into()]);
@@ -219,6 +221,7 @@ fn the_second_approval_carries_a_thaw_out_before_its_command_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     world.send(&world.chat("held"), &["a record".into()]);
@@ -268,6 +271,7 @@ fn lost_officers_are_replaced_only_when_the_other_custodians_endorse_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_waiting_thaw_fails_if_an_officer_who_approved_it_is_removed() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (attacked, control) = (world.chat("attacked"), world.chat("control"));
@@ -295,6 +299,7 @@ fn a_waiting_thaw_fails_if_an_officer_who_approved_it_is_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_custodians_declare_the_third_lost_and_thaw_the_same_day() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("kept");

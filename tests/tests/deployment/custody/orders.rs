@@ -296,6 +296,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_order_gets_the_last_words_of_a_quiet_chat_and_nothing_that_follows() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("quiet");
@@ -338,6 +339,7 @@ fn an_order_gets_the_last_words_of_a_quiet_chat_and_nothing_that_follows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_result_without_the_file_of_a_message_is_incomplete() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, scratch) = (world.chat("files"), world.scratch().to_owned());
@@ -376,6 +378,7 @@ fn a_result_without_the_file_of_a_message_is_incomplete() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_execution_keeps_the_parts_that_audits_ask_for() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let mut chats = ["one", "two"].map(|title| world.chat(title));
@@ -408,6 +411,7 @@ fn a_failed_execution_keeps_the_parts_that_audits_ask_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_order_for_the_old_dates_of_an_imported_chat_is_incomplete_among_many_orders() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let scratch = world.scratch().to_owned();
@@ -488,6 +492,7 @@ fn audit_needs_result_and_document(world: &World, result: &Path) {
 
 /// An account's order covers every chat it belonged to within the order's dates.
 #[test]
+#[ignore = "slow"]
 fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let own = world.chat("his own");

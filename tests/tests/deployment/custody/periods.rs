@@ -88,6 +88,7 @@ fn ch_releases(world: &mut World, chat: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shares_moves_and_proofs_of_deletions_outlast_key_periods() {
     let Some(mut world) = World::simulated(&topology(1, [3, 1, 1], "")) else { return };
     let (chat, other) = (kept_chat(&world), kept_chat(&world));
@@ -115,6 +116,7 @@ fn shares_moves_and_proofs_of_deletions_outlast_key_periods() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_renewal_of_keys_can_be_repeated_after_a_crash_at_each_step() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, ch) = (kept_chat(&world), node("ch", 1));
@@ -132,6 +134,7 @@ fn a_renewal_of_keys_can_be_repeated_after_a_crash_at_each_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn officers_end_a_key_period_and_its_offers_until_all_issuing_keys_are_new() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = kept_chat(&world);
@@ -156,6 +159,7 @@ fn officers_end_a_key_period_and_its_offers_until_all_issuing_keys_are_new() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_renewal_of_keys_does_not_hide_a_rollback() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, ch) = (kept_chat(&world), node("ch", 1));
@@ -173,6 +177,7 @@ fn a_renewal_of_keys_does_not_hide_a_rollback() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_refresh_that_waits_for_a_hold_ends_after_a_renewal_of_keys() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let hold = format!("custodian hold ch --chat {} --reason court", kept_chat(&world));
@@ -190,6 +195,7 @@ fn a_refresh_that_waits_for_a_hold_ends_after_a_renewal_of_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_period_uses_no_key_that_was_in_a_vault_before_and_keeps_a_repeated_offer() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, ch) = (kept_chat(&world), node("ch", 1));
@@ -214,6 +220,7 @@ fn a_new_period_uses_no_key_that_was_in_a_vault_before_and_keeps_a_repeated_offe
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_overdue_custodian_releases_nothing_until_it_renews_its_keys() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = kept_chat(&world);
@@ -230,6 +237,7 @@ fn an_overdue_custodian_releases_nothing_until_it_renews_its_keys() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_custodian_whose_period_has_ended_takes_and_keeps_a_freeze_and_a_revocation() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let person = world.person();

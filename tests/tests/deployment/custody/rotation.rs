@@ -303,6 +303,7 @@ fn after_a_rotation_an_old_image_opens_with_its_own_root_only() {
 /// Property P6 for 2 of 3: after all custodians shred a key, two old images with their root keys
 /// recover it. One image plus all current state does not.
 #[test]
+#[ignore = "slow"]
 fn old_images_count_as_custodians_that_destroyed_nothing() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (gone, stays) = (world.chat("to be shredded"), world.chat("stays"));

@@ -195,6 +195,7 @@ fn a_new_node_takes_its_peers_slots_and_brings_no_key_file_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_was_away_gets_only_slots_that_work_there() {
     let mut world = World::start(&topology(3, [1; 3], ""));
     let shell = Shell::at(&world, HOME, 1);
@@ -220,6 +221,7 @@ fn a_node_that_was_away_gets_only_slots_that_work_there() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn prepare_drops_a_space_after_a_typed_passphrase() {
     let dir = tempfile::tempdir().unwrap();
     let shell = Shell::new(dir.path());

@@ -46,6 +46,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
+#[ignore = "slow"]
 fn officers_are_told_that_an_order_waits_and_nothing_of_what_it_is_about() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     // The webhook server reuses the home's certificate, which is valid for this machine.

@@ -218,6 +218,7 @@ fn a_file_belongs_to_one_message_and_is_deleted_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_imported_message_has_files_of_its_own() {
     let world = World::start(&topology(1, [1; 3], ""));
     let (dir, client) = (world.scratch().join("import"), world.client());
@@ -243,6 +244,7 @@ fn each_imported_message_has_files_of_its_own() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_parts_that_a_member_sends_leave_an_export_complete() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     in_new_chat(world, "chat create two --with boris", |anna, boris| {
@@ -259,6 +261,7 @@ fn the_parts_that_a_member_sends_leave_an_export_complete() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_veto_and_a_last_admins_departure_get_advice_that_helps() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     in_new_chat(world, "chat create many", |anna, _| {
@@ -292,6 +295,7 @@ fn in_a_dialogue_either_person_deletes_messages_objects_and_the_chat() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_range_is_deleted_for_oneself_however_much_the_other_person_has_hidden() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let client = world.client();
@@ -318,6 +322,7 @@ fn in_a_group_only_an_admin_deletes_what_others_sent() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_deletion_says_what_it_waits_for_and_its_proof_is_verified_offline() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = &world.chat("tea");

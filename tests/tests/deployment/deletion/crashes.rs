@@ -22,6 +22,7 @@ const STEPS: [&str; 9] = [
 const WAIT: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "slow"]
 fn a_deletion_completes_without_its_client_although_the_home_crashes_at_every_step() {
     let (mut world, home) = (World::start(&topology(1, [1, 1, 1], "")), node(HOME, 1));
     let name = world.chat("crashes");

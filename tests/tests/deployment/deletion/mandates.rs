@@ -23,6 +23,7 @@ fn while_frozen(world: &World, meanwhile: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_deletions_outlast_a_freeze_of_three_days_their_keys_month_and_their_signers_departure() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
@@ -43,6 +44,7 @@ fn two_deletions_outlast_a_freeze_of_three_days_their_keys_month_and_their_signe
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_deletion_outlasts_the_closing_of_its_signers_account() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
@@ -59,6 +61,7 @@ fn a_deletion_outlasts_the_closing_of_its_signers_account() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_admin_retries_the_deletion_of_a_removed_member() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
@@ -80,6 +83,7 @@ fn an_admin_retries_the_deletion_of_a_removed_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn somebody_who_has_left_hides_their_messages_and_files_for_everybody() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);

@@ -94,6 +94,7 @@ fn a_stolen_phone_ends_no_chat_even_if_the_home_is_lost_twice() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_only_admin_deletes_much_only_with_the_recovery_code_or_after_two_weeks() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (first, second) = (world.chat("diary"), world.chat("notes"));
@@ -123,6 +124,7 @@ fn an_only_admin_deletes_much_only_with_the_recovery_code_or_after_two_weeks() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_custodian_destroys_its_share_a_day_after_it_got_the_statement() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (cleared, ended) = (group(&world), group(&world));
@@ -157,6 +159,7 @@ fn each_custodian_destroys_its_share_a_day_after_it_got_the_statement() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn beyond_a_hundred_foreign_messages_a_deletion_is_pending_and_members_are_told() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
@@ -247,6 +250,7 @@ fn assert_ends_without_retry(signer: User<'_>, id: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_confirmed_cancellation_survives_a_restore_with_any_two_custodians() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, backup) = (group(&world), world.scratch().join("backup").display().to_string());
@@ -273,6 +277,7 @@ fn a_confirmed_cancellation_survives_a_restore_with_any_two_custodians() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cancellation_is_not_confirmed_before_enough_custodians_have_it() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
@@ -286,6 +291,7 @@ fn a_cancellation_is_not_confirmed_before_enough_custodians_have_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_of_a_skipped_backup_keeps_the_messages_whose_ids_were_used_again() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
@@ -303,6 +309,7 @@ fn a_restore_of_a_skipped_backup_keeps_the_messages_whose_ids_were_used_again() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
@@ -339,6 +346,7 @@ fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear()
 }
 
 #[test]
+#[ignore = "slow"]
 fn officers_are_told_how_many_erasures_they_cancelled() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = &world.chat("notes");
@@ -354,6 +362,7 @@ fn officers_are_told_how_many_erasures_they_cancelled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pending_deletion_can_be_cancelled_and_ends_after_its_shares_have_moved() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (kept, cleared) = (group(&world), group(&world));

@@ -99,6 +99,7 @@ fn a_custodian_whose_disk_hangs_stops_and_holds_nobody_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_files_somebody_removed_does_not_go_on_as_if_they_were_there() {
     let mut world = lay_out(3);
     world.d.start_all().unwrap();

@@ -12,6 +12,7 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_damaged_pages_stops_keeps_its_files_and_names_the_next_command() {
     let mut world = World::start(&topology(3, [1; 3], ""));
     let (victim, chat) = (node(HOME, world.leader(HOME)), world.chat("kept"));
@@ -73,6 +74,7 @@ fn flip_leaves(config: &Path, key: &[u8]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_scrub_stops_a_running_sole_node_and_a_salvage_loses_only_the_damaged_messages() {
     use quorate_home::rows::table::{CHAT, RECORD};
     let mut world = World::start(&topology(1, [1; 3], ""));

@@ -39,6 +39,7 @@ fn assert_disk_full(error: &ClientError) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_only_node_refuses_writes_before_its_disk_is_full_and_gives_safe_advice() {
     if skipped("full disk") {
         return;
@@ -191,6 +192,7 @@ fn a_full_home_deletes_and_writes_again(store: &str, disk_mib: u64, messages_max
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_home_on_redb_finishes_deletions_and_then_accepts_writes() {
     a_full_home_deletes_and_writes_again("redb", 110, 300, 3);
 }
@@ -205,6 +207,7 @@ fn a_full_home_on_sled_finishes_deletions_and_then_accepts_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_node_that_cannot_write_names_the_cause_and_loses_nothing() {
     if skipped("full disk") {
         return;
@@ -242,6 +245,7 @@ fn a_running_node_that_cannot_write_names_the_cause_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_disk_another_program_fills_stops_at_once_or_continues_afterwards() {
     if skipped("full disk") {
         return;

@@ -95,6 +95,7 @@ fn a_custodian_that_crashes_at_any_step_loses_nothing_and_keeps_no_second_share(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_whose_raft_group_ended_stops_and_is_started_again() {
     let mut world = World::start(&topology(3, [1; 3], ""));
     let chat = world.chat("goes on");

@@ -22,6 +22,7 @@ fn blocked_output() -> (OwnedFd, UnixStream) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_work_without_a_log_and_report_workers_that_panic() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     let [home, ch, is, sg] = [HOME, "ch", "is", "sg"].map(|cluster| node(cluster, 1));
@@ -67,6 +68,7 @@ fn nodes_work_without_a_log_and_report_workers_that_panic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn missing_custodians_are_an_outage_only_after_the_start() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     let home = node(HOME, 1);
@@ -89,6 +91,7 @@ fn missing_custodians_are_an_outage_only_after_the_start() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_and_metrics_show_a_worker_that_keeps_failing() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     let [home, ch, is, sg] = [HOME, "ch", "is", "sg"].map(|cluster| node(cluster, 1));

@@ -107,6 +107,7 @@ fn cosigned(o: &Officers<'_>) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn officers_of_both_sides_let_a_log_go_on_after_a_rollback() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("before the image");

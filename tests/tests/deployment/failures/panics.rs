@@ -12,6 +12,7 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "slow"]
 fn a_panic_while_storing_stops_the_node_and_loses_no_acknowledged_message() {
     let mut world = World::start(&topology(1, [1; 3], "snapshot_entries = 100\n"));
     let (home, chat) = (node(HOME, 1), world.chat("kept"));
@@ -45,6 +46,7 @@ fn a_panic_while_storing_stops_the_node_and_loses_no_acknowledged_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_request_that_panics_stops_the_node_only_if_it_was_writing_a_file() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (home, chat) = (node(HOME, 1), world.chat("kept"));

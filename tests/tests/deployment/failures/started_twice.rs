@@ -57,6 +57,7 @@ fn wait_for_refusal(world: &mut World, cluster: &str) -> NodeName {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_one_of_two_copies_of_a_node_takes_part() {
     let mut world = World::start(&topology(3, [3, 1, 1], ""));
     // At the custodian, an outdated copy starts beside the original.

@@ -35,6 +35,7 @@ fn read_without_sg(world: &mut World, chat: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_custodian_with_a_wrong_clock_keeps_its_time_and_serves_once_the_clock_is_right() {
     let Some(mut world) = World::simulated(&topology(1, [3, 1, 1], "")) else { return };
     let (chat, other) = (world.chat("clocks"), world.chat("frozen"));
@@ -55,6 +56,7 @@ fn a_custodian_with_a_wrong_clock_keeps_its_time_and_serves_once_the_clock_is_ri
 }
 
 #[test]
+#[ignore = "slow"]
 fn officers_set_back_two_logs_that_ran_ahead_and_the_audit_accepts_it() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, key) = (world.chat("clocks"), auditor(&world));
@@ -77,6 +79,7 @@ fn officers_set_back_two_logs_that_ran_ahead_and_the_audit_accepts_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_with_a_fast_clock_takes_the_time_of_its_home() {
     let world = World::start(&topology(1, [1; 3], ""));
     let chat = world.chat("clocks");

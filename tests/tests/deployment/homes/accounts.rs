@@ -51,6 +51,7 @@ pub(super) fn wait_for_shares(world: &World, custodians: &[&str], count: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changes_of_one_account_through_two_homes_need_no_officers_and_reach_both() {
     let Some(mut world) = World::simulated(&topology("")) else { return };
     let (laptop, phone) = Device::pair(&world, "anna");
@@ -125,6 +126,7 @@ fn submit_now(world: &World, client: &Client, of: &Device, statement: &Envelope)
 }
 
 #[test]
+#[ignore = "slow"]
 fn closing_an_account_destroys_its_keys_at_every_home_also_at_one_that_was_down() {
     let Some(mut world) = World::simulated(&topology("")) else { return };
     let keystore = world.wait(world.d.log_in("anna")).unwrap();

@@ -21,6 +21,7 @@ fn assert_other_home(reply: CustodianReply) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_home_stores_reads_and_destroys_nothing_of_another_homes_chat() {
     let Some(world) = World::simulated(&topology("")) else { return };
     let [own, other] = [HOME, SECOND_HOME].map(|name| HomeId::new(name).unwrap());

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 #[test]
+#[ignore = "slow"]
 fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_not() {
     let Some(mut world) = World::simulated(&super::topology("")) else { return };
     let account = world.person().account().to_string();

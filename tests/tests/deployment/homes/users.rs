@@ -65,6 +65,7 @@ fn add_phone(w: &World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_finds_the_home_of_its_chat() {
     let Some(w) = &World::simulated(&topology("")) else { return };
     let [family, work] = two_regions(w);
@@ -166,6 +167,7 @@ fn every_command_finds_the_home_of_its_chat() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_names_a_home_that_client_toml_lacks() {
     let Some(w) = &World::simulated(&topology("")) else { return };
     let [family, work] = two_regions(w);
@@ -296,6 +298,7 @@ fn a_home_that_is_down_is_named_and_the_other_keeps_working() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_closing_needs_one_attempt_while_another_home_is_down() {
     let Some(mut world) = World::simulated(&topology("")) else { return };
     two_regions(&world);

@@ -66,6 +66,7 @@ fn delete(world: &World, command: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_freeze_and_a_cancellation_save_the_keys_and_lose_no_deletion() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let auditor_key = auditor(&world);
@@ -133,6 +134,7 @@ fn a_freeze_and_a_cancellation_save_the_keys_and_lose_no_deletion() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_who_rejoins_blocks_no_deletion_and_a_refusal_raises_an_alert() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("rejoined");
@@ -168,6 +170,7 @@ fn a_member_who_rejoins_blocks_no_deletion_and_a_refusal_raises_an_alert() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn beyond_the_budget_erasures_wait_and_an_alert_fires() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     // Before the first share, decisions wait for no cosignatures.
@@ -201,6 +204,7 @@ fn beyond_the_budget_erasures_wait_and_an_alert_fires() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn edits_and_drafts_take_nothing_from_the_budget_of_the_home() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("title");

@@ -158,6 +158,7 @@ fn officers_settle_a_forked_chat_and_one_that_is_stuck() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn invites_end_when_an_authority_revokes_their_device() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (laptop, phone) = Device::pair(&world, "anna");

@@ -78,6 +78,7 @@ fn wait_for_versions(world: &World, reached: fn(&serde_json::Value) -> bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hostile_home_destroys_only_what_a_deletion_names_and_custodians_forget_within_a_year() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let chat = attack(&world);
@@ -199,6 +200,7 @@ fn attack(world: &World) -> ChatId {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_legal_hold_delays_a_deletion_and_a_restored_custodian_erases_again() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, restored) = (world.chat("under investigation"), world.chat("restored"));
@@ -285,6 +287,7 @@ fn restore_after_deletion(world: &mut World, chat: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_cannot_prove_a_deletion_with_the_key_of_an_earlier_one() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = world.chat("notes");

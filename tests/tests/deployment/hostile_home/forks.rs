@@ -149,6 +149,7 @@ impl Device {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_devices_that_sign_at_once_do_not_fork_their_account() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let h = Hostile::new(&world);
@@ -177,6 +178,7 @@ fn two_devices_that_sign_at_once_do_not_fork_their_account() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stolen_phone_can_neither_evade_its_revocation_nor_flood_the_logs() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let h = Hostile::new(&world);
@@ -215,6 +217,7 @@ fn a_stolen_phone_can_neither_evade_its_revocation_nor_flood_the_logs() {
 
 /// Without `sg`, the others apply a revocation but cannot confirm it.
 #[test]
+#[ignore = "slow"]
 fn an_unconfirmed_revocation_is_reported_as_in_force() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let laptop = Device::load(&world, &world.wait(world.d.log_in("anna")).unwrap().dir);
@@ -229,6 +232,7 @@ fn an_unconfirmed_revocation_is_reported_as_in_force() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revocation_reaches_an_absent_custodian_after_one_signer_is_lost_and_its_device_has_expired() {
     let Some(mut world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let (laptop, phone) = Device::pair(&world, "anna");

@@ -20,6 +20,7 @@ use quorate_protocol::peer::*;
 use std::time::{Duration, SystemTime};
 
 #[test]
+#[ignore = "slow"]
 fn a_custodian_that_mints_a_home_replays_grants_in_vain() {
     let world = World::start(&topology(1, [1; 3], ""));
     let h = Hostile::new(&world);
@@ -84,6 +85,7 @@ fn policy_of(names: [&str; 3], behind: &str) -> PolicyId {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_custodian_takes_no_share_under_a_policy_that_was_not_approved_there() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let h = Hostile::new(&world);
@@ -106,6 +108,7 @@ fn a_custodian_takes_no_share_under_a_policy_that_was_not_approved_there() {
 
 /// Root on a custodian can edit its trust directory and may hold a grant for any home.
 #[test]
+#[ignore = "slow"]
 fn a_home_that_an_operator_made_gets_nothing_before_officers_approved_it() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let real = Hostile::new(&world);

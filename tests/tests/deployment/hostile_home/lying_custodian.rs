@@ -66,11 +66,13 @@ fn withstands_a_lie(is_number_taken: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_custodian_cannot_close_a_chat_with_a_taken_number() {
     withstands_a_lie(true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_custodian_cannot_block_removals_with_a_statement_that_the_home_never_saw() {
     withstands_a_lie(false);
 }

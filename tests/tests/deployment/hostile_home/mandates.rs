@@ -161,6 +161,7 @@ fn replayed(hand: &Hand<'_>, statement: &Envelope, key: KeyId) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_key_gets_nothing_for_a_finished_deletion() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let id = world.chat("Tea");

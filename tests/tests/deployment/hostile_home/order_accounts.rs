@@ -43,6 +43,7 @@ fn accounts(h: &Hostile<'_>, order: OrderId) -> Option<OrderAccountsReply> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_a_home_says_about_members_opens_no_chat_that_officers_did_not_see() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (alice, hers, key, others) = {

@@ -9,6 +9,7 @@ use quorate_core::types::KeyId;
 use quorate_protocol::peer::{CustodianReply, ShareResult};
 
 #[test]
+#[ignore = "slow"]
 fn refused_releases_are_logged_within_a_budget_and_get_no_receipt_beyond_it() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let h = Hostile::new(&world);

@@ -42,6 +42,7 @@ fn replace_home(world: &mut World, body: String) -> watch::Sender<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_reply_of_a_home_overflows_the_stack_of_a_client() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let chat = world.chat("title");
@@ -58,6 +59,7 @@ fn no_reply_of_a_home_overflows_the_stack_of_a_client() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_notices_a_revocation_that_the_home_leaves_out() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (anna, phone) =

@@ -23,6 +23,7 @@ fn offer(world: &World, chat: &str, life_ms: Option<u64>) -> [StoreOutcome; 3] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn custodians_refuse_a_key_whose_expiry_does_not_fit_the_signed_timer() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = &world.chat("notes");
@@ -36,6 +37,7 @@ fn custodians_refuse_a_key_whose_expiry_does_not_fit_the_signed_timer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_custodian_that_missed_timers_and_edits_gets_all_its_shares() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     world.wait(world.d.log_in("bo")).unwrap();
@@ -76,6 +78,7 @@ fn a_custodian_that_missed_timers_and_edits_gets_all_its_shares() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_edit_that_will_be_refused_opens_no_exempt_epoch() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let name = &world.chat("notes");

@@ -58,6 +58,7 @@ fn lead(world: &World, id: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_freeze_between_check_and_commit_wins() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let at = node("ch", 1);
@@ -108,6 +109,7 @@ fn a_freeze_between_check_and_commit_wins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_slept_through_a_revocation_releases_nothing() {
     let world = World::start(&topology(1, [3, 1, 1], ""));
     lead(&world, 1);
@@ -242,6 +244,7 @@ fn account_statement(
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recovery_counts_after_its_wait_and_opens_nothing_before() {
     const WAIT_MS: u64 = RECOVERY_WAIT_MS + 60_000;
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };

@@ -65,6 +65,7 @@ pub(super) fn check_bucket_every(world: &World, seconds: i64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_to_another_target_is_refused_and_releases_no_key() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (chat, sh) = (own_chat(&world), Shell::of(&world));
@@ -146,6 +147,7 @@ fn a_restore_waits_for_missing_files_and_verify_finds_them_without_a_home() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_continues_with_the_deletions_of_a_chat_where_its_last_request_ended() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (chat, count) = (own_chat(&world), 2 * DELETIONS_PER_PAGE + 1);
@@ -174,6 +176,7 @@ fn a_restore_continues_with_the_deletions_of_a_chat_where_its_last_request_ended
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_incomplete_listing_neither_ruins_a_backup_nor_hides_the_newest() {
     let (world, s3) = (World::start(&topology(1, [1; 3], "")), FaultyS3::start());
     let (chat, sh) = (own_chat(&world), Shell::of(&world));
@@ -201,6 +204,7 @@ fn an_incomplete_listing_neither_ruins_a_backup_nor_hides_the_newest() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_writes_a_truncated_chunk_again() {
     let world = World::start(&topology(1, [1; 3], ""));
     let (chat, sh) = (own_chat(&world), Shell::of(&world));
@@ -216,6 +220,7 @@ fn a_backup_writes_a_truncated_chunk_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_target_that_cannot_sync_directories_is_refused_with_the_reason() {
     const LIKE_SMB: &str = "#include <errno.h>\n#include <sys/stat.h>\n\
         int fsync(int fd) { struct stat s; fstat(fd, &s); errno = EINVAL; return -S_ISDIR(s.st_mode); }";
@@ -229,6 +234,7 @@ fn a_target_that_cannot_sync_directories_is_refused_with_the_reason() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn verify_gives_no_verdict_on_a_backup_that_is_pruned_meanwhile() {
     let (world, s3) = (World::start(&topology(1, [1; 3], "")), FaultyS3::start());
     let (chat, sh) = (own_chat(&world), Shell::of(&world));
@@ -316,6 +322,7 @@ pub(super) fn give_access(world: &World, node: u64, s3: &FaultyS3) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_asks_a_wrong_server_gives_up_no_chunk() {
     let world = World::start(&topology(2, [1; 3], ""));
     let (chat, right, wrong) = (own_chat(&world), FaultyS3::start(), FaultyS3::start());

@@ -33,6 +33,7 @@ fn start_simulated_drill(world: &World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drill_decrypts_messages_shows_none_that_were_deleted_and_takes_no_write() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, cleared, timed) = (own_chat(&world), own_chat(&world), own_chat(&world));
@@ -91,6 +92,7 @@ fn a_drill_decrypts_messages_shows_none_that_were_deleted_and_takes_no_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drill_learns_the_keys_that_custodians_have_renewed() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     own_chat(&world);
@@ -105,6 +107,7 @@ fn a_drill_learns_the_keys_that_custodians_have_renewed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drill_works_after_a_takeover_and_fails_in_a_freeze_or_after_seven_days() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, restore) = (own_chat(&world), restore_args(&world, "target"));

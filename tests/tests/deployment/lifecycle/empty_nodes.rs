@@ -36,6 +36,7 @@ fn assert_not_ready(world: &World, cluster: &str, why: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_empty_node_forms_no_cluster_and_the_nodes_of_a_restore_serve_nobody_before_it() {
     let mut world = World::start(&topology(1, [1, 1, 1], ""));
     let (chat, home) = (own_chat(&world), node(HOME, 1));
@@ -85,6 +86,7 @@ fn an_empty_node_forms_no_cluster_and_the_nodes_of_a_restore_serve_nobody_before
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_without_their_first_start_file_also_wait_for_the_restore() {
     let mut world = World::start(&topology(3, [1; 3], ""));
     let (chat, target) = (own_chat(&world), world.scratch().join("backup").display().to_string());

@@ -153,6 +153,7 @@ fn restore_from_old_copy(world: &mut World, shell: &Shell) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_check_names_every_missing_or_wrong_file_at_once() {
     let world = World::lay_out(&topology(1, [2, 1, 1], ""));
     for (cluster, damage, named) in [

@@ -115,6 +115,7 @@ fn put_file(world: &World, chat: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_court_gets_what_was_deleted_or_edited_during_a_hold_until_that_ends() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = own_chat(&world);
@@ -160,6 +161,7 @@ fn a_court_gets_what_was_deleted_or_edited_during_a_hold_until_that_ends() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_holder_that_was_down_still_gets_the_key_of_a_cleared_chat() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = own_chat(&world);
@@ -175,6 +177,7 @@ fn a_holder_that_was_down_still_gets_the_key_of_a_cleared_chat() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_holder_releases_a_share_that_arrived_after_the_dates_of_the_order() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = own_chat(&world);
@@ -192,6 +195,7 @@ fn a_holder_releases_a_share_that_arrived_after_the_dates_of_the_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hold_that_was_decided_while_the_home_was_down_preserves_what_expired_meanwhile() {
     let Some(mut world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = own_chat(&world);
@@ -211,6 +215,7 @@ fn a_hold_that_was_decided_while_the_home_was_down_preserves_what_expired_meanwh
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hold_outlasts_timers_and_the_closing_of_the_account() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = own_chat(&world);

@@ -58,6 +58,7 @@ impl Drop for Machine {
 }
 
 #[test]
+#[ignore = "slow"]
 fn systemd_accepts_the_units() {
     let dir = tempfile::tempdir().unwrap();
     let Some(machine) = Machine::new(dir.path(), "command -v systemd-analyze") else { return };

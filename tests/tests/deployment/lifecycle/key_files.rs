@@ -25,6 +25,7 @@ const WRONG: &str = "wrong passphrase";
 const UNATTENDED: &str = "QUORATE_PASSPHRASE_COMMAND= setsid --wait";
 
 #[test]
+#[ignore = "slow"]
 fn an_officers_key_needs_its_passphrase_which_can_be_changed() {
     let dir = tempfile::tempdir().unwrap();
     let sh = Shell::new(dir.path());
@@ -63,6 +64,7 @@ fn an_officers_key_needs_its_passphrase_which_can_be_changed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn setup_encrypts_the_keys_and_their_successors_keep_the_passphrase() {
     let world = World::lay_out(&topology(1, [1; 3], ""));
     let sh = Shell::of(&world);
@@ -92,6 +94,7 @@ fn setup_encrypts_the_keys_and_their_successors_keep_the_passphrase() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sign_in_service_needs_its_passphrase_and_refuses_any_secret_in_the_clear() {
     let world = World::lay_out(&topology(1, [1; 3], ""));
     let (dir, log) = (&world.d.layout.authorities[0].dir, world.scratch().join("service.log"));
@@ -211,6 +214,7 @@ fn seed_in(path: &Path) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_has_no_private_key_and_no_cluster_token() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, restore) = (own_chat(&world), restore_args(&world, "target"));

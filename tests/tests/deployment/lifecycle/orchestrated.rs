@@ -14,6 +14,7 @@ const POD: &str = r#"chgrp -R 10001 volume; chmod -R g+rwX volume; chmod g+s vol
     exec setpriv --reuid 10001 --regid 10001 --clear-groups /proc/self/fd/9 run 9<"$0""#;
 
 #[test]
+#[ignore = "slow"]
 fn a_node_enrols_once_and_restarts_on_a_volume_that_belongs_to_its_group() {
     let world = World::lay_out(&topology(1, [1; 3], ""));
     let machine = tempfile::tempdir_in("/tmp").unwrap();

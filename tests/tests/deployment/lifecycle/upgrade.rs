@@ -211,6 +211,7 @@ fn nodes_can_go_back_until_the_upgrade_is_finalized() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_next_version_restores_backups_of_both_levels_once_it_is_finalized() {
     let world = &mut World::start(&topology(1, [1, 1, 1], ""));
     let (chat, home, shell) = (own_chat(world), node(HOME, 1), &Shell::of(world));

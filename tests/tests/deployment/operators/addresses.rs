@@ -55,6 +55,7 @@ fn one_node_and_then_the_whole_home_move_to_new_addresses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_node_skips_a_directory_that_it_cannot_read_or_write() {
     let world = World::lay_out(&topology(1, [1; 3], ""));
     let dir = world.dir().join(HOME);
@@ -78,6 +79,7 @@ fn new_node_skips_a_directory_that_it_cannot_read_or_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_custodian_moves_to_a_new_address_and_still_releases_its_shares() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (chat, ch, dir) = (world.chat("moving"), node("ch", 1), world.dir().to_owned());

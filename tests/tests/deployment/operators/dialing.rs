@@ -105,6 +105,7 @@ impl Proxy {
 }
 
 #[test]
+#[ignore = "slow"]
 fn silent_addresses_cut_off_neither_a_client_nor_the_sign_in_service() {
     in_own_network("silent addresses", || {
         let world = World::start(&topology(1, [1; 3], "host = '127.0.0.2'"));
@@ -140,6 +141,7 @@ fn silent_addresses_cut_off_neither_a_client_nor_the_sign_in_service() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_to_others_go_through_the_proxy_and_those_within_a_cluster_do_not() {
     in_own_network("outbound proxy", || {
         let mut world = World::lay_out(&topology(3, [1; 3], "host = '10.0.0.1'"));

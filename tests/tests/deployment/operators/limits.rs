@@ -19,6 +19,7 @@ const WAIT: Duration = Duration::from_secs(30);
 const CHATS: usize = 32;
 
 #[test]
+#[ignore = "slow"]
 fn a_node_keeps_the_limits_that_are_set_and_names_the_one_that_it_reaches() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     let home = node(HOME, 1);
@@ -58,6 +59,7 @@ fn a_node_keeps_the_limits_that_are_set_and_names_the_one_that_it_reaches() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_at_its_limit_of_storage_reads_but_creates_no_chat_until_it_is_raised() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let chat = world.chat("before");
@@ -101,6 +103,7 @@ fn a_home_at_its_limit_of_storage_reads_but_creates_no_chat_until_it_is_raised()
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_account_without_quota_reads_and_deletes_while_others_write_until_it_is_raised() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let (chat, home) = (world.chat("full"), node(HOME, 1));

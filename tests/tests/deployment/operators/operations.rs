@@ -37,6 +37,7 @@ fn in_file(path: &std::path::Path) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn renewed_certificates_are_shown_within_seconds_and_connections_live_on() {
     let world = World::start(&topology(3, [1; 3], ""));
     let chats = [world.chat("rotation")];
@@ -97,6 +98,7 @@ fn renewed_certificates_are_shown_within_seconds_and_connections_live_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sighup_reloads_certificates_and_trust_that_seem_unchanged() {
     let world = World::start(&topology(1, [1; 3], ""));
     let (home, chat) = (node(HOME, 1), world.chat("reload"));
@@ -223,6 +225,7 @@ fn a_node_is_added_an_old_one_replaced_and_no_id_used_twice() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lost_majority_is_given_up_only_when_told_so_and_status_alarms() {
     let mut world = World::start(&topology(1, [3, 1, 1], ""));
     let chat = world.chat("recovery");

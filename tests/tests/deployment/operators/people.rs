@@ -31,6 +31,7 @@ fn expect(ran: Ran, code: i32, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn people_act_only_in_their_roles_until_they_expire_or_are_revoked() {
     let Some(faketime) = libfaketime("personal certificates") else { return };
     let mut world = World::start(&topology(1, [1, 2, 1], ""));

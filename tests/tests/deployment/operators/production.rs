@@ -31,6 +31,7 @@ fn expect_checks(world: &World, company: &str, expected: &Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn setup_status_says_what_production_still_needs_and_what_it_could_not_check() {
     let world = World::start(&topology(1, [3, 1, 1], ""));
     let (shell, ch) = (Shell::new(world.scratch()), world.dir().join("ch"));

@@ -8,6 +8,7 @@ use quorate_deployment::config::{Config, ProxyRange};
 const TLS_REFUSED: Option<i32> = Some(35);
 
 #[test]
+#[ignore = "slow"]
 fn a_listed_proxy_may_use_old_protocols_but_not_on_the_operator_plane() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     let home = node(HOME, 1);

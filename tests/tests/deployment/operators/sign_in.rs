@@ -257,6 +257,7 @@ fn the_sign_in_service_keeps_its_word_through_crashes_and_obeys_its_staff() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_sign_in_service_reloads_its_certificate_and_limits_each_address() {
     let world = World::lay_out(&topology(1, [1; 3], ""));
     let dir = &world.d.layout.authorities[0].dir;

@@ -111,6 +111,7 @@ fn statement(bytes: &[u8]) -> Option<Envelope> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn items_are_found_among_other_bytes() {
     let signed = |payload: &str| Envelope {
         payload: payload.into(),

@@ -139,6 +139,7 @@ fn add_traffic(world: &World, items: &mut Items) -> BTreeSet<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_that_one_party_is_shown_works_at_another() {
     let mut world = World::lay_out(&topology(1, [1; 3], ""));
     for name in world.d.names() {

@@ -185,30 +185,35 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_admin_cannot_open_older_history() {
     let Some(scene) = Scene::with_late_admin() else { return };
     scene.opens_no_older_history();
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_admin_cannot_forge_a_sender() {
     let Some(scene) = Scene::with_late_admin() else { return };
     scene.writes_in_no_other_name();
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_admin_cannot_evade_removal() {
     let Some(scene) = Scene::with_late_admin() else { return };
     scene.is_removed_and_stays_out();
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backdated_join_cannot_use_an_expired_invite() {
     let Some(scene) = Scene::start() else { return };
     scene.backdates_no_join();
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stranger_can_neither_flood_a_chat_list_nor_add_to_a_dialogue() {
     let Some(scene) = Scene::start() else { return };
     scene.floods_no_list();

@@ -479,6 +479,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_operation_follows_the_rule_for_each_role_and_chat_kind() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
     let people =

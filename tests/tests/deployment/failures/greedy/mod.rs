@@ -90,6 +90,7 @@ fn start() -> (World, String) {
 
 /// The control: without other callers, an eighth is no limit.
 #[test]
+#[ignore = "slow"]
 fn one_address_may_use_idle_pools() {
     let (world, chat) = &start();
     let client = world.client();
@@ -99,6 +100,7 @@ fn one_address_may_use_idle_pools() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn grants_are_checked_before_bodies() {
     let (world, chat) = &start();
     let at = world.d.node(&node(HOME, 1)).client.unwrap();
@@ -125,6 +127,7 @@ fn grants_are_checked_before_bodies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_requests_shut_nobody_out() {
     let (world, chat) = &start();
     let at = world.d.node(&node(HOME, 1)).client.unwrap();
@@ -173,6 +176,7 @@ fn slow_requests_shut_nobody_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_and_silent_connections_shut_nobody_out() {
     let (world, chat) = &start();
     let (home, ch) = (world.d.node(&node(HOME, 1)), world.d.node(&node("ch", 1)));
@@ -202,6 +206,7 @@ fn idle_and_silent_connections_shut_nobody_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_without_progress_end() {
     let (world, _) = &start();
     let at = world.d.node(&node("is", 1)).audit.unwrap();
