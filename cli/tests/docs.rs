@@ -47,14 +47,8 @@ fn a_wrong_command_is_found_out() {
 #[test]
 fn every_page_is_in_the_contents() {
     let pages = BTreeMap::from_iter(commands::pages());
-    let (contents, guide) = (&pages["docs/site/SUMMARY.md"], &pages["docs/operations.md"]);
-    for link in pages.keys().filter_map(|name| name.strip_prefix("docs/")) {
-        // The site's build adds the decisions.
-        if !link.starts_with("site/") && !link.starts_with("decisions/") {
-            assert!(contents.contains(&format!("(../{link})")), "SUMMARY.md lacks {link}");
-        }
-        if link.starts_with("operations/") {
-            assert!(guide.contains(&format!("({link})")), "operations.md lacks {link}");
-        }
+    let links = pages.keys().filter_map(|name| name.strip_prefix("docs/"));
+    for link in links.filter(|link| *link != "README.md") {
+        assert!(pages["docs/README.md"].contains(&format!("({link})")), "the contents lack {link}");
     }
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes the Helm chart through docs/operations/kubernetes.md: set-up, restarts, and a lost volume.
+# Takes the Helm chart through docs/operations/install.md: set-up, restarts, and a lost volume.
 #
 #   tests/kubernetes/cluster.sh tests/kubernetes/chart.sh PROGRAMS
 #

@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 if grep -q '^version = ".*-dev' Cargo.toml; then
-    echo "A development version has no fixed formats. Record only a release or a candidate: see RELEASING.md." >&2
+    echo "A development version has no fixed formats. Record only a release: see RELEASING.md." >&2
     exit 2
 fi
 cargo build --locked --profile nightly --workspace --bins

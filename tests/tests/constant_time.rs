@@ -5,7 +5,7 @@
 //! Equal traces over random and extreme secrets mean that no branch, loop length
 //! or early exit depends on them. Controls that do branch on a secret must produce
 //! different traces. Data addresses, and so table lookups, are not observed;
-//! `docs/constant-time.md` covers them.
+//! `docs/paper.md` covers them.
 //!
 //! The test needs no idle machine and no performance counters. Without ptrace it
 //! skips, or fails under `CI=true`.

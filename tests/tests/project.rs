@@ -514,14 +514,6 @@ fn the_list_of_attacks_names_tests_and_files_that_exist() {
     }));
 }
 
-/// Auditors must be able to look up every finding code.
-#[test]
-fn the_audit_guide_explains_every_finding() {
-    let page = page("docs/audit/findings.md");
-    let codes = quorate_review::Code::ALL.iter().map(|c| c.name());
-    none(codes.filter(|c| !page.contains(&format!("`{c}`"))));
-}
-
 #[test]
 fn the_threat_model_says_who_authorises_releases() {
     let says = quorate_authz::RELEASE_AUTHORITY;

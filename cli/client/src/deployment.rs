@@ -274,7 +274,7 @@ impl Deployment {
 
     fn invalid(&self, file: &str, why: impl std::fmt::Display) -> Failure {
         let what = format!("{} is invalid: {why}", self.dir.join(file).display());
-        Failure::usage(what, "correct it (see docs/cli.md), or create the deployment again")
+        Failure::usage(what, "correct it (see docs/accounts.md), or create the deployment again")
     }
 
     fn read(&self, what: &str, path: &Path) -> Result<Vec<u8>, Failure> {

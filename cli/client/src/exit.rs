@@ -1,6 +1,6 @@
 //! Exit codes, and the error that users see.
 //!
-//! Scripts depend on exit codes, so their meaning never changes (`docs/cli.md`). A [`Failure`] says what failed
+//! Scripts depend on exit codes, so their meaning never changes (`docs/chats.md`). A [`Failure`] says what failed
 //! and what to do next.
 
 use quorate_deployment::pki::files::FileError;

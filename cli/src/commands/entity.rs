@@ -314,7 +314,7 @@ async fn move_nodes(role: ClusterRole, args: MoveArgs, context: &Context) -> Com
     let first_start =
         restore.then_some(FirstStart::Restore).or(new_cluster.then_some(FirstStart::New));
     if restore && role != ClusterRole::Home {
-        let next = "replace a lost custodian as docs/operations/replace.md says";
+        let next = "replace a lost custodian as docs/operations/companies.md says";
         return Err(Failure::usage("only a home can be restored", next));
     }
     nodes.sort_by_key(|(id, _)| *id);
@@ -462,7 +462,7 @@ fn replace_ca(role: ClusterRole, args: ReplaceCaArgs, context: &Context) -> Comm
         (entity.descriptor.fingerprint(), done.to_owned(), String::new());
     if args.new_identity {
         done += &format!(
-            "\nThe new identity key has the fingerprint {fingerprint}. Read it to the other companies by phone, and follow docs/operations/renew.md."
+            "\nThe new identity key has the fingerprint {fingerprint}. Read it to the other companies by phone, and follow docs/operations/keys.md."
         );
         option = format!(" --new-identity {fingerprint}");
     }

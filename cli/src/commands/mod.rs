@@ -347,7 +347,7 @@ pub enum OperatingCommand {
     /// Collect the state of your nodes in one file for a maintainer, without secrets
     ///
     /// This needs the role view, or --node-dir. If a node does not answer, the file says so, and the exit code is 6.
-    /// docs/operations/support.md lists what the file contains.
+    /// docs/operations/monitor.md lists what the file contains.
     SupportBundle(support::SupportArgs),
 }
 

@@ -5,6 +5,10 @@
 //! The home can forge titles and contacts. So a command that signs a statement about its argument,
 //! or opens old dates of it, resolves it with [`Context::verified_chat`] or
 //! [`Context::verified_account`]. Other commands use [`Context::chat`] or [`Context::account`].
+//!
+//! A title does not count merely because this device has used it before: the home can lie at the
+//! first use. Asking on the terminal would not help either, because scripts have none, and the user
+//! could only compare the id.
 
 use super::Context;
 use super::accounts::online::{Online, logins};

@@ -140,7 +140,7 @@ pub(super) fn run(args: PassphraseArgs, context: &Context) -> CommandResult {
         let is_of_node = path.with_file_name("issuer.key").exists() || path.ends_with("keys.vault");
         if is_of_node || path.ends_with(DEVICE_FILE) || secret.len() > PLAIN_BYTES_MAX {
             let what = format!("{} belongs to a node or a keystore, or is no key", file.display());
-            return Err(Failure::usage(what, "docs/keys.md says what protects each key"));
+            return Err(Failure::usage(what, "docs/threat-model.md says what protects each key"));
         }
         opened.push((path, secret));
     }

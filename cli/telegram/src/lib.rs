@@ -8,7 +8,7 @@
 //!  home ── archive chat ▸ chats in order ▸ pages ▸ JsonWriter ─▶ FILE
 //! ```
 //!
-//! `docs/import.md` describes the mapping and its reserved keys.
+//! `docs/export.md` describes the mapping and its reserved keys.
 
 mod batch;
 pub mod completion;

@@ -1,7 +1,7 @@
 //! Converts an exporter's nonstandard JSON to [`Value`] and back, without loss.
 //!
 //! What a `serde_json::Value` cannot hold is written under reserved keys, all
-//! beginning with `quorate:` (`docs/import.md`):
+//! beginning with `quorate:` (`docs/export.md`):
 //!
 //! | in the file | in the content |
 //! |---|---|

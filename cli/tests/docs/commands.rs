@@ -24,7 +24,7 @@ const HEADERS: [&str; 3] = ["share 1", "bundle 1", "data directory"];
 /// Returns every page of the site, with its path below the root of the checkout.
 pub fn pages() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let mut folders = Vec::from(["", "cli", "engine", "node", "jepsen"].map(PathBuf::from));
+    let mut folders = vec![PathBuf::new()];
     let mut pages = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in root.join(&folder).read_dir().unwrap() {

@@ -1,4 +1,4 @@
-// The part of a shop's backend that uses Quorate. `docs/embed.md` explains it.
+// The part of a shop's backend that uses Quorate. `docs/integrate.md` explains it.
 //
 // Each customer has a dialogue with the shop's bot, and each order is one message in it. The shop's
 // own database has only ids, so a copy of it shows no order.

@@ -1,4 +1,4 @@
-//! Revises the charter, following docs/operations/replace.md.
+//! Revises the charter, following docs/operations/companies.md.
 
 use super::Cluster;
 use super::quorate::Quorate;

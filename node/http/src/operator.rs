@@ -125,7 +125,7 @@ async fn serve_document() -> Json<utoipa::openapi::OpenApi> {
     info(
         title = "Quorate operator plane",
         description = "Operators manage the nodes of a home or a custodian here. \
-Callers need a personal certificate of the node's own cluster, with the role for the operation (docs/operations/people.md). \
+Callers need a personal certificate of the node's own cluster, with the role for the operation (docs/operations/keys.md). \
 A node answers the operations of the other role with 409 `not_here`. \
 Errors are problem documents (RFC 9457): branch on `code`, follow `next_step`, and read `outcome` to learn whether the request had an effect."
     ),

@@ -1,4 +1,4 @@
-# Alert rules for a home, a custodian, a sign-in service or an auditor. See docs/operations/watch.md.
+# Alert rules for a home, a custodian, a sign-in service or an auditor. See docs/operations/monitor.md.
 # Nodes need the labels job="quorate" and company="NAME". No rule uses another company's nodes.
 # A sign-in service needs job="quorate-sign-in".
 groups:

@@ -1,4 +1,4 @@
-# An example for one company. See docs/operations/watch.md.
+# An example for one company. See docs/operations/monitor.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -1,5 +1,5 @@
 # A trial deployment: a home with backups, three custodians, sign-in, the chat app, and Prometheus.
-# See docs/operations/trial.md.
+# See docs/operations/install.md.
 # One volume has all keys, so store no secrets in it. Everything listens on 127.0.0.1, on ports 7100 to 7120, and the app on 5173.
 name: quorate
 

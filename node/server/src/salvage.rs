@@ -29,7 +29,7 @@ pub async fn run(config: &Config, accepted: bool, json: bool) -> Result<(), Exit
         (
             SalvageRules { machine, expendable: EXPENDABLE, repair },
             "shares",
-            "replace the custodian (docs/operations/replace.md)",
+            "replace the custodian (docs/operations/companies.md)",
             "It stays closed until its officers accept the loss. Then each home must run `quorate custodian refresh`.",
         )
     };

@@ -1,4 +1,4 @@
-// The examples of docs/embed.md and docs/typescript.md, with a real OpenID provider.
+// The examples of docs/integrate.md and docs/typescript.md, with a real OpenID provider.
 
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";

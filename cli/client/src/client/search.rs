@@ -1,4 +1,4 @@
-//! Searches several chats, and merges their hits by time (`docs/search.md`).
+//! Searches several chats, and merges their hits by time (`docs/chats.md`).
 //!
 //! All chats go back in time together, so that recent hits need only recent keys.
 

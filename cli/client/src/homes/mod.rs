@@ -1,4 +1,4 @@
-//! All homes of a deployment, as one account sees them (`docs/regions.md`).
+//! All homes of a deployment, as one account sees them (`docs/chats.md`).
 //!
 //! A [`Client`] talks to one home, and its grants are valid only there. [`Homes`] finds the client
 //! for a chat, and merges what concerns all chats. One home that is down or hostile must neither

@@ -1,7 +1,7 @@
 //! Finds chats and accounts by title, by a contact's name, or by the start of an id.
 //!
 //! Other people choose titles. So only chats with a read mark count, and a name with several
-//! matches is an error. `docs/cli.md` has the rules.
+//! matches is an error. `quorate chat --help` has the rules.
 
 mod cache;
 mod matching;

@@ -6,6 +6,9 @@
 //! chat its folder has, so another run keeps the folder, unless the chat or its files have changed.
 //! That comparison also finds what a power failure has damaged, so chats need no sync of their own.
 //! An export that lacks a home is signed too, but says so, and another run continues it.
+//!
+//! The export gives each object a name of its own, so no member chooses a path, and no file system
+//! is needed to find collisions.
 
 use super::session::Session;
 use super::{blocks, export_names};

@@ -150,7 +150,7 @@ pub async fn start(
     }
     let progress = home.call(&StartMove { body: request }).await?;
     if changes_policy && !context.output.json {
-        remark("Started the move. Afterwards, make a backup: see docs/operations/replace.md.");
+        remark("Started the move. Afterwards, make a backup: see docs/operations/companies.md.");
     }
     follow(&home, progress, !args.no_wait, context).await
 }

@@ -1,4 +1,8 @@
 //! `quorate release`: signs and verifies the manifest of a release.
+//!
+//! Maintainers sign the manifest as a signed note, the format of checkpoints, so an audit needs no
+//! further cryptography. Sigstore does not fit, because an audit must be repeatable offline. No
+//! maintainer's key is built into `quorate`, because a changed program could bring its own.
 
 use crate::commands::Context;
 use quorate_client::exit::{CommandResult, Exit, Failure};

@@ -26,7 +26,7 @@ use quorate_terminal::output::remark;
 use std::path::Path;
 
 pub(crate) fn wrong(e: impl std::fmt::Display) -> Failure {
-    Failure::usage(e.to_string(), "docs/lawful-access.md shows the commands")
+    Failure::usage(e.to_string(), "docs/officers.md shows the commands")
 }
 
 pub(crate) fn read_key(path: &Path) -> Result<SigningKey, Failure> {

@@ -112,7 +112,7 @@ pub struct JoinArgs {
     /// Join as an identity authority, which has neither nodes nor officers
     #[arg(long, conflicts_with_all = ["nodes", "officers", "quorum", "floor", "keys", "cool_off_hours", "recovery_days"])]
     authority: bool,
-    /// Join as a further home, which stores the chats of its region. See docs/operations/homes.md
+    /// Join as a further home, which stores the chats of its region. See docs/operations/companies.md
     #[arg(long, conflicts_with_all = ["authority", "officers", "quorum", "floor", "cool_off_hours", "recovery_days"])]
     as_home: bool,
     /// As a home: the name by which users know your chat service

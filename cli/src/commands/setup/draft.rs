@@ -249,7 +249,7 @@ impl ReviseArgs {
         if member.role == ClusterRole::Home && !self.abandon_chats {
             return Err(refused(
                 format!("chats never move, so nobody could read the chats of home {name} any more"),
-                "let its users export them, then add --abandon-chats; see docs/operations/homes.md",
+                "let its users export them, then add --abandon-chats; see docs/operations/companies.md",
             ));
         }
         let Some(custodian) = member.custodian() else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! The items of the checklist in `docs/operations/production.md` that a program can check.
+//! The items of the checklist in `docs/operations/join.md` that a program can check.
 
 use super::company::Company;
 use quorate_client::client::{Client, ClientError, ClientOptions};
@@ -52,7 +52,7 @@ pub(super) fn describe(checks: &[ProductionCheck]) -> String {
         return String::new();
     }
     let lines: String = checks.iter().map(ProductionCheck::line).collect();
-    format!("Before production (docs/operations/production.md has more to check by hand):\n{lines}")
+    format!("Before production (docs/operations/join.md has more to check by hand):\n{lines}")
 }
 
 /// What one of the company's own nodes says about itself.

@@ -328,7 +328,7 @@ export interface KeyHolders {
   needed: number;
   /** Whether enough custodians answer now, by the home's word. */
   available: boolean;
-  /** `state` is `ok`, `frozen`, `unreachable` or another of `docs/operations/status.md`. */
+  /** `state` is `ok`, `frozen`, `unreachable` or another of `docs/operations/monitor.md`. */
   custodians: (Custodian & { available: boolean; state: string; cause: string | undefined })[];
 }
 

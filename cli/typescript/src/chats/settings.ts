@@ -1,4 +1,4 @@
-// Drafts, contacts and devices' names: messages in the account's settings chats (`docs/inbox.md`).
+// Drafts, contacts and devices' names: messages in the account's settings chats (`docs/grants.md`).
 //
 // No message there is edited. A device appends the new value, and then deletes the values that it
 // has read, so it never destroys what another device wrote meanwhile.

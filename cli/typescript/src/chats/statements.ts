@@ -1,4 +1,4 @@
-// Lists a chat's statements (`docs/grants.md`), and sets its timer (`docs/timers.md`).
+// Lists a chat's statements (`docs/grants.md`), and sets its timer (`docs/deletion.md`).
 
 import type { ChatStatement, Outcome, StatementsOptions } from "../api/chats.ts";
 import * as s from "../core/shape.ts";

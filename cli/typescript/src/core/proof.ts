@@ -1,4 +1,4 @@
-// Computes a deletion's level from the custodians' attestations (`docs/deletion.md`, "Prove it").
+// Computes a deletion's level from the custodians' attestations (`docs/grants.md`).
 //
 // It covers the deletions that this device has signed. So it needs no signature
 // of the home, which only shows third parties that the statement was accepted.

@@ -1,4 +1,4 @@
-// A message's files go with it, and no others (decision 109).
+// A message's files go with it, and no others.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

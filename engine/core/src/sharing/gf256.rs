@@ -6,7 +6,7 @@
 //! shifted, masked and added (xor), eight to a `u64` and four words to a
 //! [`Block`], which the compiler turns into vector instructions. The other
 //! factor of every product here is *public*: an x coordinate or a Lagrange
-//! coefficient, which depends on x coordinates alone. `docs/constant-time.md`
+//! coefficient, which depends on x coordinates alone. `docs/paper.md`
 //! has the argument, `tests/tests/constant_time.rs` counts the instructions.
 
 use zeroize::{Zeroize, ZeroizeOnDrop};

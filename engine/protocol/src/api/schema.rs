@@ -63,7 +63,7 @@ schemas! {
     RequestOutcome = one_of("done not_done unknown");
     /// What a cluster stores.
     ClusterRole = one_of("home custodian");
-    /// Whether a cluster works, or why not (`docs/operations/status.md`).
+    /// Whether a cluster works, or why not (`docs/operations/monitor.md`).
     ClusterState = one_of(
         "ok unknown unreachable no_majority not_approved untrusted_certificate \
          refuses_certificate not_ready replaced frozen closed wrong_clock withholding false_shares \

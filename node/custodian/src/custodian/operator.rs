@@ -243,7 +243,7 @@ impl Custodian {
             ));
         }
         if overview.policies.is_empty() {
-            notes.push("no policy is approved: shares are refused until officers approve one (docs/lawful-access.md)".into());
+            notes.push("no policy is approved: shares are refused until officers approve one (docs/officers.md)".into());
         }
         let (storage, now_ms) = (&self.replica.storage, self.replica.now());
         let budgets = self.replica.view(|kv| quorate_custody::used_budgets(kv, storage, now_ms));

@@ -45,7 +45,7 @@ impl Rotation {
         let is_old = |node: &NodeId| own.issuer_floor(*node) <= row.used_revision();
         let old_member = self.replica.consensus.members().into_iter().find(is_old);
         if let Some(node) = own.stale_issuers().pop().or(old_member) {
-            let why = format!("node {node} needs a new issuing key (docs/operations/renew.md)");
+            let why = format!("node {node} needs a new issuing key (docs/operations/keys.md)");
             return Err(OperatorProblem::Refused(why));
         }
         let state = self.snapshot().map_err(busy)?;

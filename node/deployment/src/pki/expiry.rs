@@ -125,7 +125,7 @@ pub fn of_company(company: &Descriptor) -> Vec<CredentialExpiry> {
         kind: CredentialKind::Period,
         subject: format!("key period {} of {name}", period.number),
         expires_ms: period.until_ms,
-        remedy: format!("{name} must renew its keys (docs/operations/renew.md)"),
+        remedy: format!("{name} must renew its keys (docs/operations/keys.md)"),
     });
     ca.into_iter().chain(period).chain(key).collect()
 }
@@ -137,7 +137,7 @@ pub fn of_issuer(source: &CertSource) -> Option<CredentialExpiry> {
         kind: CredentialKind::Issuer,
         subject: format!("the issuing key of {}", source.identity()),
         expires_ms: end.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs().saturating_mul(1000),
-        remedy: "give each node a new one (docs/operations/renew.md)".into(),
+        remedy: "give each node a new one (docs/operations/keys.md)".into(),
     })
 }
 
@@ -148,7 +148,7 @@ pub fn of_public_certificate(source: &CertSource) -> Option<CredentialExpiry> {
         kind: CredentialKind::Web,
         subject: format!("the {} certificate of this node", source.label()),
         expires_ms: end.as_secs().saturating_mul(1000),
-        remedy: "renew it at its CA and replace its files (docs/operations/web.md)".into(),
+        remedy: "renew it at its CA and replace its files (docs/operations/network.md)".into(),
     })
 }
 

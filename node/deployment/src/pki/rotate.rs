@@ -31,7 +31,7 @@ pub enum RotateError {
     #[error("{path}: {reason}; replace certificate and key together")]
     Pair { path: PathBuf, reason: String },
     #[error(
-        "{path}: the certificate expired {ago_s} s ago; if this machine's clock is right, issue a new one with the CA key; a node needs a new issuing key (docs/operations/renew.md)"
+        "{path}: the certificate expired {ago_s} s ago; if this machine's clock is right, issue a new one with the CA key; a node needs a new issuing key (docs/operations/keys.md)"
     )]
     Expired { path: PathBuf, ago_s: u64 },
     #[error("{path}: issued for {got}, but this is {known}; rotation cannot change the identity")]

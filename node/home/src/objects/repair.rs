@@ -69,7 +69,7 @@ impl Worker for Scrubber {
                 self.pause_ms = ROUND_MS.max((self.objects.cx.clock.mono() - began) * PAUSE_FACTOR);
                 if lacking > 0 {
                     _ = step.failed(format!(
-                        "{lacking} chunks of large objects are missing or damaged here, and could not be copied from another node; see docs/operations/objects.md"
+                        "{lacking} chunks of large objects are missing or damaged here, and could not be copied from another node; see docs/operations/buckets.md"
                     ));
                 }
             }

@@ -1,4 +1,4 @@
-//! Honest revisions of the charter, as in `docs/operations/replace.md`.
+//! Honest revisions of the charter, as in `docs/operations/companies.md`.
 
 use super::AUTHORITIES;
 use super::waiting::end_incidents;

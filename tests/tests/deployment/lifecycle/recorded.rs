@@ -1,7 +1,6 @@
 //! Opens the data directories, backup, evidence, peer messages and HTTP API that released versions recorded.
 //!
-//! The nodes' clocks are set back to the time of the recording, so nothing in it expires. While there
-//! is no recording, the test records this build and opens that.
+//! The nodes' clocks are set back to the time of the recording, so nothing in it expires.
 
 use super::guide::Shell;
 use crate::world::{HOME, eventually, node, topology};
@@ -290,13 +289,8 @@ fn recordings_of_released_versions_still_open() {
             &library,
         );
     }
-    let (mut archives, scratch) = (files("tests/recorded", &["gz"]), tempfile::tempdir().unwrap());
-    if archives.is_empty() {
-        let is_release = env!("CARGO_PKG_VERSION_PRE").is_empty();
-        assert!(!is_release, "there is no recording; run tests/recorded/record.sh");
-        archives.push(scratch.path().join("unreleased.tar.gz"));
-        record(&archives[0], &library);
-    }
+    let archives = files("tests/recorded", &["gz"]);
+    assert!(!archives.is_empty(), "the recordings are missing");
     for archive in archives.iter().map(|archive| root().join(archive)) {
         open(&archive, &library);
         restore(&archive, &library);

@@ -99,7 +99,7 @@ pub async fn run(args: SupportArgs, context: &Context) -> CommandResult {
         parts.extend(join_few(clusters).await.concat());
     }
     if parts.is_empty() {
-        let next = "get one with the role view (docs/operations/people.md), or use --node-dir";
+        let next = "get one with the role view (docs/operations/keys.md), or use --node-dir";
         return Err(Failure::usage("client.toml names no operator certificate", next));
     }
 

@@ -161,7 +161,7 @@ quorate_core::open_enum! {
 }
 
 quorate_core::open_enum! {
-    /// Whether a cluster works, or why not. `docs/operations/status.md` explains each value.
+    /// Whether a cluster works, or why not. `docs/operations/monitor.md` explains each value.
     #[derive(Default)]
     pub enum Condition {
         Ok = "ok",

@@ -93,7 +93,7 @@ pub enum EnrolError {
     #[error("this node has already used a newer token; use that one, or make a new one with `{0}`")]
     Superseded(String),
     #[error(
-        "the token lacks changes that this node knows, so the others would refuse the node or keep its old key; if the company's directory is an old copy, run `quorate {0} catch-up` there. Then delete issuer.key here, and renew it (docs/operations/renew.md)"
+        "the token lacks changes that this node knows, so the others would refuse the node or keep its old key; if the company's directory is an old copy, run `quorate {0} catch-up` there. Then delete issuer.key here, and renew it (docs/operations/keys.md)"
     )]
     Outdated(ClusterRole),
     #[error("node {0} was removed from its cluster; prepare an empty directory for a new node")]

@@ -59,7 +59,7 @@ impl Entity {
         let is_old = |node: &NodeId| self.key_end_ms(*node).unwrap_or(0) < end_ms_min;
         if let Some(node) = own.stale_issuers().pop().or(self.node_ids().into_iter().find(is_old)) {
             return Err(refused(&format!(
-                "first give node {node} a new issuing key (docs/operations/renew.md)"
+                "first give node {node} a new issuing key (docs/operations/keys.md)"
             )));
         }
         // A new identity may come from an old copy of the directory, which lacks some periods.

@@ -1,7 +1,7 @@
 //! Verifies a deletion offline, from its statement and the custodians' attestations.
 //!
 //! Custodians know nothing about messages, so only the home can say which key encrypted which
-//! message. `docs/deletion.md` states what a proof shows in spite of that.
+//! message. `docs/grants.md` states what a proof shows in spite of that.
 //!
 //! A device cannot check the last epoch that a `clear` names, so a hostile home could propose an
 //! early one. Each attestation therefore says when the chat's oldest remaining key was made. A
