@@ -53,14 +53,14 @@ pub struct OldHistory {
 ///
 /// It opens the dates in `old`, also in the chats of an archive's import. Without `old`, it opens
 /// all dates of `chat` alone.
-#[boxed]
-pub async fn export(
-    client: &Client,
+#[boxed(?Send)]
+pub async fn export<'a>(
+    client: &'a Client,
     chat: &str,
     old: Option<OldHistory>,
     partial: bool,
     out: &mut dyn Write,
-    files: Option<MediaWriter<'_>>,
+    files: Option<MediaWriter<'a>>,
     progress: &dyn Fn(u64),
 ) -> Result<ExportSummary, Failure> {
     let (json, summary) = Default::default();
@@ -71,7 +71,7 @@ pub async fn export(
 /// Writes one chat of an account's export (`docs/export.md`), whose files are at `paths`.
 ///
 /// An archive has only its contacts and other fields, without its chats.
-#[boxed]
+#[boxed(?Send)]
 pub async fn export_alone(
     client: &Client,
     chat: &str,

@@ -121,7 +121,7 @@ impl ImportSummary {
     }
 }
 
-#[boxed]
+#[boxed(?Send)]
 pub async fn import(
     client: &Client,
     secret: &Secret<32>,

@@ -28,7 +28,7 @@ pub struct Witnessed {
 /// Polls for up to `wait` until the checkpoint is confirmed and has at least `least` entries.
 ///
 /// An outdated checkpoint would count as a breach, so it gets 12 s even if `wait` ends sooner.
-#[boxed]
+#[boxed(?Send)]
 pub async fn fetch(
     client: &LogClient,
     (logs, policy): (&Logs, &TlogPolicy),
@@ -73,7 +73,7 @@ pub async fn fetch(
 }
 
 /// Fetches the last checkpoint that `witness` cosigned of a former custodian, without verifying it.
-#[boxed]
+#[boxed(?Send)]
 pub async fn last_cosigned(
     logs: &Logs,
     witness: &LogSource,

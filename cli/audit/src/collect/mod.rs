@@ -75,7 +75,7 @@ pub fn is_chartered(deployment: &Deployment, trust: Option<&Path>, home: &HomeId
 
 impl Collector<'_> {
     /// Updates `dir`.
-    #[boxed]
+    #[boxed(?Send)]
     pub async fn run(&self, dir: &Dir) -> Result<(), Failure> {
         let before = about(dir)?;
         if before.as_ref().is_some_and(|before| before.deployment != self.logs.deployment) {
@@ -336,7 +336,7 @@ async fn published_descriptors(client: &LogClient) -> Option<Vec<Descriptor>> {
 /// Returns the descriptors in `dir` and at the custodians, for [`newest`] to choose from.
 ///
 /// One honest answer is enough.
-#[boxed]
+#[boxed(?Send)]
 pub async fn later_descriptors(
     logs: &Logs,
     key: Option<&Arc<AuditorKey>>,
