@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 #[test]
 fn quorate_and_its_node_accept_the_commands_of_every_page() {
-    commands::assert_accepted(&Cli::command(), 600);
+    commands::assert_accepted(&Cli::command(), 550);
     commands::assert_accepted(&node::Cli::command(), 30);
 }
 

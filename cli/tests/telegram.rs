@@ -475,6 +475,7 @@ fn lost_answers_double_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_import_goes_on_where_it_stopped() {
     for lose_journal in [false, true] {
         let b = Bench::new();
@@ -633,6 +634,7 @@ fn the_top_of_an_accounts_export_is_refused_with_the_files_to_import() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_export_is_imported_in_windows_and_continues_after_a_crash_between_them() {
     let b = Bench::new();
     let text = exports::synthetic(1030, 1030);

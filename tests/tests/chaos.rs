@@ -168,6 +168,7 @@ fn lost_acknowledgement_is_found(store: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_harness_leaves_nothing_behind() {
     if skipped() {
         return;

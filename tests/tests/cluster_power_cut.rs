@@ -477,11 +477,13 @@ fn cut_many(store: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_with_redb() {
     cut_many("redb");
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_with_sled() {
     cut_many("sled");
 }

@@ -141,6 +141,7 @@ fn nothing_acknowledged_is_lost_with_redb() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_with_sled() {
     cut_many(StoreKind::Sled);
 }

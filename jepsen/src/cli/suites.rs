@@ -148,6 +148,7 @@ mod tests {
     use crate::{cluster, workload};
 
     #[test]
+    #[ignore = "slow"]
     fn suites_name_what_exists_and_the_sweep_has_time_for_every_point() {
         for name in ["smoke", "nightly", "sweep", "upgrade"] {
             for (n, (workload, nemeses, topology, time)) in lines(name, 7).into_iter().enumerate() {

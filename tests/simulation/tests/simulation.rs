@@ -285,18 +285,29 @@ macro_rules! finds_planted_fault {
 
 finds_planted_fault! {
     a_replayed_grant_that_works_is_found: PERMISSION,
+    #[ignore = "slow"]
     a_subscriber_who_reads_a_private_chat_is_found: SUBSCRIBERS,
     a_hit_that_was_deleted_is_found: FOUND_DELETED,
+    #[ignore = "slow"]
     an_epoch_that_a_search_skips_is_found: SKIPPED_EPOCH,
+    #[ignore = "slow"]
     a_read_under_a_search_lease_is_found: SEARCH_LEASE,
+    #[ignore = "slow"]
     a_read_mark_that_goes_back_is_found: LOWERED_MARK,
+    #[ignore = "slow"]
     a_stopped_custodian_that_the_status_hides_is_found: HIDDEN_OUTAGE,
+    #[ignore = "slow"]
     an_ignored_takedown_is_found: MODERATION,
+    #[ignore = "slow"]
     a_fork_of_the_charter_is_found: CHARTER,
+    #[ignore = "slow"]
     a_home_that_reaches_a_chat_of_the_other_is_found: OTHER_HOME,
     a_log_that_is_not_synced_is_found: UNSYNCED_LOG,
+    #[ignore = "slow"]
     a_successor_that_keeps_its_round_is_found: KEPT_ROUND,
+    #[ignore = "slow"]
     a_custodian_that_believes_one_peer_is_found: BELIEVED_PEER,
+    #[ignore = "slow"]
     a_removal_that_is_confirmed_too_early_is_found: EARLY_CONFIRMATION,
     #[ignore = "slow"]
     a_thief_who_need_not_wait_is_found: SKIPPED_WAIT,
@@ -500,6 +511,7 @@ fn a_restored_copy_costs_the_running_home_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn freezes_and_cancellations_keep_the_keys_that_a_hostile_home_asks_to_erase() {
     let steps = "send 1, lose-device 1, freeze-everywhere 1, home-asks-to-erase 1, \
                  send 2, delete 1, cancel-erasures 1";

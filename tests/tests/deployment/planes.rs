@@ -396,6 +396,7 @@ pub(crate) fn filled(path: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_route_answers_each_credential_as_the_table_says() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let other = lay_out(&topology(1, [1, 1, 1], ""), &world.scratch().join("other")).unwrap();

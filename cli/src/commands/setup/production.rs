@@ -131,7 +131,7 @@ pub(super) async fn check(company: &Company, options: ClientOptions) -> Vec<Prod
     let mut all = vec![
         ProductionCheck::new(
             "root_keys",
-            "your company's directory on this machine has no root key",
+            "your company's root keys are kept off this machine",
             are_keys_away,
             "keep ca.key and identity.key offline, and run this in the copy without them",
         ),

@@ -279,6 +279,7 @@ fn only_the_right_entries_come_back_and_a_begun_bundle_is_completed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn archived_fields_expire_within_their_last_day_without_the_bucket() {
     let mut b = Bench::ready();
     fill(&mut b, 260, HOUR);

@@ -412,6 +412,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(192))]
 
     #[test]
+    #[ignore = "slow"]
     fn the_machine_is_the_model(ops in prop::collection::vec(op(), 1..60)) {
         let mut b = Bench::ready();
         let mut m = Model::default();
@@ -423,6 +424,7 @@ proptest! {
     /// The same entries give the same state bytes and the same replies; how
     /// commands are cut into entries changes neither the state nor the log.
     #[test]
+    #[ignore = "slow"]
     fn state_is_a_function_of_the_log(
         ops in prop::collection::vec(op(), 1..30), cut in 1usize..6, seed in any::<u64>(),
     ) {

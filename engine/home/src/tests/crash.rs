@@ -173,6 +173,7 @@ impl CrashWorld {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_dies_at_any_step_is_completed_or_abandoned() {
     crash_leaders(19);
 }

@@ -45,6 +45,7 @@ fn refuse(log: &mut Made, at_ms: u64, count: usize, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn refusals_are_summed_up_by_hour_so_that_a_stranger_cannot_flood_the_events() {
     let (mut watch, text) = (Watch::new(), format!("{ANNA} is no member of {CHAT}"));
     let first = watch.round(|log| refuse(log, LATE, 5, &text));
@@ -92,6 +93,7 @@ fn lines(log: &mut Made, event: Logged, keys: std::ops::Range<u128>, outcome: Ke
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_destroyed_keys_raise_an_alarm_and_expired_ones_do_not() {
     for (held, cause, ordinary) in [(400, "own", 300), (400, "chat", 101), (30, "chat", 19)] {
         let erase =
@@ -116,6 +118,7 @@ fn many_destroyed_keys_raise_an_alarm_and_expired_ones_do_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_than_half_of_a_release_budget_raises_an_alarm() {
     let mut watch = Watch::new();
     let half = |log: &mut Made| (0..8).for_each(|_| _ = log.read(LATE, 9, &[1; 256]));

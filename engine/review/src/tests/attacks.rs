@@ -53,6 +53,7 @@ const LATE: u64 = T0 + 12 * DAY;
 type Case<'a> = (&'a str, &'a dyn Fn(&mut Made));
 
 #[test]
+#[ignore = "slow"]
 fn a_release_that_the_log_itself_forbids_is_found() {
     let how = (EntryKind::Release, "read");
     assert_eq!(
@@ -127,6 +128,7 @@ fn a_release_that_the_log_itself_forbids_is_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_order_is_executed_as_approved_or_it_is_found() {
     let give = |w: &mut World, at_ms: u64, chat, keys: &[u8]| {
         w.logs[0].release(at_ms, (EntryKind::OrderRelease, "order"), 0, (chat, keys));

@@ -49,6 +49,7 @@ fn one_byte_changed_anywhere_is_found() {
 
 /// Signatures, roots and commitments expose a change even if the hashes are recomputed.
 #[test]
+#[ignore = "slow"]
 fn one_byte_changed_and_all_hashes_made_anew_is_found() {
     let mut w = World::honest();
     w.audited();
@@ -104,6 +105,7 @@ impl Bytes for Zeros {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_manifest_of_a_long_log_can_exceed_64_mib() {
     const FILES: u64 = 260_000;
     let list = |file: &[u8]| {

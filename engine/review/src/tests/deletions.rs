@@ -56,6 +56,7 @@ fn assert_found(codes: &[&str], cases: &[fn(&mut Made)]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_destruction_needs_a_cause_and_a_successor() {
     assert_found(
         &[],

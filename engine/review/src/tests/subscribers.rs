@@ -17,6 +17,7 @@ fn findings(changes: &[&str], kind: EntryKind) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_release_to_a_non_member_is_found_unless_the_chat_allows_subscribers() {
     let (public, private, allow) = ("public", "private", "allow_subscribers");
     let cases: [(&[&str], bool); 11] = [

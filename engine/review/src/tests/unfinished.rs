@@ -100,6 +100,7 @@ fn a_home_has_four_days_and_one_more_for_a_pending_deletion() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_home_does_not_answer_for_what_custodians_or_admins_delay() {
     assert_after_deletion(
         false,

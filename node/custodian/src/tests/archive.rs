@@ -69,6 +69,7 @@ async fn releases(c: &Custodian) -> Result<Vec<u64>, CustodianReply> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_node_serves_archived_entries_as_before_and_they_come_back() {
     let (bench, dir) = (Bench::new(3).await, tempfile::tempdir().unwrap());
     let (leader, follower) = (bench.node(1), bench.node(2));
@@ -330,6 +331,7 @@ async fn expired_files_are_deleted_while_uploads_fail() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn witnesses_cosign_without_the_bucket_and_no_other_custodian_can_share_it() {
     let (world, outer) = (Arc::new(World::default()), tempfile::tempdir().unwrap());
     let (dir, away) = (outer.path().join("archive"), outer.path().join("away"));

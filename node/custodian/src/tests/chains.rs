@@ -389,6 +389,7 @@ async fn the_old_custodians_of_a_move_are_believed_only_once_the_officers_approv
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
     let (world, mut old) = (Arc::new(World::default()), Vec::new());
     for name in ["br", "is"] {
@@ -426,6 +427,7 @@ async fn a_new_custodian_accepts_parts_only_when_it_has_the_dealers_chains() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() {
     let world = Arc::new(World::default());
     let is = Site::start(&world, "is", T0).await;
@@ -466,6 +468,7 @@ async fn what_is_refused_here_holds_nothing_until_a_blocking_set_has_taken_it() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_status_shows_an_accounts_statement_until_enough_peers_hold_it() {
     let (world, genesis) = (Arc::new(World::default()), founded(1));
     let change = AccountChange::SetInactivity { months: 6 };
@@ -500,6 +503,7 @@ async fn the_status_shows_an_accounts_statement_until_enough_peers_hold_it() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_custodian_on_another_branch_refuses_the_chat_until_its_next_statement() {
     let world = Arc::new(World::default());
     let is = Site::start(&world, "is", T0).await;

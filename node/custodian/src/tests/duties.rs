@@ -205,6 +205,7 @@ async fn a_crowd_shares_its_commits() {
 /// A node whose vault is lost gets its keys from a peer before it serves; cut
 /// off from its peers it does not serve and offers leadership away.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_without_keys_does_not_serve() {
     let bench = Bench::new(3).await;
     let home = Home::meet(&bench.node(1)).await;

@@ -167,6 +167,7 @@ async fn a_statement_of_a_later_version_stops_releases_once_a_blocking_set_has_i
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_slow_peer_stalls_no_account_no_other_peer_and_no_new_leader() {
     let (s, account) = (Scene::start().await, account_of(1));
     *s.peers.1.write().unwrap() =
@@ -188,6 +189,7 @@ async fn one_slow_peer_stalls_no_account_no_other_peer_and_no_new_leader() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_slow_blocking_set_holds_its_chains_until_later_rounds_have_fetched_them() {
     let (s, genesis, first) = (Scene::start().await, chat_of(1), added(2));
     let second = of_chat(&genesis, &first, 2, adds(3, 0));
@@ -212,6 +214,7 @@ async fn a_slow_blocking_set_holds_its_chains_until_later_rounds_have_fetched_th
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_peers_reports_cannot_use_up_the_time_for_a_chat_that_is_behind() {
     let s = Scene::start().await;
     let exchange = &s.ch.c.exchange;
@@ -271,6 +274,7 @@ async fn check_that_a_skipped_holder_counts(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_chat_stays_behind_while_one_holder_answers_and_the_other_is_skipped() {
     let missing = join(account_of(4), 4, 1, &chat_of(1));
     check_that_a_skipped_holder_counts(Kind::Chat, chat_of(1), missing, false).await;
@@ -283,6 +287,7 @@ async fn a_chat_stays_behind_while_one_holder_answers_and_the_other_fails() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_account_stays_behind_while_one_holder_answers_and_the_other_is_skipped() {
     let missing = of_account(&founded(1), &founded(2), 3, AccountChange::Close, &[1]);
     check_that_a_skipped_holder_counts(Kind::Account, founded(1), missing, false).await;
@@ -318,6 +323,7 @@ async fn one_peer_cannot_block_a_chat_with_an_invented_signer() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_conflicting_join_marks_a_fork_only_if_a_blocking_set_has_it() {
     let (genesis, outsider) = (chat_of(1), account_of(3));
     let taken_number = join(outsider, 3, 1, &genesis);

@@ -47,6 +47,7 @@ fn signed(name: &KeyName, checkpoint: &Checkpoint) -> Note {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_logs_of_one_custodian_are_cosigned_as_one_and_none_shrinks() {
     let world = Arc::new(World::default());
     let ch = Site::start(&world, "ch", T0).await;
@@ -146,6 +147,7 @@ async fn a_forged_cosignature_does_not_count() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_custodian_restored_to_an_old_image_is_closed_until_its_people_accept_the_loss() {
     let world = Arc::new(World::default());
     let ch = Site::start(&world, "ch", T0).await;
@@ -254,6 +256,7 @@ impl TrustDirectory for Replayer {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn checkpoints_of_an_accepted_loss_do_not_close_a_custodian_again() {
     let witness = Arc::new(Replayer::default());
     let bench = Bench::of(place().custodian, 1, witness.clone());

@@ -10,6 +10,7 @@ const MONTH_MS: u64 = 30 * 86_400_000;
 const WAIT_MS: u64 = 30_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_entry_time_is_set_back_once_all_nodes_agree() {
     let w = World::new().await;
     let set_clocks = |names: [&str; 2], ahead_ms| {

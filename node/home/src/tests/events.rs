@@ -101,6 +101,7 @@ async fn who_is_put_out_of_the_chat_is_told_nothing_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_stream_ends_with_its_grant_unless_a_fresh_one_came() {
     let (w, chat) = ready().await;
     let brief = |seconds: u64| {

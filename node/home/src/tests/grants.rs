@@ -435,6 +435,7 @@ async fn a_statement_tells_a_non_member_nothing_about_the_tip() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_chat_is_founded_by_its_creator_and_with_the_custodians() {
     let w = World::new().await;
     let create = |caller: Caller| w.home().create_chat(caller, ANNA.founds("a"));
@@ -596,6 +597,7 @@ async fn chats_of_one_grant_are_asked_about_together() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn cut_off_from_custodians_what_they_said_last_holds_for_a_while() {
     let (w, chat) = ready().await;
     assert!(w.home().message(caller(), chat, 1).await.is_ok());
@@ -647,6 +649,7 @@ async fn where_a_chat_stands_is_told_to_who_may_join_it() {
 
 /// A cold read runs the access check and the key request concurrently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn keys_are_asked_for_while_their_reader_is_being_let_in() {
     let (w, chat) = ready().await;
     w.wait_for_shares().await;

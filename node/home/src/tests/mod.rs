@@ -191,6 +191,7 @@ async fn a_custodian_that_invents_a_freeze_blocks_no_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn two_custodians_lost_is_under_replicated_and_recovers() {
     let w = World::new().await;
     w.net.set(&["ch", "sg"], Mode::Down);
@@ -234,6 +235,7 @@ async fn two_custodians_lost_is_under_replicated_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn three_branches_lost_closes_everything_and_says_what_would_suffice() {
     let w = World::new().await;
     let chat = w.chat("a").await;

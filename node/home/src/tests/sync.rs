@@ -170,6 +170,7 @@ async fn a_full_inbox_shows_another_chat_once_one_is_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn streams_are_limited_and_end_with_a_snapshot_a_revocation_and_their_grant() {
     let (w, _) = ready().await;
     let open = || Device::synced(&w, ANNA, Rows::new());

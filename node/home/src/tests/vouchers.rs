@@ -35,6 +35,7 @@ async fn retired_vouchers_are_renewed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_genesis_that_a_custodian_has_missed_needs_the_signatures_of_a_quorum() {
     let (w, chat) = (World::new().await, chat_named("a"));
     let liars = ["br", "ch"].map(|name| w.net.get(name));

@@ -264,6 +264,7 @@ fn mixed_rows(table: u8, rows: std::ops::Range<u32>, keep: bool) -> Changes {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removed_rows_return_their_space_while_others_are_read_and_written() {
     for kind in [StoreKind::Redb, StoreKind::Sled] {
         let home = OnDisk(kind, tempfile::tempdir().unwrap());

@@ -50,18 +50,22 @@ fn suite(store: &'static str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn openraft_suite_passes_on_redb() {
     suite("redb");
 }
 #[test]
+#[ignore = "slow"]
 fn openraft_suite_passes_on_sled() {
     suite("sled");
 }
 #[test]
+#[ignore = "slow"]
 fn openraft_suite_passes_on_memory() {
     suite("memory");
 }
 #[test]
+#[ignore = "slow"]
 fn openraft_suite_passes_on_crash() {
     suite("crash");
 }

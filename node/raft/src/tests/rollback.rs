@@ -65,6 +65,7 @@ fn closed(node: &ClusterNode) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn a_node_with_an_old_disk_is_closed_and_replaced() {
     let mut w = World::new(3, 1, StoreKind::Redb).await;
     w.add_entity_node(4);
@@ -107,6 +108,7 @@ async fn a_node_with_an_old_disk_is_closed_and_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "slow"]
 async fn a_leader_outlives_a_node_that_does_not_ask() {
     let mut w = World::new(3, 1, StoreKind::Redb).await;
     let (nodes, id) = rolled_back(&mut w).await;

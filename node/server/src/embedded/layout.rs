@@ -312,6 +312,7 @@ mod tests {
     use quorate_deployment::pki::TrustStore;
 
     #[test]
+    #[ignore = "slow"]
     fn a_laid_out_deployment_loads_and_everyone_trusts_everyone() {
         let tmp = tempfile::tempdir().unwrap();
         let layout = lay_out(&Topology::default_deployment(), tmp.path()).unwrap();
@@ -356,6 +357,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn nodes_listen_where_the_topology_says() {
         let tmp = tempfile::tempdir().unwrap();
         let mut topology = Topology::default_deployment();

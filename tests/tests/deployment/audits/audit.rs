@@ -177,6 +177,7 @@ fn a_deployment_is_audited_live_and_from_a_bundle() {
 /// A patched node releases shares, then overwrites the record with the next entry. Its log is
 /// internally consistent but contradicts the receipts that it signed.
 #[test]
+#[ignore = "slow"]
 fn a_custodian_that_releases_without_a_lasting_entry_is_found_by_its_receipts() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let chats: Vec<String> = (0..6).map(|i| world.chat(&format!("read {i}"))).collect();

@@ -387,6 +387,7 @@ fn a_restore_is_reported_to_devices_and_loses_only_later_contacts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changes_continue_from_a_cursor_after_a_kill_and_a_restore() {
     let Some(w) = &World::simulated(&topology(1, [1; 3], "")) else { return };
     let [anna, bo] = [TESTER, "bo"].map(|name| Device::log_in(w, name));

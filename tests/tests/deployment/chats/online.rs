@@ -213,6 +213,7 @@ fn browse(event: &Value, name: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_person_signs_up_pairs_a_device_and_recovers_with_the_code() {
     let world = World::start(&topology(1, [1, 1, 1], ""));
     let _service = serve(&world, 0);

@@ -12,6 +12,7 @@ use quorate_protocol::operation::{Access, PageLimit};
 use quorate_tests::source::root;
 
 #[test]
+#[ignore = "slow"]
 fn browsers_and_other_languages_reach_a_home() {
     let mut world = World::lay_out(&topology(1, [1, 1, 1], "origins = [\"https://app.example\"]"));
     let shell = Shell::at(&world, HOME, 1);

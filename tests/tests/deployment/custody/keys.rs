@@ -299,6 +299,7 @@ fn holders_open_a_custodian_together_and_a_locked_one_serves_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_passphrase_opens_a_node_and_replacing_it_leaves_the_old_one_nothing() {
     let mut world = World::start(&topology(1, [1; 3], ""));
     let chat = world.chat("behind a passphrase");

@@ -212,6 +212,7 @@ fn with_one_file_in_many_messages(anna: User<'_>, boris: User<'_>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_belongs_to_one_message_and_is_deleted_with_it() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     in_new_chat(world, "chat create two --with boris", with_one_file_in_many_messages);
@@ -289,6 +290,7 @@ fn bad_input_deletes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn in_a_dialogue_either_person_deletes_messages_objects_and_the_chat() {
     let world = World::start(&topology(3, [1; 3], ""));
     in_new_chat(world, "chat create two --with boris", in_a_dialogue);

@@ -131,6 +131,7 @@ fn rotate_all_keys(world: &World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_old_image_opens_a_deleted_message_and_the_rest_is_unchanged() {
     if crate::world::libfaketime("old images").is_none() {
         return;

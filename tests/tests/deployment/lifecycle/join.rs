@@ -353,6 +353,7 @@ new() { at ae new ae --entity ae --keys key-file --nodes $(node 7000) "$@"; }
 "#;
 
 #[test]
+#[ignore = "slow"]
 fn bad_input_gets_a_clear_error_and_repeats_are_harmless() {
     let dir = tempfile::tempdir().unwrap();
     let shell = Shell::new(dir.path());

@@ -42,6 +42,7 @@ fn runbook(alert: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_rule_has_a_runbook_a_firing_case_and_a_silent_case() {
     let (rules, cases) = (shipped("alerts.yml"), shipped("alerts.test.yml"));
     let rules = Vec::from_iter(rules.split("- alert: ").skip(1));

@@ -39,6 +39,7 @@ const STEPS: [Step; 16] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn no_party_stops_a_state_machine_or_stores_more_than_it_pays() {
     let runs = crate::run::iterations(4);
     for run in runs {

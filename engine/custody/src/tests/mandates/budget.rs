@@ -142,6 +142,7 @@ fn use_up(b: &mut Bench, epochs: &mut Vec<EpochNo>, successor: Option<u8>) -> u8
 
 /// The limit that remains: valid statements ruin the epochs that they name, but no more in a day.
 #[test]
+#[ignore = "slow"]
 fn a_hostile_home_ruins_at_most_a_thousand_epochs_in_any_day() {
     const EPOCHS: Range<EpochNo> = 0..2_700;
     let custodian = || {

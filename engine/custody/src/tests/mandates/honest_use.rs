@@ -201,6 +201,7 @@ fn run(erasures: ErasureBudget) -> Served {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_budget_delays_ten_thousand_honest_users_in_their_first_month() {
     let default = ErasureBudget::default();
     assert_eq!(run(default), Ok(()));

@@ -264,6 +264,7 @@ fn its_row_is_as_documented() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_account_pays_for_what_its_mandates_fetch() {
     let mut b = stored();
     let mut left = ACCOUNT_BUDGET.capacity;

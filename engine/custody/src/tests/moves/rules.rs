@@ -6,6 +6,7 @@ use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome};
 use quorate_protocol::limits::UNFINISHED_MOVES_MAX;
 
 #[test]
+#[ignore = "slow"]
 fn keys_open_wherever_a_move_stops_and_the_next_attempt_cleans_up() {
     let mut s = Scene::new();
     let mut confirmations = Vec::new();

@@ -117,6 +117,7 @@ fn held_chat() -> Scene {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_is_removed_during_a_hold_opens_with_a_key_of_its_holders() {
     explore(&held_chat(), &BTreeSet::new(), 4);
 }

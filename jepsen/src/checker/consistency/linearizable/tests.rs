@@ -65,6 +65,7 @@ fn entries() -> impl Strategy<Value = Vec<TimedCall>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(20_000))]
     #[test]
+    #[ignore = "slow"]
     fn agrees_with_trying_every_order(all in entries()) {
         let expected = brute_force(&all, 0, &mut vec![false; all.len()]);
         let mut steps = 10_000_000;

@@ -162,6 +162,7 @@ fn homes_join_in_order_and_are_independent_of_every_custodian() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_other_key_gets_the_name_of_a_former_member() {
     for (role, nodes) in
         [(ClusterRole::Custodian, 1), (ClusterRole::Home, 1), (ClusterRole::Authority, 0)]

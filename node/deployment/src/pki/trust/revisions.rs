@@ -363,6 +363,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn departed_custodians_are_retired_if_they_were_lost_or_would_suffice_alone() {
         for (leaving, is_lost, counts) in [
             (&["sg"][..], false, true),

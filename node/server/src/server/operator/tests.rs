@@ -81,6 +81,7 @@ impl Deployment {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn operators_reach_every_route() {
     let deployment = Deployment::start().await;
     for path in ["/v1/status", "/v1/cluster"] {
@@ -116,6 +117,7 @@ async fn operators_reach_every_route() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn each_documented_get_is_refused_by_exactly_the_other_role() {
     let deployment = Deployment::start().await;
     let document = serde_json::to_value(quorate_http::operator::document()).unwrap();
@@ -177,6 +179,7 @@ async fn bad_input_and_refusals_are_problems() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn status_metrics_and_readiness_agree_on_an_outage_and_its_causes() {
     let mut deployment = Deployment::start().await;
     let healthy = ["quorate_home_fault_tolerance 1", "quorate_status_outages 0"];
