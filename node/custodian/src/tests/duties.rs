@@ -259,7 +259,10 @@ async fn a_leader_with_a_wrong_clock_proposes_no_timed_command() {
     assert!(c.replica.compare_clocks().await.out());
     let ask = CustodianRequest::Release(home.release(1, &[1]));
     let reply = c.answer(&home_node(), ask).await;
-    assert!(matches!(&reply, CustodianReply::Busy { reason, .. } if reason.contains("6000 ms")));
+    let CustodianReply::Busy { reason, .. } = &reply else { panic!("{reply:?}") };
+    // The bench's clocks stand still, so half of the real round trip adds to the offset.
+    let off_ms = reason.split(' ').find_map(|word| word.parse::<u64>().ok());
+    assert!(reason.contains("clock") && matches!(off_ms, Some(6_000..=7_000)), "{reason}");
     let frozen = c.freeze(operator(), FreezeScope::All, "now".into()).await;
     assert!(frozen.unwrap().changed);
     assert_eq!(c.status().unwrap().overview.log_time_ms, T0);
