@@ -41,11 +41,12 @@ pub use state::rows::{
 pub use state::tables::{self, TABLES};
 pub use state::view::{authorities, home_entities as homes};
 pub use state::{
-    accounts::*, allowances::*, chains::*, charter::*, erasure::budget::*, erasure::holds::*,
-    erasure::kept_deletions::*, erasure::pending::*, erasure::remaining::*, erasure::timers::*,
-    erasure::*, homes::*, inventory::*, key_access::*, log::archive::*, log::audits::*,
-    log::losses::*, log::waiting::*, log::witness::*, memberships::*, moves::held_retirements::*,
-    moves::inherited_freezes::*, moves::*, releases::*, standings::*, storage::*, view::*,
+    accounts::*, allowances::*, chains::*, charter::*, erasure::budget::*,
+    erasure::confirmations::*, erasure::holds::*, erasure::kept_deletions::*, erasure::pending::*,
+    erasure::remaining::*, erasure::timers::*, erasure::*, homes::*, inventory::*, key_access::*,
+    log::archive::*, log::audits::*, log::losses::*, log::waiting::*, log::witness::*,
+    memberships::*, moves::held_retirements::*, moves::inherited_freezes::*, moves::*, releases::*,
+    standings::*, storage::*, view::*,
 };
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,10 @@
 //! A home repeats a request until every key is attested as purged. A repetition that changes
 //! nothing is answered from the custodian's state, without a log entry.
 
+mod reports;
+
+pub use reports::{CONFIRMATIONS_MAX, ChatAttestation, DeletionConfirmation, REPORTS_LEVEL};
+
 use crate::api::schema;
 use crate::limits::{KEYS_PER_REQUEST_MAX, UNFINISHED_MOVES_MAX};
 use crate::reshare::GENERATIONS_MAX;

@@ -9,7 +9,7 @@ use crate::backup::{
     DELETIONS_PER_PAGE, DeletionCursor, HandedStatement, HeldChats, Inventory, InventoryRequest,
 };
 use crate::code::StatementCode;
-use crate::erasure::{EraseOutcome, EraseRequest};
+use crate::erasure::{self, CONFIRMATIONS_MAX, EraseOutcome, EraseRequest};
 use crate::limits::{
     ADDRESS_BYTES_MAX, APPROVED_MAX, CHANGES_PER_FEED_MAX, COSIGNED_BYTES_MAX, FREEZES_MAX,
     HOLDS_MAX, STATEMENTS_PER_REPLY_MAX, VOTERS_MAX,
@@ -144,6 +144,11 @@ crate::requests! {
         => KeptDeletions(#[serde(with = "AtMost::<DELETIONS_PER_PAGE>")] Vec<Envelope>) = 33,
     /// Submits a step of a takeover, or only asks. Custodians answer any cluster of the home.
     Takeover(step: Option<Box<SignedTakeover>>) = 34 => Takeovers(Box<Takeovers>) = 34,
+    /// From level 4: asks which of a chat's deletions are kept, and neither pending nor cancelled.
+    ConfirmDeletions(chat: ChatId, #[serde(with = "AtMost::<CONFIRMATIONS_MAX>")] deletions: Vec<DeletionCursor>) = 35
+        => DeletionsConfirmed(#[serde(with = "AtMost::<CONFIRMATIONS_MAX>")] Vec<erasure::DeletionConfirmation>) = 35,
+    /// From level 4: asks which keys of a chat the custodian holds, for the proof of its deletion.
+    AttestChat { chat: ChatId } = 36 => ChatAttested(Box<erasure::ChatAttestation>) = 36,
 }
 
 impl CustodianRequest {

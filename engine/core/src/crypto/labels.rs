@@ -255,6 +255,10 @@ labels! {
     RESTRICTIONS = "quorate/restrictions/1";
     /// Hash by which an announcement names a chat.
     CHAT_TAG = "quorate/chat-tag/1";
+    /// A custodian's confirmation that a member of a chat has signed a deletion.
+    SIGN_DELETION_CONFIRMATION = "quorate/deletion-confirmation/1";
+    /// A custodian's attestation of the keys that it holds of a chat.
+    SIGN_CHAT_KEYS = "quorate/chat-keys/1";
 }
 
 #[cfg(test)]
@@ -282,7 +286,7 @@ mod tests {
         let text: String = ALL.iter().map(|(n, l)| format!("{n}={l}\n")).collect();
         assert_eq!(
             blake3::hash(text.as_bytes()).to_hex().as_str(),
-            "7a415acd02a581a447780e15e5818bbdeba2c2280da212fdb0e421893f1063b3",
+            "8ebc162a57ef151d97b535c3f404cc83c0a2093496a99196dfa59b6885670b51",
             "a label was changed or added: existing labels never change; for an addition, freeze the new table here"
         );
     }

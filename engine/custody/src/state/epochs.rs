@@ -37,15 +37,16 @@ pub(crate) fn remove(
     tables::CHAT_EPOCH.delete(kv, (chat, home, epoch, id))
 }
 
-/// Returns the oldest content key that has a share here, of any epoch but the profile's.
+/// Returns the lowest ids of the content keys that have a share here, except the profile's.
 ///
 /// A [`scan`] also finds destroyed keys, and a home can make any number of those.
-pub(crate) fn oldest_held(
+pub(crate) fn held(
     kv: &dyn KvRead,
     (home, chat): HomeChat<'_>,
-) -> Result<Option<KeyId>, KvError> {
-    let first = tables::HELD_KEY.under::<(ChatId, HomeId)>((chat, home)).first(kv)?;
-    Ok(first.map(|((.., id), _)| id))
+    limit: usize,
+) -> Result<Vec<KeyId>, KvError> {
+    let keys = tables::HELD_KEY.under::<(ChatId, HomeId)>((chat, home)).keys(kv, limit)?;
+    Ok(keys.into_iter().map(|(.., id)| id).collect())
 }
 
 /// Returns the range for a [`scan`] of the content keys of `first` and all later epochs.

@@ -15,13 +15,18 @@ use crate::signing::Signing;
 use crate::statements::chains::Chains;
 use quorate_authz::AuthorisedPeer;
 use quorate_authz::deletion::Mandate;
+use quorate_core::types::ChatId;
 use quorate_core::types::kv::KvError;
 use quorate_custody::{
-    Command, Effect, KeepDeletions, add_remaining_keys, answer_erase, prepare_erase, purged_before,
+    Command, Effect, KeepDeletions, add_remaining_keys, answer_erase, confirms_deletion,
+    prepare_erase, purged_before,
 };
 use quorate_platform::join_few;
-use quorate_protocol::backup::HandedStatement;
-use quorate_protocol::erasure::{Attestation, EraseCause, EraseOutcome, EraseRequest, KeptReason};
+use quorate_protocol::backup::{DeletionCursor, HandedStatement};
+use quorate_protocol::erasure::{
+    Attestation, ChatAttestation, DeletionConfirmation, EraseCause, EraseOutcome, EraseRequest,
+    KeptReason,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,6 +109,39 @@ impl Erasures {
             Effect::OverBudget { .. } => Err(busy("the budget for kept deletions is exhausted")),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// Signs a confirmation for each deletion that is accepted here, and may be carried out.
+    pub(super) async fn confirm_deletions(
+        &self,
+        who: &AuthorisedPeer,
+        chat: ChatId,
+        deletions: Vec<DeletionCursor>,
+    ) -> RequestResult<Vec<DeletionConfirmation>> {
+        // A stale leader, or a custodian that was rolled back, may lack a cancellation.
+        self.replica.consensus.read_index().await?;
+        self.cosigning.require_log_compared()?;
+        let (place, now_ms) = (&self.replica.place, self.replica.now());
+        let (log_key, mut confirmations) = (&self.signing.keys()?.log, Vec::new());
+        for at in deletions {
+            if self.replica.view(|kv| confirms_deletion(kv, (who.home(), &chat), at, now_ms))? {
+                let signer = (&place.deployment, place.custodian.clone());
+                confirmations.push(DeletionConfirmation::sign(signer, (chat, at.hash), log_key));
+            }
+        }
+        Ok(confirmations)
+    }
+
+    /// Signs what this node has read as the leader of `term`.
+    pub(super) async fn sign_chat_attestation(
+        &self,
+        term: u64,
+        read: ChatAttestation,
+    ) -> RequestResult<ChatAttestation> {
+        self.cosigning.require_log_compared()?;
+        // No share that was released earlier may leave after the attestation.
+        self.gate.confirmed(term).await;
+        Ok(read.sign(&self.replica.place.deployment, &self.signing.keys()?.log))
     }
 
     async fn decide_erasure(

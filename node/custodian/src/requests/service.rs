@@ -219,6 +219,8 @@ impl HomeService {
             | CustodianRequest::HeldChats { .. }
             | CustodianRequest::KeptDeletions { .. } => "inventory",
             CustodianRequest::KeepDeletions(_) => "keep_deletions",
+            CustodianRequest::ConfirmDeletions(..) => "confirm_deletions",
+            CustodianRequest::AttestChat { .. } => "attest_chat",
             CustodianRequest::Programs => "programs",
             CustodianRequest::Takeover(_) | CustodianRequest::WithToken { .. } => "takeover",
             CustodianRequest::Prove(_) => "prove",
@@ -410,6 +412,19 @@ impl HomeService {
                 // An empty page would make a restore undo deletions.
                 let why = "this custodian knows no takeover of the home; repeat the restore";
                 reply.send(read.await?.ok_or_else(|| invalid(why))?)
+            }
+            CustodianCall::ConfirmDeletions(chat, deletions, reply) => {
+                reply.send(self.erasures.confirm_deletions(&caller()?, chat, deletions).await?)
+            }
+            CustodianCall::AttestChat(chat, reply) => {
+                let (who, replica) = (caller()?, self.replica.clone());
+                // The time is taken first, so that the state has every share from before it.
+                let (term, time_ms) = (replica.require_leader()?.term, replica.now());
+                let read = self.read_inventory(move |kv| {
+                    let custodian = replica.place.custodian.clone();
+                    quorate_custody::chat_attestation(kv, custodian, (who.home(), &chat), time_ms)
+                });
+                reply.send(Box::new(self.erasures.sign_chat_attestation(term, read.await?).await?))
             }
             CustodianCall::Programs(reply) => {
                 caller()?;

@@ -13,6 +13,7 @@
 pub(crate) mod announcements;
 pub(crate) mod budget;
 pub(crate) mod charges;
+pub(crate) mod confirmations;
 pub(crate) mod frozen_periods;
 pub(crate) mod holds;
 pub(crate) mod kept_deletions;

@@ -1,16 +1,20 @@
 //! Lists the keys that remain after an erasure, and keeps older ones from arriving later.
 
+use super::made_ms;
 use crate::state::{epochs, tables};
 use quorate_authz::orders::StoredEpoch;
 use quorate_core::types::kv::{Kv, KvError, KvRead};
-use quorate_core::types::{ChatId, EpochNo, HomeId, KeyEpoch, KeyId, WallMs};
-use quorate_protocol::erasure::{EraseOutcome, REMAINING_KEYS_MAX, RemainingKeys};
+use quorate_core::types::{ChatId, CustodianId, EpochNo, HomeId, KeyEpoch, KeyId, WallMs};
+use quorate_log::HexBytes;
+use quorate_protocol::erasure::{ChatAttestation, EraseOutcome, REMAINING_KEYS_MAX, RemainingKeys};
 use std::collections::BTreeMap;
 
 /// Keys of one epoch that are searched, including destroyed ones: several for each of its records.
 const EPOCH_KEYS_MAX: usize = 16_384;
 /// Keys of a chat that are searched: a few, and then as many as a home's report has.
 const CHAT_KEYS_MAX: [usize; 2] = [16, 1_024];
+/// Keys with a share whose age is looked up.
+const DATED_KEYS_MAX: usize = 1_024;
 
 fn is_held(kv: &dyn KvRead, id: &KeyId) -> Result<bool, KvError> {
     tables::SHARE.contains(kv, id)
@@ -33,8 +37,7 @@ pub fn add_remaining_keys(
             by_epoch.entry(attestation.epoch).or_default().push(attestation);
         }
     }
-    let (first_epochs, mut keys_read) = (first_epochs(kv, (home, chat))?, 0);
-    let oldest_ms = epochs::oldest_held(kv, (home, chat))?.map(|id| id.made_ms());
+    let (of_chat, mut keys_read) = (remaining_of_chat(kv, (home, chat))?, 0);
     for (epoch, attestations) in by_epoch {
         if keys_read >= EPOCH_KEYS_MAX {
             return Ok(Some(epoch));
@@ -42,11 +45,47 @@ pub fn add_remaining_keys(
         let all = epochs::scan(kv, (home, chat), epoch..=epoch, EPOCH_KEYS_MAX, false)?;
         keys_read += all.len();
         let (of_epoch, has_more) = held_keys(kv, &all)?;
-        let remaining =
-            RemainingKeys { of_epoch, has_more, first_epochs: first_epochs.clone(), oldest_ms };
+        let remaining = RemainingKeys { of_epoch, has_more, ..of_chat.clone() };
         attestations.into_iter().for_each(|attestation| attestation.remaining = remaining.clone());
     }
     Ok(None)
+}
+
+/// Describes the keys that are left of a chat. The leader signs the result.
+///
+/// `kv` must have every share that had arrived at `time_ms`.
+pub fn chat_attestation(
+    kv: &dyn KvRead,
+    custodian: CustodianId,
+    (home, chat): (&HomeId, &ChatId),
+    time_ms: WallMs,
+) -> Result<ChatAttestation, KvError> {
+    let RemainingKeys { first_epochs, oldest_ms, .. } = remaining_of_chat(kv, (home, chat))?;
+    let (home, chat, signature) = (home.clone(), *chat, HexBytes([0; 64]));
+    Ok(ChatAttestation { custodian, home, chat, time_ms, first_epochs, oldest_ms, signature })
+}
+
+/// Fills in the fields that concern the whole chat.
+///
+/// The date in a key's id comes from the home's clock, which may have been ahead. Such a key would
+/// look newer than a `clear` that it precedes, so no key counts as newer than its share's arrival.
+fn remaining_of_chat(
+    kv: &dyn KvRead,
+    (home, chat): (&HomeId, &ChatId),
+) -> Result<RemainingKeys, KvError> {
+    let (held, mut times_ms) = (epochs::held(kv, (home, chat), DATED_KEYS_MAX + 1)?, Vec::new());
+    for id in &held {
+        // The index keeps the time from before a move, and the share's row does not.
+        let stored_ms = match tables::SHARE.get(kv, id)? {
+            Some(row) => tables::CHAT_EPOCH.get(kv, (chat, home, row.epoch, id))?,
+            None => None,
+        };
+        times_ms.push(made_ms(*id, stored_ms.unwrap_or(WallMs::MAX)));
+    }
+    // With more keys than were dated, a proof must say that it rests on the home's word.
+    let first_epochs =
+        if held.len() > DATED_KEYS_MAX { None } else { first_epochs(kv, (home, chat))? };
+    Ok(RemainingKeys { first_epochs, oldest_ms: times_ms.into_iter().min(), ..Default::default() })
 }
 
 fn held_keys(kv: &dyn KvRead, all: &[StoredEpoch]) -> Result<(Vec<KeyId>, bool), KvError> {

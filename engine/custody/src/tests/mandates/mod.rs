@@ -6,6 +6,7 @@ mod ended_chats;
 mod erasure;
 mod evidence;
 mod honest_use;
+mod reports;
 mod signers;
 mod timers;
 

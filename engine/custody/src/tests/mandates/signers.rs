@@ -14,14 +14,14 @@ use quorate_authz::officers::ChatBranch;
 use quorate_protocol::erasure::{EraseCause, EraseKey, KeptReason};
 
 /// A chat of the first account, whose membership the second account gains and loses.
-struct Scene {
-    w: World,
-    chat: ChatId,
+pub(super) struct Scene {
+    pub(super) w: World,
+    pub(super) chat: ChatId,
     keys: u8,
 }
 
 impl Scene {
-    fn new(kind: ChatKind) -> Self {
+    pub(super) fn new(kind: ChatKind) -> Self {
         let mut w = World::new();
         w.b.machine = Custody::new(custodian("ch"), [2; 32]).serving(DEPLOYMENT);
         Self { chat: w.chat_of_kind(kind), w, keys: 100 }
@@ -33,7 +33,7 @@ impl Scene {
         assert!(matches!(effect, Effect::Chained { .. }), "{effect:?}");
     }
 
-    fn join(&mut self, role: Role, from_epoch: EpochNo) {
+    pub(super) fn join(&mut self, role: Role, from_epoch: EpochNo) {
         self.change(ChatChange::Add {
             account: self.w.accounts[1],
             role,
@@ -42,7 +42,7 @@ impl Scene {
         });
     }
 
-    fn leave(&mut self) {
+    pub(super) fn leave(&mut self) {
         self.change(ChatChange::Remove { account: self.w.accounts[1] });
     }
 
@@ -57,7 +57,7 @@ impl Scene {
     }
 
     /// Signs with device `by`, which belongs to the first or the second account.
-    fn sign(&self, by: u8, what: DeletionScope) -> Envelope {
+    pub(super) fn sign(&self, by: u8, what: DeletionScope) -> Envelope {
         let d = Deletion {
             chat: self.chat,
             account: self.w.accounts[usize::from(by) - 1],
@@ -93,12 +93,12 @@ impl Scene {
     }
 
     /// Returns whether the custodian keeps the statement.
-    fn hand_over(&mut self, statement: &Envelope) -> bool {
+    pub(super) fn hand_over(&mut self, statement: &Envelope) -> bool {
         hand_over(&mut self.w.b, "ae", &[statement], &[]).0 == [true]
     }
 
     /// Cancels in the name of the first or the second account, with the key of device `key`.
-    fn cancel(&mut self, (by, key): (u8, u8), statement: &Envelope) -> bool {
+    pub(super) fn cancel(&mut self, (by, key): (u8, u8), statement: &Envelope) -> bool {
         let cancellation = Cancellation {
             deployment: DEPLOYMENT,
             home: home("ae"),
