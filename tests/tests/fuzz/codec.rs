@@ -394,6 +394,7 @@ pub(crate) fn deletion_proof() -> Target {
         statement: (&statement).into(),
         deletion,
         attestations: vec![signed],
+        chat_attestations: Vec::new(),
         home_signature: api::ReportSignature::default(),
     };
     let key = quorate_core::types::PublicKey(log_key.public());

@@ -8,8 +8,8 @@ import { type Policy, policyShape, without } from "./policy.ts";
 import * as s from "./shape.ts";
 import { type Trust, signedByPresentKeys } from "./trust.ts";
 
-const CLOCK_AHEAD_MS_MAX = 2 * 60_000;
-const PENDING_MS = 24 * 3_600_000;
+export const CLOCK_AHEAD_MS_MAX = 2 * 60_000;
+export const PENDING_MS = 24 * 3_600_000;
 /** Added to the epoch of an admin key, so that one number names any key's epoch. */
 const ADMIN = 2 ** 32;
 
@@ -46,6 +46,15 @@ export const attestationShape = s.object({
   }),
   signature: s.hexOf(64),
 });
+const chatAttestationShape = s.object({
+  custodian: s.name,
+  home: s.name,
+  chat: s.id,
+  time_ms: s.count,
+  first_epochs: s.optional(s.list(u32)),
+  oldest_ms: s.optional(s.count),
+  signature: s.hexOf(64),
+});
 export const reportShape = s.object({
   recorded_ms: s.count,
   kept_by_others: s.flag,
@@ -58,14 +67,24 @@ export const reportShape = s.object({
 export const proofShape = s.object({
   deletion: reportShape,
   attestations: s.list(attestationShape, 16_384),
+  chat_attestations: s.optional(s.list(chatAttestationShape, 64)),
 });
 
 type Key = s.Of<typeof keyShape>;
 export type Attestation = s.Of<typeof attestationShape>;
-export type Proof = s.Of<typeof proofShape>;
+/** Says which keys of a chat a custodian holds at present. */
+export type ChatAttestation = s.Of<typeof chatAttestationShape>;
+export interface Proof {
+  deletion: s.Of<typeof reportShape>;
+  attestations: Attestation[];
+  chat_attestations?: ChatAttestation[] | undefined;
+}
+/** What an attestation of either kind says about the chat's remaining keys. */
+type Holdings = Pick<ChatAttestation, "custodian" | "time_ms" | "first_epochs" | "oldest_ms">;
 
 /** What the device has signed. */
 export interface SignedDeletion {
+  home?: string;
   chat: string;
   what?: string;
   epochs: readonly (readonly [epoch: number, round: number])[];
@@ -108,8 +127,22 @@ export function attestationBytes(deployment: string, a: Omit<Attestation, "signa
   );
 }
 
+export function chatAttestationBytes(deployment: string, a: Omit<ChatAttestation, "signature">) {
+  const { id, integer, list, optional, text } = codec;
+  return codec.signed(
+    "quorate/chat-keys/1",
+    id(deployment),
+    text(a.custodian),
+    text(a.home),
+    id(a.chat),
+    integer(a.time_ms),
+    optional(a.first_epochs?.map(integer), list),
+    optional(a.oldest_ms, integer),
+  );
+}
+
 const ofKey = (all: readonly Attestation[], key: Key) => all.filter((a) => a.key_id === key.key_id);
-const signers = (all: readonly Attestation[]) => all.map((a) => a.custodian);
+const signers = (all: readonly { custodian: string }[]) => all.map((a) => a.custodian);
 
 /** Returns who may hold shares of a key, also after the moves that attestations name. */
 function spread(key: Key, attestations: readonly Attestation[]) {
@@ -139,14 +172,24 @@ class Judge {
   readonly #earliestMs: number;
   /** A key that was made from this time on is newer than the deletion. */
   readonly #newMs: number;
+  /** The attestations of the chat from after the statement. Empty unless that ends epochs. */
+  readonly #ofChat: readonly Holdings[];
 
-  constructor(known: readonly Policy[], signed: SignedDeletion, report: Proof["deletion"]) {
+  constructor(
+    known: readonly Policy[],
+    signed: SignedDeletion,
+    report: Proof["deletion"],
+    ofChat: readonly ChatAttestation[],
+  ) {
     this.#known = known;
     this.#signed = signed;
     this.#epochs = signed.epochs.map(([epoch]) => epoch);
     this.#keys = report.keys;
     this.#earliestMs = signed.at_ms + (signed.pending ? PENDING_MS : 0) - CLOCK_AHEAD_MS_MAX;
     this.#newMs = Math.max(Math.min(report.recorded_ms, signed.at_ms), this.#earliestMs);
+    this.#ofChat = ofChat.filter(
+      (a) => a.home === signed.home && a.chat === signed.chat && a.time_ms >= this.#earliestMs,
+    );
   }
 
   /** Whether the statement permits destroying the keys of `epoch`. */
@@ -196,9 +239,12 @@ class Judge {
     // Custodians also attest a key id that they never had, which a home could invent.
     const held = all.filter((a) => a.policy && this.#covers(a.epoch));
     const named = endsEpochs(this.#signed) ? [] : this.#epochs;
+    // A timer may have destroyed the keys earlier, and the home forgets them after a year.
+    const hasKeys = this.#keys.length > 0;
+    const isChatAttested = this.#ofChat.length > 0 && (held.length > 0 || !hasKeys);
     let isUnreadable =
       named.every((epoch) => held.some((a) => a.epoch === epoch)) &&
-      held.some((a) => a.time_ms >= this.#earliestMs);
+      (isChatAttested || held.some((a) => a.time_ms >= this.#earliestMs));
     for (const key of this.#keys) {
       const attestations = ofKey(all, key);
       const had = signers(attestations.filter((a) => a.policy));
@@ -213,30 +259,35 @@ class Judge {
         holders.set(name, own && before && [...before, own]);
       }
     }
-    let isPurged = [...holders.values()].every((own) => own?.every((a) => a.purged));
+    let isPurged = hasKeys && [...holders.values()].every((own) => own?.every((a) => a.purged));
     let clearedBeforeMs: number | undefined;
     if (endsEpochs(this.#signed)) {
       const { what, at_ms } = this.#signed;
       // The home could leave an epoch out of its report. A custodian cannot search a huge chat.
-      const recent = all.filter((a) => a.time_ms >= this.#earliestMs);
+      const recent = all
+        .filter((a) => a.time_ms >= this.#earliestMs)
+        .map((a): Holdings => ({ ...a, ...a.remaining }))
+        .concat(this.#ofChat);
       // The home proposes the last epoch of a `clear`, so the age of the remaining keys counts, too.
-      const beforeMs = (a: Attestation) =>
-        Math.min(a.remaining.oldest_ms ?? at_ms, a.time_ms, at_ms);
+      const beforeMs = (a: Holdings) => Math.min(a.oldest_ms ?? at_ms, a.time_ms, at_ms);
       const counting = recent
-        .filter((a) => !a.remaining.first_epochs?.some((epoch) => this.#covers(epoch)))
+        .filter((a) => !a.first_epochs?.some((epoch) => this.#covers(epoch)))
         .filter((a) =>
-          what === "clear"
-            ? beforeMs(a) >= at_ms - CLOCK_AHEAD_MS_MAX
-            : a.remaining.oldest_ms === undefined,
+          what === "clear" ? beforeMs(a) >= at_ms - CLOCK_AHEAD_MS_MAX : a.oldest_ms === undefined,
         )
         .sort((a, b) => beforeMs(b) - beforeMs(a));
       const spreads = this.#keys.map((key) => spread(key, ofKey(all, key)));
       const cleared = [...new Set(signers(counting))];
       // During a move, the unlisted epochs may be only at the new custodians.
       const present = this.#known[0]!;
-      const blocks = (names: string[]) =>
-        spreads.some((key) => !key.opens(without(key.holders, names))) &&
-        !present.opens(without(present.custodians, names));
+      const blocks = (names: string[]) => {
+        const isBlocked = (policy: Policy) => !policy.opens(without(policy.custodians, names));
+        // Without a key, nothing shows under which policy the chat was kept.
+        const blocksKeys = hasKeys
+          ? spreads.some((key) => !key.opens(without(key.holders, names)))
+          : this.#known.every(isBlocked);
+        return blocksKeys && isBlocked(present);
+      };
       const last = cleared.find((_, n) => blocks(cleared.slice(0, n + 1)));
       const latest = counting.find((a) => a.custodian === last);
       isUnreadable &&= latest !== undefined;
@@ -256,7 +307,10 @@ export async function judgeProof(
 ): Promise<Verdict> {
   const bytesOf = (a: Attestation) => attestationBytes(trust.deployment, a);
   const valid = await signedByPresentKeys(trust, proof.attestations, bytesOf);
-  const judge = new Judge(trust.policies, signed, proof.deletion);
+  const given = (endsEpochs(signed) && proof.chat_attestations) || [];
+  const chatBytesOf = (a: ChatAttestation) => chatAttestationBytes(trust.deployment, a);
+  const ofChat = given.length > 0 ? await signedByPresentKeys(trust, given, chatBytesOf) : [];
+  const judge = new Judge(trust.policies, signed, proof.deletion, ofChat);
   const usable = valid.filter((a) => judge.fits(a));
   const verdict = judge.judge(usable);
   if (verdict.level !== "hidden") return verdict;

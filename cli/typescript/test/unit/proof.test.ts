@@ -5,8 +5,10 @@ import { canonical as spell } from "../../src/core/payload.ts";
 import { policyShape } from "../../src/core/policy.ts";
 import {
   type Attestation,
+  type ChatAttestation,
   type Proof,
   attestationBytes,
+  chatAttestationBytes,
   judgeProof,
 } from "../../src/core/proof.ts";
 import { statementHash } from "../../src/core/statement.ts";
@@ -66,10 +68,16 @@ async function verdictOf(
   epochs = [4],
   what = "own",
   policies = trust.policies,
+  ofChat: Promise<ChatAttestation>[] = [],
 ) {
   const deletion = { recorded_ms: AT_MS, keys } as Proof["deletion"];
-  const proof = { deletion, attestations: await Promise.all(attestations) };
+  const proof = {
+    deletion,
+    attestations: await Promise.all(attestations),
+    chat_attestations: await Promise.all(ofChat),
+  };
   const signed = {
+    home: "ae",
     chat: CHAT,
     what,
     epochs: epochs.map((epoch) => [epoch, 1] as const),
@@ -156,6 +164,59 @@ test("a proof about unlisted epochs must block the present policy", async () => 
     assert.equal(await levelOf(none, [KEY], [4], what, policies), "hidden");
     assert.equal(await levelOf(none, [KEY], [4], what), "unreadable");
   }
+});
+
+/** Attests that these custodians hold no key of the chat, just after the statement. */
+const emptyAt = (names: string[], fields: Partial<ChatAttestation> = {}) =>
+  names.map(async (custodian) => {
+    const about = { custodian, home: "ae", chat: CHAT, time_ms: AT_MS + 5 };
+    const a = { ...about, first_epochs: [], oldest_ms: undefined, ...fields };
+    const signature = await (await logKey(custodian)).sign(chatAttestationBytes(DEPLOYMENT, a));
+    return { ...a, signature: hex(signature) };
+  });
+const expired = (names = NAMES) => all({ time_ms: AT_MS - 3_600_000, ...holding() }, names);
+
+test("attestations of the chat prove its end after a timer has destroyed its keys", async () => {
+  for (const what of ["clear", "chat"]) {
+    for (const [attesting, level] of [
+      [0, "hidden"],
+      [1, "hidden"],
+      [2, "unreadable"],
+    ] as const) {
+      const ofChat = emptyAt(NAMES.slice(0, attesting));
+      assert.equal(await levelOf(expired(), [KEY], [4], what, undefined, ofChat), level);
+      assert.equal(await levelOf([], [], [4], what, undefined, ofChat), level);
+    }
+  }
+});
+
+test("forged or replayed attestations of the chat prove nothing", async () => {
+  const faults: Partial<ChatAttestation>[] = [
+    { chat: OTHER },
+    { home: "us" },
+    { time_ms: AT_MS - 3_600_000 },
+    { custodian: "ch" },
+    { first_epochs: [4] },
+    { first_epochs: [5], oldest_ms: AT_MS - 3_600_000 },
+  ];
+  const forged = emptyAt(NAMES, { oldest_ms: 1 }).map(async (a) => ({
+    ...(await a),
+    oldest_ms: undefined,
+  }));
+  const empty = emptyAt(NAMES);
+  for (const what of ["clear", "chat"]) {
+    for (const ofChat of [forged, ...faults.map((fields) => emptyAt(NAMES, fields))])
+      assert.equal(await levelOf(expired(), [KEY], [4], what, undefined, ofChat), "hidden");
+    assert.equal(await levelOf(expired(["ch"]), [KEY], [4], what, undefined, empty), "hidden");
+  }
+  assert.equal(await levelOf(expired(), [KEY], [4], "own", undefined, empty), "hidden");
+});
+
+test("a custodian that joined later completes the proof of a whole chat", async () => {
+  const none = all({ remaining: { ...holding().remaining, first_epochs: [] } });
+  const policies = [policyOf(2, ["ch", "nz", "uy"]), POLICY];
+  assert.equal(await levelOf(none, [KEY], [4], "clear", policies, emptyAt(["nz"])), "unreadable");
+  assert.equal(await levelOf([], [], [4], "clear", policies, emptyAt(["ch", "nz"])), "hidden");
 });
 
 test("the epoch of a former revision may keep the key that its edit made", async () => {

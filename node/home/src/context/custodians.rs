@@ -294,6 +294,15 @@ impl Custodians {
         }
     }
 
+    /// Whether the custodian knows the requests of a feature level. Asks it, unless that is known.
+    pub async fn has_level(&self, id: &CustodianId, level: u32, wait_ms: u64) -> bool {
+        let has_it = || self.state(id).feature_level >= Some(level);
+        if !has_it() {
+            self.probe(id, wait_ms).await;
+        }
+        has_it()
+    }
+
     /// Whether the custodian's leader answered recently. Feed polling keeps this current.
     pub fn answers(&self, id: &CustodianId) -> bool {
         let at = self.descriptor(id).ok().and_then(|_| self.state(id).answered_at);

@@ -19,8 +19,8 @@ use quorate_protocol::api::sync::DeleteMark;
 use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen};
 use quorate_protocol::api::{
     DeletionTarget, Edit, EditMessage, GetChatTip, GetDeletion, GetDeletionProof, ListInvites,
-    PlanDeletion, PostDeletion, PostStatement, RetryDeletion, SearchMessages, SearchRequest,
-    SubmitDeletion,
+    ListUnfinishedDeletions, PlanDeletion, PostDeletion, PostStatement, RetryDeletion,
+    SearchMessages, SearchRequest, SubmitDeletion,
 };
 use serde_json::Value;
 use std::path::Path;
@@ -89,7 +89,7 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
         // Former admins may cancel, too, but this deletion was never pending.
         "cancel_deletion" if actor.rank != Rank::Stranger => "statement_not_pending",
         _ if !is_member => "not_member",
-        "plan_deletion" | "delete for me" | "pending_deletions" => OK,
+        "plan_deletion" | "delete for me" | "pending_deletions" | "unfinished_deletions" => OK,
         "delete chat" => only_if(is_creator || kind == "dialogue", "statement_role_missing"),
         "show_chat" | "members" | "page" | "message" | "events" | "drill" => OK,
         "objects" | "object" | "content" | "upload" | "abandon" | "delete own" => OK,
@@ -322,6 +322,7 @@ impl Scene {
             "deletion" => outcome(client.call(&GetDeletion { chat, deletion }).await),
             "deletion_proof" => outcome(client.call(&GetDeletionProof { chat, deletion }).await),
             "pending_deletions" => outcome(client.pending_deletions(chat).await),
+            "unfinished_deletions" => outcome(client.call(&ListUnfinishedDeletions { chat }).await),
             "cancel_deletion" => {
                 let named = quorate_protocol::api::PendingDeletion {
                     id: deletion,

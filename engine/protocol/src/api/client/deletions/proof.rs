@@ -10,10 +10,14 @@
 //! That set must also block the charter's present policy, because during a move the home could
 //! report only the keys of the old custodians. Custodians do not refuse a `clear` that ends too
 //! early: that would destroy fewer keys, and prove nothing.
+//!
+//! A [`ChatAttestation`] says the same about the remaining keys, and counts in the same way. It
+//! is the only evidence from after the statement if a timer has destroyed the keys before, and the
+//! only evidence of a custodian that has joined since.
 
 use super::{Deletion, DeletionLevel, OldKey, ShareStatus};
 use crate::api::registry;
-use crate::erasure::Attestation;
+use crate::erasure::{Attestation, ChatAttestation};
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
@@ -21,7 +25,9 @@ use quorate_authz::identity::device_id;
 use quorate_authz::periods::{CustodianKeys, KeyStanding};
 use quorate_core::crypto::labels::{SIGN_DELETION, SIGN_DELETION_REPORT};
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, DeploymentId, KeyEpoch, KeyId, KeyPurpose, PublicKey};
+use quorate_core::types::{
+    CustodianId, DeploymentId, EpochNo, KeyEpoch, KeyId, KeyPurpose, PublicKey, WallMs,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -34,6 +40,9 @@ pub struct DeletionProof {
     pub deletion: Deletion,
     /// Each custodian's newest attestation for each key (`docs/format.md`).
     pub attestations: Vec<Attestation>,
+    /// Only for `clear` and `chat`: which keys of the chat each custodian holds at present.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub chat_attestations: Vec<ChatAttestation>,
     /// Shows that the home accepted the statement from a member, and chose these keys.
     pub home_signature: ReportSignature,
 }
@@ -81,6 +90,24 @@ impl DeletionProof {
         crate::signature::signed(SIGN_DELETION_REPORT, &fields)
     }
 
+    /// Says for each of a custodian's attestations, of both kinds, whether `log_key` signed it.
+    pub fn signed_with<'a>(
+        &'a self,
+        (deployment, custodian): (&'a DeploymentId, &'a CustodianId),
+        log_key: &'a [u8; 32],
+    ) -> impl Iterator<Item = bool> + 'a {
+        let of_keys = self.attestations.iter().filter(move |a| a.custodian == *custodian);
+        let of_chat = self.chat_attestations.iter().filter(move |a| a.custodian == *custodian);
+        let of_keys = of_keys.map(move |a| a.verify(deployment, log_key).is_ok());
+        of_keys.chain(of_chat.map(move |a| a.verify(deployment, log_key).is_ok()))
+    }
+
+    /// Returns the custodians that the attestations of both kinds name.
+    pub fn attesters(&self) -> BTreeSet<&CustodianId> {
+        let of_keys = self.attestations.iter().map(|a| &a.custodian);
+        of_keys.chain(self.chat_attestations.iter().map(|a| &a.custodian)).collect()
+    }
+
     /// Returns the deletion with the level that the attestations support.
     ///
     /// `log_keys` and `policies` must come from descriptors and a policy file, not from the home.
@@ -92,19 +119,29 @@ impl DeletionProof {
         log_keys: &BTreeMap<CustodianId, CustodianKeys>,
         policies: &[Policy],
     ) -> Result<Deletion, DeletionProofError> {
-        let mandate = self.mandate(deployment).ok_or(DeletionProofError::Statement)?;
+        let mandate =
+            signed_mandate(&self.statement, deployment).ok_or(DeletionProofError::Statement)?;
         let keys = BTreeMap::from_iter(self.deletion.keys.iter().map(|key| (key.key_id, key)));
-        let check = ProofCheck { report: &self.deletion, mandate: &mandate, keys, policies };
         // A home can omit any attestation, so ignoring one gives it no new power.
         let (mut usable, mut ignored) = (Vec::new(), BTreeMap::new());
+        let (signed, mut of_chat) = (mandate.deletion(), Vec::new());
+        for a in self.chat_attestations.iter().filter(|_| signed.what.ends_epochs()) {
+            let Some(periods) = log_keys.get(&a.custodian) else { continue };
+            let is_other = (&a.home, a.chat) != (&signed.home, signed.chat);
+            let fault = fault_of_signature(periods, |key| a.verify(deployment, key).is_ok())
+                .or_else(|| is_other.then(|| "it is about another chat or home".to_owned()));
+            match fault {
+                Some(reason) => _ = ignored.insert(a.custodian.clone(), reason),
+                None => of_chat.push(Holdings::from(a)),
+            }
+        }
+        let check =
+            ProofCheck { report: &self.deletion, mandate: &mandate, keys, policies, of_chat };
         for a in &self.attestations {
             // A custodian whose descriptor is missing counts as one that has not attested.
             let Some(periods) = log_keys.get(&a.custodian) else { continue };
-            let fault = match periods.signer(|of| a.verify(deployment, &of.log_key.0).is_ok()) {
-                Some((_, KeyStanding::Present)) => check.fault_of(a),
-                Some(_) => Some("its key is retired; ask the home for a new proof".to_owned()),
-                None => Some("it is not signed with the present key; get a new proof".to_owned()),
-            };
+            let fault = fault_of_signature(periods, |key| a.verify(deployment, key).is_ok())
+                .or_else(|| check.fault_of(a));
             match fault {
                 Some(reason) => _ = ignored.insert(a.custodian.clone(), reason),
                 None => usable.push(a),
@@ -136,12 +173,51 @@ impl DeletionProof {
         verified.ignored.extend(ignored.into_iter().map(IgnoredAttestation::from));
         Ok(verified)
     }
+}
 
-    fn mandate(&self, deployment: &DeploymentId) -> Option<Mandate> {
-        let mandate = Mandate::read(&Envelope::from(&self.statement)).ok()?;
-        let signers = mandate.envelope().signers(SIGN_DELETION, deployment).ok()?;
-        let device = mandate.deletion().device;
-        signers.iter().any(|key| device_id(&PublicKey(*key)) == device).then_some(mandate)
+/// Reads a deletion statement, if the device that it names has signed it.
+///
+/// That does not show that the device belongs to the account, or the account to the chat.
+pub(super) fn signed_mandate(
+    statement: &registry::Statement,
+    deployment: &DeploymentId,
+) -> Option<Mandate> {
+    let mandate = Mandate::read(&Envelope::from(statement)).ok()?;
+    let signers = mandate.envelope().signers(SIGN_DELETION, deployment).ok()?;
+    let device = mandate.deletion().device;
+    signers.iter().any(|key| device_id(&PublicKey(*key)) == device).then_some(mandate)
+}
+
+/// Returns why a signature does not count, unless the custodian's present log key made it.
+fn fault_of_signature(keys: &CustodianKeys, is_by: impl Fn(&[u8; 32]) -> bool) -> Option<String> {
+    match keys.signer(|of| is_by(&of.log_key.0)) {
+        Some((_, KeyStanding::Present)) => None,
+        Some(_) => Some("its key is retired; ask the home for a new proof".to_owned()),
+        None => Some("it is not signed with the present key; get a new proof".to_owned()),
+    }
+}
+
+/// What an attestation of either kind says about the chat's remaining keys.
+#[derive(Clone, Copy)]
+struct Holdings<'a> {
+    custodian: &'a CustodianId,
+    time_ms: WallMs,
+    first_epochs: Option<&'a [EpochNo]>,
+    oldest_ms: Option<WallMs>,
+}
+
+impl<'a> From<&'a Attestation> for Holdings<'a> {
+    fn from(a: &'a Attestation) -> Self {
+        let (first_epochs, oldest_ms) =
+            (a.remaining.first_epochs.as_deref(), a.remaining.oldest_ms);
+        Self { custodian: &a.custodian, time_ms: a.time_ms, first_epochs, oldest_ms }
+    }
+}
+
+impl<'a> From<&'a ChatAttestation> for Holdings<'a> {
+    fn from(a: &'a ChatAttestation) -> Self {
+        let (first_epochs, oldest_ms) = (a.first_epochs.as_deref(), a.oldest_ms);
+        Self { custodian: &a.custodian, time_ms: a.time_ms, first_epochs, oldest_ms }
     }
 }
 
@@ -151,6 +227,8 @@ struct ProofCheck<'a> {
     mandate: &'a Mandate,
     keys: BTreeMap<KeyId, &'a OldKey>,
     policies: &'a [Policy],
+    /// From the valid attestations of the chat. Empty unless the statement ends epochs.
+    of_chat: Vec<Holdings<'a>>,
 }
 
 impl ProofCheck<'_> {
@@ -192,8 +270,8 @@ impl ProofCheck<'_> {
         id.made_ms() >= recorded_ms.min(signed.at_ms).max(earliest_ms)
     }
 
-    fn follows_statement(&self, a: &Attestation) -> bool {
-        a.time_ms.saturating_add(STATEMENT_AHEAD_MS_MAX) >= self.mandate.deletion().begins_ms()
+    fn follows_statement(&self, time_ms: WallMs) -> bool {
+        time_ms.saturating_add(STATEMENT_AHEAD_MS_MAX) >= self.mandate.deletion().begins_ms()
     }
 
     /// Computes the level that these attestations support, given the keys that remain.
@@ -249,20 +327,30 @@ impl ProofCheck<'_> {
         let unattested =
             named.filter(|epoch| held.iter().all(|a| a.epoch != KeyEpoch::Content(*epoch)));
         missing.extend(unattested.map(|epoch| format!("attestations of epoch {epoch}")));
+        // A timer may have destroyed the keys earlier, and the home forgets them after a year.
+        let is_chat_attested = self.of_chat.iter().any(|a| self.follows_statement(a.time_ms))
+            && (!held.is_empty() || keys.is_empty());
         if signed.only_hides() {
             missing.insert("the proof of the later deletion that destroyed its keys".to_owned());
-        } else if !held.iter().any(|a| self.follows_statement(a)) {
+        } else if !is_chat_attested && !held.iter().any(|a| self.follows_statement(a.time_ms)) {
             missing.insert("an attestation from after the statement".to_owned());
         }
         let Deletion { recorded_ms, kept_by_others, admins_until_ms, .. } = *self.report;
         let facts = Deletion {
             kept_by_others,
             admins_until_ms,
+            not_covered: self.report.not_covered.clone(),
             ..Deletion::new(self.mandate, recorded_ms)
         };
         // These can only lower the level, so they need no signature.
         let Deletion { pending_until_ms, cancelled_ms, .. } = *self.report;
         let mut verified = Deletion { pending_until_ms, cancelled_ms, ..facts }.with_keys(keys);
+        let is_due = verified.level == DeletionLevel::Hidden && !verified.has_readers();
+        if is_due && is_chat_attested && self.report.keys.is_empty() {
+            // The checks below lower it again, unless enough custodians hold no key.
+            verified.level = DeletionLevel::Unreadable;
+            verified.waits_for.push("attestations of keys that the home has forgotten".to_owned());
+        }
         if verified.level > DeletionLevel::Hidden && !missing.is_empty() {
             (verified.level, verified.waits_for) = (DeletionLevel::Hidden, Vec::from_iter(missing));
         }
@@ -284,19 +372,21 @@ impl ProofCheck<'_> {
         let (is_clear, mut times) = (signed.what == DeletionScope::Clear, BTreeSet::new());
         let (mut recent, mut empty, mut unsure) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        for a in all.iter().filter(|a| a.chat == signed.chat && self.follows_statement(a)) {
+        let of_keys = all.iter().filter(|a| a.chat == signed.chat).map(|a| Holdings::from(*a));
+        let both = of_keys.chain(self.of_chat.iter().copied());
+        for a in both.filter(|a| self.follows_statement(a.time_ms)) {
             recent.insert(a.custodian.clone());
             // An attestation says nothing about keys that arrived after it.
-            let before_ms = a.remaining.oldest_ms.unwrap_or(u64::MAX).min(a.time_ms);
+            let before_ms = a.oldest_ms.unwrap_or(u64::MAX).min(a.time_ms);
             // This works even in a chat with too many keys to search.
             let holds_deleted_key = match is_clear {
                 true => before_ms.saturating_add(STATEMENT_AHEAD_MS_MAX) < signed.at_ms,
-                false => a.remaining.oldest_ms.is_some(),
+                false => a.oldest_ms.is_some(),
             };
             if holds_deleted_key {
                 continue;
             }
-            match &a.remaining.first_epochs {
+            match a.first_epochs {
                 Some(epochs) if epochs.iter().any(|epoch| signed.covers(*epoch)) => continue,
                 Some(_) => empty.insert(a.custodian.clone()),
                 None => unsure.insert(a.custodian.clone()),
@@ -304,10 +394,14 @@ impl ProofCheck<'_> {
             times.insert((before_ms.min(signed.at_ms), a.custodian.clone()));
         }
         let blocks = |set: &BTreeSet<CustodianId>| {
+            let is_blocked = |policy: &Policy| !policy.satisfied_by(&(&policy.custodians() - set));
+            // Without a key, nothing shows under which policy the chat was kept.
+            let blocks_keys = match verified.keys.is_empty() {
+                true => self.policies.iter().all(is_blocked),
+                false => verified.keys.iter().any(|key| !key.opens(&(&key.custodians() - set))),
+            };
             // During a move, the unlisted epochs may be only at the new custodians.
-            let present = self.policies.first();
-            verified.keys.iter().any(|key| !key.opens(&(&key.custodians() - set)))
-                && present.is_some_and(|policy| !policy.satisfied_by(&(&policy.custodians() - set)))
+            blocks_keys && self.policies.first().is_some_and(is_blocked)
         };
         let cleared = &empty | &unsure;
         let (is_proven, is_blocked) = (blocks(&empty), blocks(&cleared));

@@ -1,5 +1,5 @@
 use super::*;
-use crate::erasure::{Attestation, RemainingKeys};
+use crate::erasure::{Attestation, ChatAttestation, DeletionConfirmation, RemainingKeys};
 use quorate_authz::deletion::{self, Mandate};
 use quorate_authz::identity::device_id;
 use quorate_authz::periods::{CustodianKeys, KeyPeriod};
@@ -140,6 +140,7 @@ fn proof_of(
         statement: (&statement).into(),
         home_signature: ReportSignature::default(),
         attestations: (0..attesting).map(attest).collect(),
+        chat_attestations: Vec::new(),
         deletion: Deletion::new(&Mandate::read(&statement).unwrap(), SIGNED_MS)
             .with_keys(vec![key]),
     }
@@ -169,7 +170,7 @@ fn log_keys(now_ms: u64) -> BTreeMap<CustodianId, CustodianKeys> {
         };
         (custodian(n), CustodianKeys { present: Some(period), retired: Vec::new() }.at(now_ms))
     };
-    (0..3).map(keys).collect()
+    (0..5).map(keys).collect()
 }
 
 #[test]
@@ -436,4 +437,165 @@ fn attestations_and_keys_from_its_pending_day_do_not_prove_a_deletion() {
         proof.statement = (&pending.sign(&signing_key(99)).unwrap()).into();
         assert_eq!(verify(&proof).unwrap().level, level);
     }
+}
+
+#[test]
+fn a_verified_deletion_keeps_what_the_home_reports_as_not_covered() {
+    let mut proof = proof(3, |_| {});
+    proof.deletion.not_covered = vec!["annotations".to_owned()];
+    assert_eq!(verify(&proof).unwrap().not_covered, ["annotations"]);
+}
+
+/// Makes attestations that these custodians hold no key of the chat, just after the statement.
+fn chat_attestations(
+    custodians: std::ops::Range<u8>,
+    change: impl Fn(&mut ChatAttestation),
+) -> Vec<ChatAttestation> {
+    let attest = |n| {
+        let mut attestation = ChatAttestation {
+            custodian: custodian(n),
+            home: HomeId::new("ae").unwrap(),
+            chat: CHAT,
+            time_ms: SIGNED_MS + 1,
+            first_epochs: Some(Vec::new()),
+            oldest_ms: None,
+            signature: HexBytes([0; 64]),
+        };
+        change(&mut attestation);
+        attestation.sign(&DEPLOYMENT, &signing_key(n))
+    };
+    custodians.map(attest).collect()
+}
+
+/// Makes a proof whose key a timer has destroyed an hour before the statement.
+fn expired(what: DeletionScope, chat_attestations: Vec<ChatAttestation>) -> DeletionProof {
+    DeletionProof { chat_attestations, ..proof_of(what, 3, |a| a.time_ms -= 3_600_000) }
+}
+
+#[test]
+fn attestations_of_the_chat_prove_its_end_after_a_timer_has_destroyed_its_keys() {
+    use DeletionLevel::{Hidden, Unreadable};
+    for what in [DeletionScope::Clear, DeletionScope::Chat] {
+        for (attesting, level) in [(0, Hidden), (1, Hidden), (2, Unreadable)] {
+            let mut proof = expired(what, chat_attestations(0..attesting, |_| {}));
+            let verified = verify(&proof).unwrap();
+            assert_eq!(verified.level, level, "{what:?}");
+            let is_dated = what == DeletionScope::Clear && level == Unreadable;
+            assert_eq!(verified.cleared_before_ms, is_dated.then_some(SIGNED_MS));
+            proof.deletion.keys.clear();
+            proof.attestations.clear();
+            assert_eq!(verify(&proof).unwrap().level, level, "the home has forgotten the keys");
+        }
+    }
+}
+
+#[test]
+fn forged_or_replayed_attestations_of_the_chat_prove_nothing() {
+    use DeletionScope::{Anyone, Chat, Clear};
+    let faults: [&dyn Fn(&mut ChatAttestation); 6] = [
+        &|a| a.chat = ChatId([0; 32]),
+        &|a| a.home = HomeId::new("us").unwrap(),
+        &|a| a.time_ms -= 3_600_000,
+        &|a| a.custodian = custodian(0),
+        &|a| a.first_epochs = Some(vec![4]),
+        &|a| (a.first_epochs, a.oldest_ms) = (Some(vec![5]), Some(SIGNED_MS - 3_600_000)),
+    ];
+    let is_hidden = |proof: &DeletionProof| verify(proof).unwrap().level == DeletionLevel::Hidden;
+    for what in [Clear, Chat] {
+        for (n, fault) in faults.iter().enumerate() {
+            assert!(is_hidden(&expired(what, chat_attestations(0..3, fault))), "{what:?} {n}");
+        }
+        let mut forged = expired(what, chat_attestations(0..3, |a| a.oldest_ms = Some(1)));
+        forged.chat_attestations.iter_mut().for_each(|a| a.oldest_ms = None);
+        assert!(is_hidden(&forged));
+        let mut unattested = expired(what, chat_attestations(0..3, |_| {}));
+        unattested.attestations.truncate(1);
+        assert!(is_hidden(&unattested), "a reported key still needs its own attestations");
+    }
+    assert!(is_hidden(&expired(Anyone, chat_attestations(0..3, |_| {}))));
+}
+
+#[test]
+fn custodians_that_joined_later_complete_the_proof_of_a_whole_chat() {
+    use DeletionLevel::{Hidden, Unreadable};
+    let policies = [2..5, 0..3].map(|leaves| old_key(gate(2, leaves, &[])).policy);
+    let level =
+        |proof: &DeletionProof| proof.verify(&DEPLOYMENT, &log_keys(0), &policies).unwrap().level;
+    for what in [DeletionScope::Clear, DeletionScope::Chat] {
+        let mut proof = proof_of(what, 3, |_| {});
+        assert_eq!(level(&proof), Hidden);
+        proof.chat_attestations = chat_attestations(3..5, |_| {});
+        assert_eq!(level(&proof), Unreadable);
+        proof.deletion.keys.clear();
+        proof.attestations.clear();
+        assert_eq!(level(&proof), Hidden, "the former custodians may hold every key");
+    }
+}
+
+/// Returns a deletion of device 99, which the first `confirming` custodians confirm.
+fn unfinished(confirming: u8, change: impl Fn(&mut deletion::Deletion)) -> UnfinishedDeletion {
+    let hiding = proof_of(DeletionScope::Own, 0, |_| {}).statement;
+    let mut d = Mandate::read(&(&hiding).into()).unwrap().deletion().clone();
+    change(&mut d);
+    let statement = d.sign(&signing_key(99)).unwrap();
+    let about = (d.chat, StatementHash(statement.hash()));
+    let confirm =
+        |n| DeletionConfirmation::sign((&DEPLOYMENT, custodian(n)), about, &signing_key(n));
+    let confirmations = (0..confirming).map(confirm).collect();
+    UnfinishedDeletion { statement: (&statement).into(), confirmations }
+}
+
+/// Whether `device` would finish it, when the custodians' keys are as at `keys_ms`.
+fn justifies(deletion: &UnfinishedDeletion, device: u8, keys_ms: u64) -> bool {
+    let by = DeletionFinisher {
+        deployment: &DEPLOYMENT,
+        home: &HomeId::new("ae").unwrap(),
+        chat: CHAT,
+        device: device_id(&PublicKey(signing_key(device).public())),
+        now_ms: SIGNED_MS,
+        log_keys: &log_keys(keys_ms),
+        policies: &[old_key(gate(2, 0..3, &[])).policy],
+        lost: &BTreeSet::new(),
+    };
+    deletion.verify(&by).is_some()
+}
+
+#[test]
+fn only_a_blocking_set_or_the_own_signature_justifies_a_rekey() {
+    let by_others = [0, 1, 2].map(|confirming| justifies(&unfinished(confirming, |_| {}), 98, 0));
+    assert_eq!(by_others, [false, false, true]);
+    assert!(justifies(&unfinished(0, |_| {}), 99, 0));
+    assert!(!justifies(&unfinished(3, |_| {}), 98, 1), "their keys are retired");
+
+    let own = device_id(&PublicKey(signing_key(98).public()));
+    assert!(!justifies(&unfinished(0, |d| d.device = own), 98, 0), "it only names this device");
+    let mut repeated = unfinished(1, |_| {});
+    repeated.confirmations.extend_from_within(..);
+    assert!(!justifies(&repeated, 98, 0));
+    repeated.confirmations[1].custodian = custodian(1);
+    assert!(!justifies(&repeated, 98, 0), "one custodian signs for another");
+
+    let mut replayed = unfinished(0, |d| d.nonce = Nonce([7; 16]));
+    replayed.confirmations = unfinished(3, |_| {}).confirmations;
+    assert!(!justifies(&replayed, 98, 0), "they confirm another deletion");
+    let id = Mandate::read(&(&replayed.statement).into()).unwrap().id();
+    replayed.confirmations.iter_mut().for_each(|c| c.deletion = id);
+    assert!(!justifies(&replayed, 98, 0), "they were changed");
+}
+
+#[test]
+fn no_signature_makes_another_statement_justify_a_rekey() {
+    let changes: [&dyn Fn(&mut deletion::Deletion); 6] = [
+        &|d| d.chat = ChatId([0; 32]),
+        &|d| d.home = HomeId::new("us").unwrap(),
+        &|d| d.at_ms -= deletion::ERASURE_LIFE_MS,
+        &|d| d.at_ms += 3_600_000,
+        &|d| (d.what, d.messages, d.epochs) = (DeletionScope::Rekey, Vec::new(), vec![(4, 1)]),
+        &|d| (d.what, d.pending, d.epochs) = (DeletionScope::Anyone, true, vec![(4, 1)]),
+    ];
+    for (n, change) in changes.iter().enumerate() {
+        let deletion = unfinished(3, change);
+        assert!(!justifies(&deletion, 98, 0) && !justifies(&deletion, 99, 0), "{n}");
+    }
+    assert!(justifies(&unfinished(3, |d| d.at_ms -= deletion::ERASURE_LIFE_MS - 1), 98, 0));
 }
