@@ -13,6 +13,7 @@
 pub mod card;
 mod chain;
 pub mod enrolment;
+mod finished;
 pub mod keystore;
 mod known_devices;
 pub mod location;

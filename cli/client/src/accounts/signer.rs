@@ -4,6 +4,7 @@
 //! only the chats and dates of that call: a home that is compromised meanwhile gets no more than that.
 
 use super::card::Tip;
+use super::finished::{DatedDeletion, FinishedDeletions};
 use crate::clock::Clock;
 use crate::exit::Failure;
 use crate::small_file::{self, read_limited};
@@ -81,6 +82,8 @@ pub struct Signer {
     cleanup: Once,
     /// Whether this process has called [`Self::use_home`].
     is_home_used: AtomicBool,
+    /// Used only without a keystore.
+    finished: Mutex<FinishedDeletions>,
 }
 
 impl std::fmt::Debug for Signer {
@@ -110,6 +113,7 @@ impl Signer {
             geneses_dir: OnceLock::new(),
             cleanup: Once::new(),
             is_home_used: AtomicBool::new(false),
+            finished: Mutex::default(),
         })
     }
 
@@ -145,6 +149,27 @@ impl Signer {
 
     fn used_home_file(&self) -> Option<PathBuf> {
         Some(self.keystore_dir()?.join(USED_HOMES_DIR).join(self.home.as_str()))
+    }
+
+    /// Whether this device has not signed a `rekey` for one of these deletions yet.
+    pub(crate) fn has_unfinished(&self, deletions: &[DatedDeletion]) -> Result<bool, Failure> {
+        let has_new = |list: &FinishedDeletions| deletions.iter().any(|each| list.is_new(each));
+        Ok(match self.finished_file() {
+            Some(file) => has_new(&FinishedDeletions::load(&file)?),
+            None => has_new(&self.finished.lock()),
+        })
+    }
+
+    /// Records durably that it signs a `rekey` for these deletions. Returns whether one was new.
+    pub(crate) fn note_finished(&self, deletions: &[DatedDeletion]) -> Result<bool, Failure> {
+        match self.finished_file() {
+            Some(file) => FinishedDeletions::note_in(&file, deletions, now_ms()),
+            None => Ok(self.finished.lock().note(deletions, now_ms())),
+        }
+    }
+
+    fn finished_file(&self) -> Option<PathBuf> {
+        Some(self.keystore_dir()?.join(format!("finished-deletions-{}.json", self.home)))
     }
 
     /// Derives the key of the name cache, which a keystore's passphrase thereby protects too.

@@ -7,7 +7,7 @@
 
 use super::card::Tip;
 use super::news::{Connect, TrustUpdater};
-use super::signer::now_ms;
+use super::signer::{Signer, now_ms};
 use crate::client::{Client, ClientOptions};
 use crate::exit::{Exit, Failure};
 use quorate_authz::chain::{Assurance, ChainId, Names, assurance};
@@ -15,7 +15,7 @@ use quorate_authz::deletion::Mandate;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::periods::{CustodianKeys, KeyPeriod, KeyStanding};
 use quorate_core::policy::Policy;
-use quorate_core::types::{CustodianId, DeploymentId, Nonce, WallMs};
+use quorate_core::types::{ChatId, CustodianId, DeploymentId, Nonce, WallMs};
 use quorate_deployment::config::{ClusterRole, Config};
 use quorate_deployment::layout::Layout;
 use quorate_deployment::pki::attest::{Attestation, attested_as_of, claimed_signer};
@@ -23,7 +23,10 @@ use quorate_deployment::pki::charter::Charter;
 use quorate_deployment::pki::trust::revisions::{Revisions, Trusted, is_former_file};
 use quorate_deployment::pki::{Descriptor, TrustStore};
 use quorate_deployment::trust_file::TrustFile;
-use quorate_protocol::api::{Deletion, DeletionProof, ShareStatus, StatementAck, StatementAcks};
+use quorate_protocol::api::{
+    Deletion, DeletionFinisher, DeletionProof, ShareStatus, StatementAck, StatementAcks,
+    UnfinishedDeletion,
+};
 use quorate_protocol::code::StatementCode;
 use quorate_protocol::erasure::AccountAttestation;
 use quorate_protocol::known_trust::KnownTrust;
@@ -269,11 +272,36 @@ impl TrustedCustodians {
     /// Like [`Self::updated`], for the attestations in a proof.
     pub async fn updated_for_proof(&self, proof: &DeletionProof) -> Self {
         let knows_all = |now: &Self| {
-            proof.attestations.iter().all(|a| {
-                now.log_key(&a.custodian).is_some_and(|key| a.verify(&now.deployment, key).is_ok())
+            proof.attesters().into_iter().all(|id| {
+                let signs_all = |key| proof.signed_with((&now.deployment, id), key).all(|is| is);
+                now.log_key(id).is_some_and(signs_all)
             })
         };
         self.update_until(&knows_all).await
+    }
+
+    /// Like [`Self::updated`], for the confirmations of unfinished deletions.
+    pub(crate) async fn updated_for_deletions(&self, all: &[UnfinishedDeletion]) -> Self {
+        let knows_all = |now: &Self| {
+            all.iter().flat_map(|deletion| &deletion.confirmations).all(|c| {
+                now.log_key(&c.custodian).is_some_and(|key| c.verify(&now.deployment, key).is_ok())
+            })
+        };
+        self.update_until(&knows_all).await
+    }
+
+    /// Returns what a device needs to verify the unfinished deletions of a chat.
+    pub(crate) fn finisher<'a>(&'a self, signer: &'a Signer, chat: ChatId) -> DeletionFinisher<'a> {
+        DeletionFinisher {
+            deployment: signer.deployment(),
+            home: signer.home(),
+            chat,
+            device: signer.device(),
+            now_ms: now_ms(),
+            log_keys: &self.keys,
+            policies: &self.policies,
+            lost: &self.lost,
+        }
     }
 
     /// Like [`Self::updated`], for the attestations of an account's erasure.
@@ -465,8 +493,7 @@ impl TrustedCustodians {
         let mut all = self.keys.clone();
         for (id, keys) in &mut all {
             let signer = keys.signer(|period| {
-                let mut own = proof.attestations.iter().filter(|a| a.custodian == *id);
-                own.any(|a| a.verify(&self.deployment, &period.log_key.0).is_ok())
+                proof.signed_with((&self.deployment, id), &period.log_key.0).any(|is| is)
             });
             keys.present = signer.map(|(period, _)| period.clone());
         }

@@ -22,6 +22,7 @@ mod search;
 mod settings;
 mod traffic;
 pub mod transport;
+mod unfinished;
 
 pub use deletions::Replacement;
 pub use error::ClientError;

@@ -5,4 +5,5 @@ mod crashes;
 mod mandates;
 mod old_images;
 pub(crate) mod pending;
+mod reports;
 pub(crate) mod timers;
