@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
 /// The first version of each feature level, from [`OLDEST_LEVEL`] on.
-const FIRST_VERSIONS: &[Version] = &[Version(0, 2, 0)];
+const FIRST_VERSIONS: &[Version] = &[Version(0, 2, 0), Version(0, 3, 0)];
 
 /// The level of 0.2.0, which is the first version with stable formats.
 pub const OLDEST_LEVEL: u32 = 3;

@@ -16,8 +16,7 @@ use unicode_normalization::char::is_combining_mark;
 pub const QUERY_WORDS_MAX: usize = 8;
 /// Longest query, before it is normalised.
 pub const QUERY_BYTES_MAX: usize = 256;
-/// How much of a text is searched, after it is folded.
-pub const TEXT_BYTES_MAX: usize = 16 << 10;
+
 /// Most characters that are normalised together. Unicode's stream-safe format allows 31.
 const CLUSTER_CHARS_MAX: usize = 32;
 /// Longest excerpt, without its ellipses.
@@ -203,7 +202,7 @@ fn is_sign(c: char) -> bool {
 
 /// Removes the differences that a search ignores: case, accents and vowel marks.
 ///
-/// The result has at most [`TEXT_BYTES_MAX`] bytes.
+/// The result can be eleven times as long, because one Arabic ligature stands for a phrase.
 pub fn fold(text: &str) -> String {
     let mut out = String::new();
     push_clusters(text, false, &mut out, &mut |_, _| {});
@@ -224,7 +223,7 @@ pub fn normalize(text: &str) -> String {
 pub fn push_normalized(text: &str, out: &mut String) {
     if text.is_ascii() {
         let start = out.len();
-        out.push_str(&text[..text.len().min(TEXT_BYTES_MAX)]);
+        out.push_str(text);
         out[start..].make_ascii_lowercase();
     } else {
         push_readings(text, out, |_, _| {});
@@ -247,10 +246,10 @@ fn push_clusters(
     out: &mut String,
     pushed: &mut impl FnMut(Range<usize>, usize),
 ) -> bool {
-    let (end_max, mut has_sign) = (out.len() + TEXT_BYTES_MAX, false);
+    let mut has_sign = false;
     let mut chars = text.char_indices().peekable();
     while let Some((start, first)) = chars.next() {
-        let (mut count, before) = (1, out.len());
+        let mut count = 1;
         while count < CLUSTER_CHARS_MAX && chars.next_if(|(_, c)| joins_previous(*c)).is_some() {
             count += 1;
         }
@@ -265,10 +264,7 @@ fn push_clusters(
             }
             None => push_cluster(&text[start..end], out),
         }
-        if out.len() > end_max {
-            out.truncate(before);
-            break;
-        }
+
         pushed(start..end, out.len());
     }
     has_sign
@@ -433,16 +429,15 @@ mod tests {
     }
 
     #[test]
-    fn queries_and_texts_have_limits() {
+    fn queries_have_limits_and_texts_have_none() {
         let error = |words: &str| Query::parse(words).err();
         assert_eq!(error(" \u{301}\n"), Some(QueryError::Empty));
         assert_eq!(error(&"a ".repeat(9)), Some(QueryError::TooManyWords));
         assert_eq!(error(&"a".repeat(257)), Some(QueryError::TooLong));
         assert_eq!((error(&"a ".repeat(8)), error(&"a".repeat(256))), (None, None));
         for filler in [" ", "я", "\u{fdfa}"] {
-            let text = format!("early {} late", filler.repeat(TEXT_BYTES_MAX));
-            assert!(normalize(&text).len() <= TEXT_BYTES_MAX);
-            assert!(marked("early", &text).is_some() && marked("late", &text).is_none());
+            let text = format!("early {} late", filler.repeat(17_000));
+            assert!(marked("early", &text).is_some() && marked("late", &text).is_some());
         }
     }
 

@@ -3,16 +3,14 @@
 //! They share ids, keys, timers, holds and deletions with messages. [`table::ANNOTATION_RUN`] says
 //! which ids they have, so one read counts or skips any number of consecutive ones.
 //!
-//! The home leaves annotations out unless a reader asks, so a client cannot forget to skip them. An
-//! annotation of a deleted message stays readable from old disks until its own epoch gets a new
-//! key. Replacing those keys at once would let one deletion open any number of epochs.
+//! The home leaves annotations out unless a reader asks, so a client cannot forget to skip them.
+//! They are [destroyed with their message](crate::deletion::dependents).
 
-use crate::deletion::withheld::hides;
 use crate::read;
 use crate::rows::{ChatRow, KvResult, RecordRow, table};
-use quorate_core::crypto::message::RecordKind;
+
 use quorate_core::types::kv::{Kv, KvRead};
-use quorate_core::types::{AccountId, ChatId, MessageId};
+use quorate_core::types::{ChatId, MessageId};
 use std::ops::Range;
 
 /// Runs that one page of messages passes. A full page can have one before each message.
@@ -51,21 +49,6 @@ pub(crate) fn add(
 pub(crate) fn count_before(kv: &dyn KvRead, chat: &ChatId, end: MessageId) -> KvResult<u64> {
     let run = run_before(kv, chat, end)?;
     Ok(run.map_or(0, |run| run.total.saturating_sub((run.last + 1).saturating_sub(end))))
-}
-
-/// Whether a record of this kind has no target, or one that `reader`, or any account, gets.
-///
-/// This hides an annotation at once, and until later commands have dropped it.
-pub fn is_target_shown(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    reader: Option<&AccountId>,
-    kind: RecordKind,
-) -> KvResult<bool> {
-    let Some(target) = kind.target() else { return Ok(true) };
-    let is_hidden = reader.map_or(Ok(false), |reader| hides(kv, chat, reader, (target, target)))?;
-    let header = read::shown_header(kv, chat, target)?;
-    Ok(!is_hidden && header.is_some_and(|header| header.kind == RecordKind::Message))
 }
 
 /// Returns the first of `ids` that has a record, or their end.

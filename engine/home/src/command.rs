@@ -3,7 +3,7 @@
 //! A command carries all randomness and clock readings, so that `apply` is deterministic. It never
 //! carries a secret: the leader encrypts records and seals shares before it proposes them.
 
-use crate::objects::{UploadReply, UploadStep};
+use crate::objects::{EditedFiles, SentFile, UploadReply, UploadStep};
 use quorate_authz::chain::ChainId;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{self, ChatPayload, ChatRefusal};
@@ -116,6 +116,8 @@ pub enum Command {
     StatementsDelivered(CustodianId, Vec<(ChainId, StatementHash)>),
     /// Removes a chat's newest statement after every custodian has refused it for good.
     UndoStatement(ChatId, StatementHash),
+    /// Like `WriteMessages`, and gives the messages their files. From level 4 on.
+    WriteWithFiles(WriteMessages, Vec<SentFile>),
 }
 
 /// Whether a command may use the reserve of nearly full disks.
@@ -148,24 +150,34 @@ impl Command {
         let new_content = |key| Footprint { space: SpaceUse::NewData, sealed_under: Some(key) };
         let no_content = |space| Footprint { space, sealed_under: None };
         match self {
-            Self::WriteMessages(c) => new_content(c.key),
-            Self::Deletion(DeletionStep::Edit(c, _)) => new_content(c.key),
-            Self::Upload(UploadStep::Begin(c)) => new_content(c.key),
+            Self::WriteMessages(c) | Self::WriteWithFiles(c, _) => new_content(c.key),
+            Self::Deletion(DeletionStep::Edit(c, _) | DeletionStep::EditWithFiles(c, ..)) => {
+                new_content(c.key)
+            }
+            Self::Upload(UploadStep::Begin(c) | UploadStep::BeginForMessage(c)) => {
+                new_content(c.key)
+            }
+            Self::Upload(UploadStep::Rewrap(c)) => new_content(c.key),
             Self::ChatStatement(c) => {
                 let payload = c.statement.read("chat statement");
                 let is_free = matches!(payload, Ok(ChatPayload::Statement(s)) if !s.is_charged());
                 no_content(if is_free { SpaceUse::Allowance(c.account) } else { SpaceUse::NewData })
             }
-            Self::Deletion(DeletionStep::Record(c) | DeletionStep::Retry(_, c))
+            Self::Deletion(
+                DeletionStep::Record(c)
+                | DeletionStep::RecordKeepingFiles(c)
+                | DeletionStep::Retry(_, c),
+            )
             | Self::Timer(TimerStep::Seen { deletion: c, .. }) => {
                 no_content(SpaceUse::Allowance(c.account))
             }
             Self::Moderation(ModerationStep::Block { by, .. } | ModerationStep::Ban { by, .. }) => {
                 no_content(SpaceUse::Allowance(*by))
             }
-            Self::CreateChat(_) | Self::SetMarks(_) | Self::Backup(BackupStep::Restore(..)) => {
-                no_content(SpaceUse::NewData)
-            }
+            Self::CreateChat(_)
+            | Self::SetMarks(_)
+            | Self::Moderation(ModerationStep::KeepRemoved { keeps: true, .. })
+            | Self::Backup(BackupStep::Restore(..)) => no_content(SpaceUse::NewData),
             Self::SetPolicy(_)
             | Self::AdoptStatements(..)
             | Self::UndoStatement(..)
@@ -191,7 +203,8 @@ impl Command {
                 ModerationStep::Unblock { .. }
                 | ModerationStep::Unban { .. }
                 | ModerationStep::TakeDown { .. }
-                | ModerationStep::LiftTakedown { .. },
+                | ModerationStep::LiftTakedown { .. }
+                | ModerationStep::KeepRemoved { keeps: false, .. },
             )
             | Self::Register(
                 RegisterStep::Enter(_) | RegisterStep::Witnessed(..) | RegisterStep::Missed(_),
@@ -205,7 +218,8 @@ impl Command {
                 | DeletionStep::DropGarbage
                 | DeletionStep::NotAbandoned(_)
                 | DeletionStep::Hold(..)
-                | DeletionStep::Cancel(_),
+                | DeletionStep::Cancel(_)
+                | DeletionStep::Stalled(_),
             )
             | Self::Upload(
                 UploadStep::Stored(_)
@@ -247,15 +261,41 @@ pub struct NewMark {
     pub id: MessageId,
 }
 
-/// A change of a block, ban or takedown that `by` asks for. Repeating one is harmless.
+/// A change of a block, ban, takedown or admin list that `by` asks for. Repeating one is harmless.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ModerationStep {
-    Block { by: AccountId, account: AccountId },
-    Unblock { by: AccountId, account: AccountId },
-    Ban { chat: ChatId, by: AccountId, account: AccountId },
-    Unban { chat: ChatId, by: AccountId, account: AccountId },
-    TakeDown { chat: ChatId, reason: String, by: String },
-    LiftTakedown { chat: ChatId },
+    Block {
+        by: AccountId,
+        account: AccountId,
+    },
+    Unblock {
+        by: AccountId,
+        account: AccountId,
+    },
+    Ban {
+        chat: ChatId,
+        by: AccountId,
+        account: AccountId,
+    },
+    Unban {
+        chat: ChatId,
+        by: AccountId,
+        account: AccountId,
+    },
+    TakeDown {
+        chat: ChatId,
+        reason: String,
+        by: String,
+    },
+    LiftTakedown {
+        chat: ChatId,
+    },
+    /// Turns the chat's admin list on or off. From level 4 on.
+    KeepRemoved {
+        chat: ChatId,
+        by: AccountId,
+        keeps: bool,
+    },
 }
 
 /// A step of [`crate::moves`].
@@ -404,6 +444,12 @@ pub enum DeletionStep {
     Cancel(RecordDeletion),
     /// Sets the custodians that have a chat under a legal hold. With too few, the hold ends.
     Hold(ChatId, BTreeSet<CustodianId>),
+    /// Like `Record`, but the messages' files stay unless the statement names them. From level 4 on.
+    RecordKeepingFiles(RecordDeletion),
+    /// Like `Edit`, for a message that gains or loses files. From level 4 on.
+    EditWithFiles(Box<EditMessage>, RecordDeletion, EditedFiles),
+    /// Notes that none of its deletions opens this key, so that it needs a new statement. From level 4 on.
+    Stalled(KeyRef),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -721,6 +767,8 @@ pub enum ConflictReason {
     AlreadyOpen,
     /// The target of an annotation is hidden, gone, or not a message.
     NoTarget,
+    /// A file does not wait for a message, or its key does not fit the timer.
+    File,
 }
 
 /// An inclusion proof for receipts of one custodian.

@@ -4,9 +4,9 @@
 //! any node can continue a stream that another node began; a lagging node sends nothing until it has
 //! caught up. Message ids are their own count. Each edit and deletion has a row.
 
-use crate::deletion::withheld::hides;
 use crate::read;
 use crate::rows::{ChatEvent, ChatRow, EditRow, KvResult, Removal, table};
+use crate::view::View;
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::{AccountId, ChatId, MessageId};
 use quorate_protocol::api::events::Event;
@@ -62,18 +62,28 @@ impl FromStr for Cursor {
 }
 
 impl ChatEvent {
-    /// Whether `account` gets this event. Deleted messages and annotations are not announced.
-    pub fn is_for(&self, kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<bool> {
-        Ok(match self {
+    /// Returns what `account` gets of this event. Deleted messages and annotations are not announced.
+    pub fn seen_by(
+        mut self,
+        kv: &dyn KvRead,
+        chat: &ChatId,
+        account: &AccountId,
+    ) -> KvResult<Option<Self>> {
+        let view = View::of(kv, chat, account)?;
+        let is_shown = match &mut self {
             Self::Written(id) | Self::Edited(EditRow { message: id, .. }) => {
-                !hides(kv, chat, account, (*id, *id))?
-                    && read::shown_header(kv, chat, *id)?
-                        .is_some_and(|row| !row.kind.is_annotation())
+                view.header(*id)?.is_some()
             }
-            Self::Deleted(removal) => removal.only_for.is_none_or(|only| only == *account),
+            Self::Deleted(Removal { only_for: Some(only), .. }) => only == account,
+            Self::Deleted(Removal { messages, objects, .. }) => {
+                let named = messages.len();
+                messages.retain(|(_, last)| !view.is_earlier(*last));
+                named == 0 || !messages.is_empty() || !objects.is_empty()
+            }
             Self::Missed | Self::Members(_) => true,
             Self::DeletionPending(..) | Self::DeletionCancelled(..) => true,
-        })
+        };
+        Ok(is_shown.then_some(self))
     }
 
     /// Converts the event for clients. `at` is the position after it.
@@ -102,7 +112,8 @@ impl ChatEvent {
     }
 }
 
-fn edits(kv: &dyn KvRead, chat: &ChatId) -> KvResult<u64> {
+/// Returns how many edits and deletions a chat has had.
+pub fn edits(kv: &dyn KvRead, chat: &ChatId) -> KvResult<u64> {
     Ok(table::EDIT_COUNT.get(kv, chat)?.unwrap_or(0))
 }
 
@@ -165,9 +176,7 @@ pub fn edits_after(
             if let ChatEvent::Deleted(removal) = &event {
                 items += removal.messages.len() + removal.objects.len();
             }
-            if event.is_for(kv, chat, account)? {
-                events.push(event.into_api(chat, at));
-            }
+            events.extend(event.seen_by(kv, chat, account)?.map(|seen| seen.into_api(chat, at)));
         }
         if items >= PAGE_ITEMS_MAX {
             break;

@@ -4,18 +4,22 @@
 //! which a new message does not change.
 
 use crate::annotations::{count_before, run_before};
-use crate::deletion::read::{WALKED_RANGES_MAX, last_shown};
-use crate::deletion::withheld::{hidden_range, withheld_range};
+use crate::deletion::pending::pending_clears;
+use crate::deletion::unfinished;
 use crate::events::{Cursor, position};
 use crate::marks::mark;
 use crate::rows::{ChatRow, KvResult, RecordHeader, records, table};
+use crate::view::{View, WALKED_RANGES_MAX};
 use crate::{moderation, read};
+use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::membership::ChatPayload;
 use quorate_authz::standing::Role;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::table::TableId;
 use quorate_core::types::{AccountId, ChatId, EpochNo, MessageId, Revision, WallMs};
-use quorate_protocol::api::sync::{InboxRole, InboxRow, MARKED_CHATS_MAX, UNMARKED_CHATS_MAX};
+use quorate_protocol::api::sync::{
+    InboxDeletion, InboxRole, InboxRow, MARKED_CHATS_MAX, UNMARKED_CHATS_MAX,
+};
 
 /// Requests of blocked accounts that one listing of a shard passes over.
 const BLOCKED_REQUESTS_MAX: usize = 4_096;
@@ -54,7 +58,13 @@ impl Change {
         } else if is_in(&[table::SUCCESSION.id]) {
             Some((ChatId(first), Self::Roles))
         } else {
-            let tables = [table::CHAT.id, table::EDIT_COUNT.id, table::TAKEDOWN.id];
+            let tables = [
+                table::CHAT.id,
+                table::EDIT_COUNT.id,
+                table::TAKEDOWN.id,
+                table::KEEPS_REMOVED.id,
+                table::UNNAMED_EPOCH.id,
+            ];
             is_in(&tables).then_some((ChatId(first), Self::Chat))
         }
     }
@@ -160,6 +170,13 @@ pub struct ChatPart {
     span: Span,
     /// When a member last left or was removed.
     departed_ms: WallMs,
+    /// The last id whose message is gone or withheld.
+    last_absent: MessageId,
+    keeps_removed: bool,
+    /// The pending deletions of the whole chat or its whole history, as another account sees them.
+    pending: Vec<InboxDeletion>,
+    /// Whether an epoch waits for a statement.
+    has_unfinished: bool,
 }
 
 /// What an inbox row has for one account only.
@@ -174,7 +191,8 @@ pub struct AccountPart {
     /// `None` for an account that is not a member.
     role: Option<Role>,
     is_banned: bool,
-    has_hidden: bool,
+    /// Whether the account has hidden messages, or begins after the first one.
+    gets_fewer: bool,
     /// The first epoch that a member may read.
     from_epoch: EpochNo,
     /// That of the [`ChatPart`] that it was read with.
@@ -189,9 +207,15 @@ impl ChatPart {
         let profile = records::record_header(kv, chat, 0)?;
         let profile_revision = profile.map_or(0, |header| header.revision);
         let public_epoch = read::first_public_epoch(kv, &row)?.unwrap_or(0);
-        let span = match position.edits == 0 && row.deleted == 0 && row.annotations == 0 {
+        let (view, is_untouched) =
+            (View::of_all(kv, chat), position.edits == 0 && row.deleted == 0);
+        let span = match is_untouched && row.annotations == 0 {
             true => whole_span(kv, &row)?,
-            false => span(kv, &row, None, 1)?,
+            false => span(kv, &row, &view, 1)?,
+        };
+        let (last_absent, pending) = match is_untouched {
+            true => (0, Vec::new()),
+            false => (view.last_absent()?, pending_clears(kv, chat)?),
         };
         let genesis = read::genesis(kv, chat)?;
         let of_dialogue = genesis.as_ref().filter(|_| row.summary.kind.partner().is_some());
@@ -205,6 +229,10 @@ impl ChatPart {
         let takedown = moderation::takedown(kv, chat)?.map(|takedown| takedown.reason);
         let departed_ms = table::DEPARTED.get(kv, chat)?.unwrap_or(0);
         Ok(Some(Self {
+            last_absent,
+            keeps_removed: moderation::keeps_removed(kv, &row)?,
+            pending,
+            has_unfinished: table::UNNAMED_EPOCH.under(chat).any(kv)?,
             row,
             pair,
             takedown,
@@ -224,7 +252,7 @@ impl ChatPart {
         account: &AccountId,
     ) -> KvResult<(AccountPart, Option<InboxRow>)> {
         let chat = &self.row.summary.chat;
-        let member = read::member(kv, chat, account)?;
+        let (member, view) = (read::member(kv, chat, account)?, View::of(kv, chat, account)?);
         let partner = self.partner(account);
         let partner_mark = match &partner {
             Some(partner) if !moderation::has_blocked(kv, partner, account)? => {
@@ -246,7 +274,8 @@ impl ChatPart {
             role: member.map(|member| member.role),
             is_banned: moderation::is_ban_in_force(kv, chat, account)?,
             // Hiding a message counts as an edit.
-            has_hidden: self.position.edits > 0 && hidden_range(kv, chat, account, 0)?.is_some(),
+            gets_fewer: view.start().message > 1
+                || (self.position.edits > 0 && view.has_hidden()?),
             from_epoch: member
                 .map_or(Ok(0), |m| read::first_epoch(kv, chat, m.reads.start(), m.since_ms))?,
             departed_ms: self.departed_ms,
@@ -259,15 +288,25 @@ impl ChatPart {
             Some(epoch) => epoch.first.max(1),
             None => self.row.next,
         };
-        let span = span(kv, &self.row, Some(account), from)?;
-        Ok((own, self.row_with(account, &own, span)))
+        let span = span(kv, &self.row, &view, from.max(view.start().message))?;
+        let Some(mut row) = self.row_with(account, &own, span) else { return Ok((own, None)) };
+        let after_mark = span.first.max(own_mark.unwrap_or(0) + 1)..span.last + 1;
+        let absent = after_mark.end.saturating_sub(after_mark.start) - view.count(after_mark)?;
+        row.annotations = (absent > 0).then_some(absent);
+        row.unfinished_deletion = self.has_unfinished && unfinished::is_offered(kv, chat, account)?;
+        Ok((own, Some(row)))
     }
 
-    /// Whether only `read_row` is correct: the account gets fewer messages, or may have left.
+    /// Whether only `read_row` is correct: the account gets fewer messages, may have left, has
+    /// deleted messages among its unread ones, or may have a deletion to finish.
     ///
     /// A node can read a removal before it is reported. The removed member must get no later row.
     pub fn needs_store(&self, own: &AccountPart) -> bool {
-        own.has_hidden || self.first_epoch(own) > 0 || own.departed_ms != self.departed_ms
+        own.gets_fewer
+            || self.first_epoch(own) > 0
+            || own.departed_ms != self.departed_ms
+            || self.last_absent > own.mark.unwrap_or(0).max(self.span.first)
+            || self.has_unfinished
     }
 
     /// Returns the row for a known account's part, unless [`Self::needs_store`].
@@ -295,6 +334,11 @@ impl ChatPart {
         };
         let (before_first, through_last) = span.annotations;
         let annotations = through_last.saturating_sub(before_first.max(own.marked_annotations));
+        // Another account's deletion must not hide behind one's own.
+        let pending =
+            self.pending.iter().map(|d| InboxDeletion { own: d.account == *account, ..*d });
+        let pending_deletion = pending.min_by_key(|d| (d.own, d.until_ms));
+        let pending_ms = pending_deletion.map_or(0, |d| d.until_ms.saturating_sub(PENDING_MS));
         Some(InboxRow {
             chat: self.row.summary.chat,
             kind: self.row.summary.kind.name().into(),
@@ -310,11 +354,14 @@ impl ChatPart {
             genesis: self.genesis.clone(),
             first: span.first,
             last: span.last,
-            last_ms: span.last_ms,
+            last_ms: span.last_ms.max(pending_ms),
             last_key_ms: span.last_key_ms,
             annotations: (annotations > 0).then_some(annotations),
             ttl_s: self.row.summary.ttl_s(),
             public: self.row.summary.public_from.is_some(),
+            keeps_removed: self.keeps_removed,
+            pending_deletion,
+            unfinished_deletion: false,
         })
     }
 }
@@ -326,32 +373,27 @@ fn whole_span(kv: &dyn KvRead, row: &ChatRow) -> KvResult<Span> {
     header.map_or(Ok(Span::empty(row)), |header| Span::read(kv, row, 1, (last, header)))
 }
 
-/// Finds the ends of the messages from `from` on that `account`, or any account, gets.
+/// Finds the ends of the messages of `view` from `from` on.
 ///
 /// Behind many hidden ranges, an end is only a bound. One chat must not delay all streams of a node.
-fn span(
-    kv: &dyn KvRead,
-    row: &ChatRow,
-    account: Option<&AccountId>,
-    from: MessageId,
-) -> KvResult<Span> {
+fn span(kv: &dyn KvRead, row: &ChatRow, view: &View<'_>, from: MessageId) -> KvResult<Span> {
     let (chat, mut first) = (&row.summary.chat, from);
     let none = Span::empty(row);
     for _ in 0..WALKED_RANGES_MAX {
         let Some((id, header)) = read::headers(kv, chat, first..row.next, 1)?.pop() else {
             return Ok(none);
         };
-        let own = account.map_or(Ok(None), |account| hidden_range(kv, chat, account, id))?;
+
         let run = if header.kind.is_annotation() { run_before(kv, chat, id + 1)? } else { None };
         let run = run.map(|run| (run.first, run.last.max(id)));
-        let ranges = own.into_iter().chain(withheld_range(kv, chat, id)?).chain(run);
+        let ranges = view.next_hidden(id)?.into_iter().chain(run);
         let hidden_until = ranges.filter(|range| range.0 <= id).map(|range| range.1).max();
         first = hidden_until.map_or(id, |last| last.saturating_add(1));
         if hidden_until.is_none() {
             break;
         }
     }
-    let (found, end) = last_shown(kv, chat, account, first..row.next, 1)?;
+    let (found, end) = view.last_headers(first..row.next, 1)?;
     Ok(match found.first() {
         Some(last) => Span::read(kv, row, first, *last)?,
         None if end > first => {

@@ -7,7 +7,8 @@
 //!   lease ◀── keys that were opened or recombined;  feed ──▶ drops them
 //! ```
 //!
-//! [`apply`] turns a [`command`] into [`rows`], which [`read`] queries. [`quorum`] decides which
+//! [`apply`] turns a [`command`] into [`rows`], which [`read`] queries. [`view`] decides what a reader gets of them.
+//! [`quorum`] decides which
 //! custodians to ask for shares. Consensus, sockets, clocks and locked memory are in the node crates.
 #![forbid(unsafe_code)]
 pub mod annotations;
@@ -34,6 +35,7 @@ pub mod rows;
 pub mod salvage;
 pub mod search;
 pub mod statements;
+pub mod view;
 
 #[cfg(test)]
 mod tests;

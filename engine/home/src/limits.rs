@@ -47,6 +47,8 @@ pub const REKEY_INTERVAL_MS: u64 = 5_000;
 pub const REKEY_WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 /// Messages that one statement removes one by one.
 pub const DELETED_AT_ONCE_MAX: usize = 4096;
+/// Annotations that go at once with the messages of one statement. Later commands drop the others.
+pub const ANNOTATIONS_AT_ONCE_MAX: usize = 2048;
 /// Epochs of former revisions that a deletion re-keys for one message, and as many stained ones.
 pub const EXTRA_EPOCHS_MAX: usize = 64;
 /// Parts of an epoch's list of record keys.

@@ -9,6 +9,7 @@
 
 use crate::read;
 use crate::rows::{ChatRow, KvResult, table};
+use crate::view::View;
 use quorate_authz::membership::{
     ChatChange, ChatStatement, Member, MembershipDelta, WITHOUT_HISTORY_MS,
 };
@@ -42,7 +43,8 @@ fn listed_change(change: &ChatChange, is_audience: bool) -> Option<ListedChange>
     })
 }
 
-/// Stores the summary of a statement of `chat`. Call it before the members' rows change.
+/// Stores the summary of a statement of `chat`. Call it before the members' rows change,
+/// and after the new ones have got their starts.
 pub(crate) fn record(
     kv: &mut dyn Kv,
     chat: &ChatRow,
@@ -65,6 +67,13 @@ pub(crate) fn record(
         return Ok(());
     }
     let recent_ms = delta.summary.tip.at_ms.saturating_sub(WITHOUT_HISTORY_MS);
+    let mut history =
+        added.iter().any(|(_, member)| !member.is_bot() && member.since_ms < recent_ms);
+    if let Some((account, _)) = added.first()
+        && let Some(start) = table::MEMBER_START.get(kv, (s.chat, account))?
+    {
+        history = start.statement < s.number;
+    }
     let row = ListedStatement {
         number: s.number,
         after: chat.next.saturating_sub(1),
@@ -73,7 +82,7 @@ pub(crate) fn record(
         ttl_s: delta.summary.ttl_s().filter(|_| change == ListedChange::Timer),
         change,
         accounts,
-        history: added.iter().any(|(_, member)| !member.is_bot() && member.since_ms < recent_ms),
+        history,
     };
     table::LISTED_STATEMENT.put(kv, (s.chat, row.after, s.number), &row)
 }
@@ -102,6 +111,7 @@ pub fn page(
         0 => 0,
         epoch => read::opened_from(kv, &chat, epoch)?.map_or(MessageId::MAX, |row| row.first),
     };
+    let first_message = first_message.max(View::of(kv, &chat, account)?.start().message);
     let earlier = table::LISTED_STATEMENT.under(chat).before((chat, after, number)).reverse();
     let (mut page, mut accounts) = (ListedStatements { statements: Vec::new(), next: None }, 0);
     for s in earlier.values(kv, limit)? {

@@ -1,9 +1,9 @@
-//! Queries on blocks, bans and takedowns. Only the home enforces them.
+//! Queries on blocks, bans, takedowns and the setting of the admin list. Only the home enforces them.
 //!
 //! Every shard stores all blocks. So a command about a chat checks them without asking another shard.
 
 use crate::read;
-use crate::rows::{ChatRow, KvResult, TakedownRow, table};
+use crate::rows::{ChatRow, KvResult, TakedownRow, has_level_4, table};
 use quorate_authz::membership::ChatRefusal;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, ChatId, WallMs};
@@ -21,7 +21,7 @@ pub fn is_banned(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResul
 
 /// Whether the account is banned and does not administer the chat.
 ///
-/// Custodians know no bans, so a banned member can become the only admin. Nobody could lift that ban.
+/// An admin can appoint a banned member, who could then be the only one left to lift that ban.
 pub fn is_ban_in_force(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<bool> {
     Ok(is_banned(kv, chat, account)?
         && !read::member(kv, chat, account)?.is_some_and(|member| member.administers()))
@@ -93,4 +93,15 @@ pub(crate) fn exclusion(
     };
     let is_blocked = other.map_or(Ok(false), |other| has_blocked(kv, &other, account))?;
     Ok(is_blocked.then_some(ChatRefusal::Blocked))
+}
+
+/// Whether the other person of a dialogue has blocked `account`.
+pub(crate) fn is_blocked_in(kv: &dyn KvRead, row: &ChatRow, account: &AccountId) -> KvResult<bool> {
+    Ok(exclusion(kv, row, account)? == Some(ChatRefusal::Blocked))
+}
+
+/// Whether the chat's admins can read the texts that their authors have deleted or edited.
+pub fn keeps_removed(kv: &dyn KvRead, row: &ChatRow) -> KvResult<bool> {
+    Ok(!row.summary.kind.has_fixed_members()
+        && (!has_level_4(kv)? || table::KEEPS_REMOVED.contains(kv, row.summary.chat)?))
 }

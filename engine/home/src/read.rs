@@ -4,14 +4,14 @@
 //! or is damaged.
 //!
 //! [`record`], [`header`], [`records()`], [`headers`] and [`object`] also return what a pending
-//! deletion hides. To show content, use [`crate::deletion::pending`] or [`crate::deletion::read`].
+//! deletion hides. To show content, use [`crate::view`].
 
-use crate::deletion::withheld::{first_shown, is_withheld, shown_page, whole};
-use crate::limits::{IDEMPOTENCY_MS_MAX, PAGE_BYTES_MAX, SERVICES_MAX, STATEMENTS_BYTES_MAX};
-use crate::objects::{ChunkRef, ObjectRef, ObjectRow, UploadRow};
+use crate::limits::{IDEMPOTENCY_MS_MAX, SERVICES_MAX, STATEMENTS_BYTES_MAX};
+use crate::objects::{ChunkRef, FileState, ObjectRef, ObjectRow, UploadRow};
 use crate::rows::{
     ChatRow, ClearedRow, EpochRow, IdempotencyRow, KeySplitRow, KvResult, LeafState, Meta,
-    OutboxRow, PolicyRow, RecordHeader, RecordRow, ServiceRow, missing, place, records, table,
+    OutboxRow, PolicyRow, RecordHeader, RecordRow, ServiceRow, has_level_4, missing, place,
+    records, table,
 };
 use quorate_authz::deletion::restores::Restores;
 use quorate_authz::envelope::Envelope;
@@ -24,6 +24,7 @@ use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PROFILE_EPOCH,
     PolicyId, PublicKey, ServiceId, SessionId, WallMs,
 };
+use quorate_protocol::api::objects::FILES_OF_MESSAGE_MAX;
 use quorate_protocol::peer::{KeyRef, Receipt, SealSession, SealedItem, Vouched};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -107,6 +108,14 @@ pub fn member(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<O
     Ok(match table::CLOSURES.succession(kv, chat)? {
         None => member,
         Some(_) if table::CLOSURES.is_closed(kv, account)? => None,
+        // Custodians know no bans, so only the home can keep a banned account from inheriting a chat.
+        Some(succession)
+            if succession.acting_admin == Some(*account)
+                && table::BAN.contains(kv, (chat, account))?
+                && has_level_4(kv)? =>
+        {
+            member
+        }
         Some(succession) => member.map(|member| succession.promote(account, member)),
     })
 }
@@ -260,47 +269,7 @@ pub fn header(
     records::record_header(kv, chat, message)
 }
 
-/// Up to `limit` shown records from `from` on, in order. Fewer if they are large, but at least one.
-pub fn page(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    mut from: MessageId,
-    limit: usize,
-) -> KvResult<Vec<(MessageId, RecordRow)>> {
-    loop {
-        let end = page_end(kv, chat, from, limit, PAGE_BYTES_MAX)?;
-        let found = shown_page(kv, chat, None, from..end, limit, records)?;
-        if !found.is_empty() || end == MessageId::MAX || end <= from {
-            return Ok(found);
-        }
-        from = end;
-    }
-}
-
-/// Returns the id at which a page must end, so that its large records have at most `bytes_max`.
-pub fn page_end(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    from: MessageId,
-    limit: usize,
-    bytes_max: usize,
-) -> KvResult<MessageId> {
-    let mut bytes = 0;
-    let [profile, messages] = uncleared(kv, chat, from..MessageId::MAX)?;
-    for ids in [profile, messages.start.max(first_shown(kv, chat)?)..messages.end] {
-        let large = scan_ids(kv, table::LARGE_RECORD, chat, ids, limit + 1)?;
-        for (seen, (id, header)) in large.into_iter().enumerate() {
-            bytes += header.bytes;
-            // A reader may have hidden these, so that its page would reach unmeasured ones.
-            if bytes > bytes_max || seen == limit {
-                return Ok(id);
-            }
-        }
-    }
-    Ok(MessageId::MAX)
-}
-
-/// Up to `limit` records with ids in `ids`, in order. Each can have a mebibyte; see [`page_end`].
+/// Up to `limit` records with ids in `ids`, in order. Each can have a mebibyte; see [`View::page_end`](crate::view::View::page_end).
 pub fn records(
     kv: &dyn KvRead,
     chat: &ChatId,
@@ -349,7 +318,7 @@ fn uncleared(
 }
 
 /// Reads a table whose keys are a chat and a message id.
-fn scan_ids<T: RowFormat<Owned = T>>(
+pub(crate) fn scan_ids<T: RowFormat<Owned = T>>(
     kv: &dyn KvRead,
     table: Table<(ChatId, MessageId), T>,
     chat: &ChatId,
@@ -570,16 +539,15 @@ pub fn upload_id(
     table::UPLOAD_KEY.get(kv, (chat, device, idempotency))
 }
 
-/// Whether an idempotency key belongs to an object that was deleted.
-pub fn is_deleted_upload(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    device: &DeviceId,
-    idempotency: &str,
-) -> KvResult<bool> {
-    let Some(blob) = upload_id(kv, chat, device, idempotency)? else { return Ok(false) };
-    let of = ObjectRef { chat: *chat, blob };
-    Ok(upload(kv, &of)?.is_none() && shown_object(kv, &of)?.is_none())
+/// Returns what an upload or object belongs to, unless it is from level 3.
+pub fn file_state(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<FileState>> {
+    Ok(table::FILE.get(kv, of)?.map(|row| row.state))
+}
+
+/// Returns the files of a message.
+pub fn files_of(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<Vec<BlobId>> {
+    let keys = table::MESSAGE_FILE.under((chat, id)).keys(kv, FILES_OF_MESSAGE_MAX)?;
+    Ok(keys.into_iter().map(|(.., blob)| blob).collect())
 }
 
 /// A page of objects. Behind many hidden ones, it can be empty and still have a successor.
@@ -589,23 +557,13 @@ pub struct ObjectPage {
     pub next: Option<BlobId>,
 }
 
-/// Shown objects of a chat in order of id, after `after`.
-pub fn objects(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    after: Option<&BlobId>,
-    limit: usize,
-) -> KvResult<ObjectPage> {
-    objects_by(kv, chat, after, limit, shown_object)
-}
-
-/// Like [`objects`], for those that `read` finds.
+/// The objects of a chat that `read` finds, in order of id, after `after`.
 pub fn objects_by(
     kv: &dyn KvRead,
     chat: &ChatId,
     after: Option<&BlobId>,
     limit: usize,
-    read: fn(&dyn KvRead, &ObjectRef) -> KvResult<Option<ObjectRow>>,
+    read: impl Fn(&dyn KvRead, &ObjectRef) -> KvResult<Option<ObjectRow>>,
 ) -> KvResult<ObjectPage> {
     const PASSED_MAX: usize = 4096;
     let after = after.map(|&blob| ObjectRef { chat: *chat, blob });
@@ -652,27 +610,4 @@ pub fn chunks_after(
 /// Returns the newest statement of an account that got its number here, with that number.
 pub fn account_statement(kv: &dyn KvRead, id: &AccountId) -> KvResult<Option<(u64, Vouched)>> {
     table::ACCOUNT_STATEMENT.get(kv, id)
-}
-
-/// Like [`record`], unless a pending deletion hides the record.
-pub fn shown_record(kv: &dyn KvRead, chat: &ChatId, id: MessageId) -> KvResult<Option<RecordRow>> {
-    if is_withheld(kv, chat, id)? { Ok(None) } else { record(kv, chat, id) }
-}
-
-/// Like [`object`], unless a pending deletion hides the object.
-pub fn shown_object(kv: &dyn KvRead, of: &ObjectRef) -> KvResult<Option<ObjectRow>> {
-    let Some(row) = object(kv, of)? else { return Ok(None) };
-
-    let is_hidden = whole(kv, &of.chat)?.is_some_and(|(all, _)| row.header.epoch <= all.last_epoch)
-        || table::WITHHELD_OBJECT.under(of).any(kv)?;
-    Ok((!is_hidden).then_some(row))
-}
-
-/// Like [`header`], unless a pending deletion hides the record.
-pub fn shown_header(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    id: MessageId,
-) -> KvResult<Option<RecordHeader>> {
-    if is_withheld(kv, chat, id)? { Ok(None) } else { header(kv, chat, id) }
 }

@@ -43,7 +43,7 @@ impl ReserveUse {
 pub fn growth(kv: &dyn KvRead, proposal: Proposal) -> KvResult<Option<usize>> {
     debug_assert!(matches!(proposal.command.footprint().space, SpaceUse::Allowance(_)));
     let mandate = match &proposal.command {
-        Command::Deletion(DeletionStep::Record(c))
+        Command::Deletion(DeletionStep::Record(c) | DeletionStep::RecordKeepingFiles(c))
         | Command::Timer(TimerStep::Seen { deletion: c, .. }) => Mandate::read(&c.statement).ok(),
         _ => None,
     };

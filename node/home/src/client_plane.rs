@@ -60,7 +60,8 @@ where
         {
             Box::pin(backup::update_drill_chat(self, chat)).await?;
         }
-        self.run(caller, operation).await
+        let is_old = self.parts.cx.shards[0].group.feature_level() < 4;
+        self.run(caller, if is_old { operation.below_level_4() } else { operation }).await
     }
 }
 

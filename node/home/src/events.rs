@@ -483,14 +483,11 @@ impl Stream {
     fn enqueue(&mut self, chat: ChatId, news: Vec<(ChatEvent, Cursor)>, frozen: bool) {
         for (what, at) in news {
             self.chats.get_mut(&chat).expect("a chat of this stream").watcher = Watcher::at(at);
-            let is_wanted = self
-                .events
-                .cx
-                .shard(&chat)
-                .view(|kv| what.is_for(kv, &chat, &self.subscription.account));
-            if matches!(is_wanted, Ok(false)) {
-                continue;
-            }
+            let account = &self.subscription.account;
+            let seen =
+                self.events.cx.shard(&chat).view(|kv| what.clone().seen_by(kv, &chat, account));
+            // If the store fails, the client reads the chat again.
+            let Some(what) = seen.unwrap_or(Some(ChatEvent::Missed)) else { continue };
             self.queue.push_back(self.notification(what.into_api(&chat, at)));
         }
         let state = self.chats.get_mut(&chat).expect("a chat of this stream");

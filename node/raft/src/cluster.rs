@@ -649,6 +649,11 @@ async fn form(
         if !may_form {
             return tracing::error!(group = group.id(), "not formed: this is not a first start");
         }
+        // A new cluster has no earlier version to go back to.
+        if let Err(e) = router.processes.level.raise(FeatureLevel::new(Build::current().level_max))
+        {
+            return tracing::error!(group = group.id(), "not formed: {e}");
+        }
         let members: BTreeMap<NodeId, BasicNode> =
             nodes.iter().map(|(id, a)| (*id, BasicNode::new(a))).collect();
         match group.raft().initialize(members).await {

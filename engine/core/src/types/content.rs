@@ -14,6 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Key of a profile's title.
 pub const TITLE: &str = "name";
@@ -166,6 +167,20 @@ impl<'a> ContentView<'a> {
         let files = self.raw.get(FILES).and_then(Value::as_object).into_iter().flatten();
         files.filter_map(|(field, id)| Some((field.as_str(), id.as_str()?.parse().ok()?)))
     }
+}
+
+/// Returns the ids of [`ContentView::files`] straight from the JSON text.
+pub fn named_files(json: &[u8]) -> BTreeSet<BlobId> {
+    #[derive(Deserialize)]
+    struct Fields<'a> {
+        #[serde(borrow, rename = "quorate:files")]
+        files: BTreeMap<Cow<'a, str>, &'a RawValue>,
+    }
+    // Most messages have no file, and need no parser. Some encoders escape the colon.
+    let fields =
+        memchr::memmem::find(json, b"\"quorate").and_then(|_| serde_json::from_slice(json).ok());
+    let ids = fields.into_iter().flat_map(|fields: Fields<'_>| fields.files.into_values());
+    ids.filter_map(|id| raw_string(Some(id))?.parse().ok()).collect()
 }
 
 /// The fields that a search needs, with the same values as in [`ContentView`].
@@ -351,6 +366,22 @@ mod tests {
         assert_eq!(SearchFields::parse(br#"{"from": null}"#).sender.as_deref(), Some(""));
         assert_eq!(SearchFields::parse(b"{}").sender, None);
         assert_eq!(SearchFields::parse(b"{\"text\":"), SearchFields::default());
+    }
+
+    #[test]
+    fn the_named_files_are_those_of_the_view() {
+        let id = BlobId([7; 16]);
+        for files in [json!({"a": id, "b": id, "c": 7, "d": "e"}), json!([id]), json!(null)] {
+            let raw =
+                map(json!({"text": FILES, FILES: files, "other": {FILES: {"a": BlobId([8; 16])}}}));
+            let expected = BTreeSet::from_iter(ContentView::new(&raw).files().map(|(_, id)| id));
+            let json = serde_json::to_string(&raw).unwrap();
+            assert_eq!(named_files(json.as_bytes()), expected);
+            assert_eq!(
+                named_files(json.replace("quorate:", "quorate\\u003a").as_bytes()),
+                expected
+            );
+        }
     }
 
     #[test]

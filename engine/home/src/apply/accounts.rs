@@ -43,6 +43,7 @@ pub(super) fn close(cx: &mut Context<'_>, account: &AccountId) -> KvResult<Reply
     for (_, chat) in table::ACCOUNT.under(account).keys(cx.kv, CHATS_PER_COMMAND)? {
         table::ACCOUNT.delete(cx.kv, (account, chat))?;
         CLOSURES.update(cx.kv, &chat, account)?;
+        deletions::unseen::note_lost_reader(cx, &chat)?;
         end_if_orphaned(cx, &chat)?;
         if cx.is_step_full() {
             break;

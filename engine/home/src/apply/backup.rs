@@ -7,7 +7,7 @@ use crate::apply::context::Context;
 use crate::apply::deletions::{
     Checked, carry_out, erasure, holds, id_of, pending, rekey, remove, rounds,
 };
-use crate::apply::{accounts, epochs, members, moves, objects, register, services};
+use crate::apply::{accounts, epochs, files, members, moves, objects, register, services};
 use crate::backup::compare::{is_repeated, unknown_keys};
 use crate::backup::{has_skipped_rows, restore_row, restore_time};
 use crate::command::{BackupStep, Reply, RestoreStep, ServiceChange};
@@ -399,6 +399,8 @@ fn remove_targets(cx: &mut Context<'_>, mandate: Mandate, mut plan: Plan) -> KvR
             return report(cx, &d.chat, &|loss| loss.profile_outdated = true);
         }
         DeletionScope::Former => {
+            // The lost edit may still name them. If it has dropped one, its deletion follows.
+            files::keep_all(cx, &d.chat, &plan.messages)?;
             for id in &std::mem::take(&mut plan.messages) {
                 let removed = remove::remove_message(cx, &d.chat, *id)?;
                 let count = u64::from(removed.is_some());

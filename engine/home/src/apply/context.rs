@@ -4,12 +4,12 @@ use super::expiry::ExpiringKv;
 use crate::command::{Conflict, ConflictReason, Reply};
 use crate::deletion::plan::former_epochs;
 use crate::deletion::read::rekey;
-use crate::deletion::rows::{RekeyRow, Timer, block_bit};
+use crate::deletion::rows::{Cause, RekeyRow, Timer, UnfinishedRow, block_bit};
 use crate::limits::EXTRA_EPOCHS_MAX;
 use crate::moves::rows::KeyClass;
 use crate::read;
 use crate::rows::table;
-use crate::rows::{ChatRow, EpochRow, KvResult, Meta};
+use crate::rows::{ChatRow, EpochRow, KvResult, Meta, has_level_4};
 use quorate_core::types::machine::Position;
 use quorate_core::types::table::{AsKey, Key, RowFormat, Scan, Table};
 use quorate_core::types::transaction::RowTooLarge;
@@ -86,8 +86,21 @@ impl Context<'_> {
     }
 
     /// Adds the epoch to the next deletion or edit of a member who may read it.
-    pub fn await_statement(&mut self, chat: &ChatId, epoch: EpochNo) -> KvResult<()> {
+    pub fn await_statement(&mut self, chat: &ChatId, epoch: EpochNo, cause: Cause) -> KvResult<()> {
+        if has_level_4(self.kv)? {
+            let is_shared = table::UNNAMED_EPOCH.contains(self.kv, (chat, epoch))?;
+            let row = table::UNFINISHED.get(self.kv, (chat, epoch))?;
+            let mut row = row.unwrap_or(UnfinishedRow { is_shared, ..UnfinishedRow::default() });
+            row.add(cause);
+            table::UNFINISHED.put(self.kv, (chat, epoch), &row)?;
+        }
         table::UNNAMED_EPOCH.insert(self.kv, (chat, epoch))
+    }
+
+    /// Reverses [`Self::await_statement`].
+    pub fn stop_awaiting(&mut self, chat: &ChatId, epoch: EpochNo) -> KvResult<()> {
+        table::UNFINISHED.delete(self.kv, (chat, epoch))?;
+        table::UNNAMED_EPOCH.delete(self.kv, (chat, epoch))
     }
     /// Notes that old raft entries hold a version of message `id` under a key of `epoch`.
     pub fn note_copy(&mut self, chat: &ChatId, id: MessageId, epoch: EpochNo) -> KvResult<()> {

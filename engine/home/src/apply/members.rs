@@ -7,8 +7,9 @@ use crate::apply::context::Context;
 use crate::apply::deletions::pending::{
     deserts_too_soon, evades_cancellation, imposes_chat, note_losses, note_removal,
 };
-use crate::apply::marks;
+use crate::apply::deletions::unseen;
 use crate::apply::moderation::statement_refusal;
+use crate::apply::{marks, starts};
 use crate::command::{ChatStatement, NewMark, Reply};
 use crate::limits::PRECEDENCE_MS;
 use crate::listed_statements;
@@ -152,6 +153,9 @@ pub(super) fn advance(cx: &mut Context<'_>, c: &ChatStatement) -> KvResult<Reply
     if let Some(refusal) = statement_refusal(cx, &row, &statement, &delta)? {
         return Ok(refusal);
     }
+    if starts::is_barred(cx, &statement)? {
+        return Ok(refused(&MembershipRefusal::Invite("was made before you were removed")));
+    }
     if let ChatChange::SetTimer { from_epoch, .. } = statement.change {
         // The profile must not get a timer, so it has to exist first.
         if row.next == 0 {
@@ -195,6 +199,10 @@ fn append(
 ) -> KvResult<()> {
     let hash = delta.summary.tip.hash;
     note_removal(cx, s)?;
+    starts::record(cx, &row, s, delta)?;
+    if s.change == ChatChange::Leave {
+        unseen::note_lost_reader(cx, &s.chat)?;
+    }
     let mut undo = MembershipDelta { summary: row.summary, ..delta.clone() };
     for (account, member) in &mut undo.members {
         *member = table::MEMBER.get(cx.kv, (s.chat, *account))?;
@@ -319,6 +327,7 @@ pub(super) fn undo(cx: &mut Context<'_>, chat: &ChatId, hash: StatementHash) -> 
         return Ok(Reply::NotFound);
     };
     write(cx, chat, &undo, account)?;
+    starts::undo(cx, (chat, row.summary.tip.number), undo.members.iter().map(|(id, _)| id))?;
     table::SIGNED.delete(cx.kv, (account, device, chat, row.summary.tip.number, hash))?;
     table::STATEMENT.delete(cx.kv, (chat, row.summary.tip.number))?;
     listed_statements::undo(cx.kv, chat, row.summary.tip.number)?;

@@ -5,22 +5,25 @@
 
 use crate::annotations;
 use crate::apply::context::{Context, conflict};
-use crate::apply::{marks, rights};
+use crate::apply::{files, marks, rights};
 use crate::command::{
     ConflictReason, EditMessage, NewMark, NewRecord, Repeat, Reply, WriteMessages, WriteResult,
 };
-use crate::deletion::rows::{Deadline, Timer};
+use crate::deletion::rows::{Cause, Deadline, Timer};
 use crate::deletion::timers::{Writing, expiry_fits};
 use crate::events;
 use crate::limits::{
     EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_MS_MAX,
     SEALED_BYTES_MAX, SMALL_RECORD_BYTES_MAX, WRITE_RECORDS_MAX,
 };
+use crate::objects::SentFile;
 use crate::quota::{DEPOSIT_BYTES, SMALL_ROW_BYTES};
-use crate::read::{self, shown_record};
+use crate::read;
 use crate::rows::{
     self, ChatRow, EditRow, IdempotencyRow, KeyList, KvResult, RecordRow, records, table,
 };
+use crate::view::View;
+use crate::view::withheld::shown_record;
 use quorate_core::crypto::message::RecordKind;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::planted::forgotten;
@@ -28,7 +31,11 @@ use quorate_core::types::{EpochNo, KeyId, PROFILE_EPOCH};
 use quorate_protocol::peer::KeyRef;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
+pub(super) fn write(
+    cx: &mut Context<'_>,
+    c: WriteMessages,
+    sent: Vec<SentFile>,
+) -> KvResult<Reply> {
     if let Some(reason) = validate(&c.records, c.first) {
         return Ok(Reply::invalid(reason));
     }
@@ -52,7 +59,11 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
         return Ok(conflict(&chat, ConflictReason::Repeats));
     }
     let count = u32::try_from(c.records.len()).unwrap_or(u32::MAX);
-    let what = if c.first == 0 { Writing::PROFILE } else { Writing::New(count) };
+    let what = if c.first == 0 {
+        Writing::PROFILE
+    } else {
+        Writing::New(count.saturating_add(files::count(&sent)))
+    };
     let deadline = what.deadline(cx.kv, &chat, cx.now)?;
     let epoch = match writable_epoch(cx, &chat, &c.key, what, deadline)? {
         Ok(epoch) => epoch,
@@ -69,9 +80,14 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
         }
     }
     for record in &c.records {
-        if !annotations::is_target_shown(cx.kv, &c.key.chat, None, record.kind)? {
+        if !View::of_all(cx.kv, &c.key.chat).shows_target(record.kind)? {
             return Ok(conflict(&chat, ConflictReason::NoTarget));
         }
+    }
+    let author_of =
+        |id: u64| Some(c.records.get(usize::try_from(id.checked_sub(c.first)?).ok()?)?.account);
+    if !files::can_attach(cx, &c.key.chat, &sent, deadline, author_of)? {
+        return Ok(conflict(&chat, ConflictReason::File));
     }
     // An author has read its own message. With the profile, the creator accepts the chat.
     let mut authors = BTreeMap::<_, (Option<u64>, u64)>::new();
@@ -111,10 +127,11 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
             Timer::Message(c.key.chat, id).start(cx.kv, deadline.at_ms)?;
         }
     }
+    files::attach(cx, &mut chat, sent, deadline)?;
     remember_time(cx, keys)?;
     chat.next = c.first + u64::from(count);
     cx.meta.records += u64::from(count);
-    count_records(&mut chat, epoch, count);
+    chat.count_records(epoch, count);
     cx.put_chat(&c.key.chat, &chat)?;
     Ok(Reply::Written(results))
 }
@@ -123,6 +140,7 @@ pub(super) fn write(cx: &mut Context<'_>, c: WriteMessages) -> KvResult<Reply> {
 pub(super) fn edit_after(
     cx: &mut Context<'_>,
     c: EditMessage,
+    sent: Vec<SentFile>,
     first: impl FnOnce(&mut Context<'_>) -> KvResult<Option<Reply>>,
 ) -> KvResult<Reply> {
     let records = std::slice::from_ref(&c.record);
@@ -141,7 +159,7 @@ pub(super) fn edit_after(
         // The message's deletion came first, so it does not cover this version.
         if let Some((epoch, _)) = read::epoch_of(cx.kv, &c.key)? {
             cx.count_removal(&c.key.chat, epoch, None)?;
-            cx.await_statement(&c.key.chat, epoch)?;
+            cx.await_statement(&c.key.chat, epoch, Cause::Unsigned)?;
         }
         return Ok(Reply::NotFound);
     };
@@ -163,12 +181,17 @@ pub(super) fn edit_after(
     let Some(revision) = c.revision.checked_add(1) else {
         return Ok(Reply::invalid("the record has used up its revisions"));
     };
-    let what = Writing::Again(c.message);
+    let what = Writing::Again(c.message, files::count(&sent));
     let deadline = what.deadline(cx.kv, &chat, cx.now)?;
     let epoch = match writable_epoch(cx, &chat, &c.key, what, deadline)? {
         Ok(epoch) => epoch,
         Err(why) => return cx.note_refused(&c.key, Some(c.message)).map(|()| conflict(&chat, why)),
     };
+    let author_of = |id| (id == c.message).then_some(c.record.account);
+    if !files::can_attach(cx, &c.key.chat, &sent, deadline, author_of)? {
+        cx.note_refused(&c.key, Some(c.message))?;
+        return Ok(conflict(&chat, ConflictReason::File));
+    }
     cx.note_copy(&c.key.chat, c.message, old.epoch)?;
     if let Some(refusal) = first(cx)? {
         return cx.note_refused(&c.key, Some(c.message)).map(|()| refusal);
@@ -191,7 +214,8 @@ pub(super) fn edit_after(
     };
     records::put_record(cx.kv, (&c.key.chat, c.message), &row, false)?;
     events::record_edit(cx.kv, &c.key.chat, EditRow { message: c.message, revision })?;
-    count_records(&mut chat, epoch, 1);
+    chat.count_records(epoch, 1);
+    files::attach(cx, &mut chat, sent, deadline)?;
     cx.put_chat(&c.key.chat, &chat)?;
     Ok(Reply::Written(vec![result]))
 }
@@ -266,13 +290,6 @@ pub(super) fn writable_epoch(
         return Ok(Err(ConflictReason::EpochOld));
     }
     Ok(Ok(open.epoch))
-}
-
-/// Counts records against the limit of `epoch`, if that is the open one.
-pub(super) fn count_records(chat: &mut ChatRow, epoch: EpochNo, count: u32) {
-    if let Some(open) = chat.open.as_mut().filter(|open| open.epoch == epoch) {
-        open.records = open.records.saturating_add(count);
-    }
 }
 
 /// Returns the original result for an idempotency key that has not expired.

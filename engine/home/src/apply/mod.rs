@@ -14,6 +14,7 @@ mod context;
 mod deletions;
 mod epochs;
 pub(crate) mod expiry;
+mod files;
 mod marks;
 mod members;
 mod messages;
@@ -25,6 +26,7 @@ mod receipts;
 mod register;
 pub mod rights;
 mod services;
+mod starts;
 mod sweep;
 mod timers;
 
@@ -117,7 +119,8 @@ fn decide(cx: &mut Context<'_>, proposal: Proposal) -> KvResult<Reply> {
         Command::Abandon(c) => epochs::abandon(cx, c)?,
         Command::AbandonAcks(c) => epochs::abandon_acks(cx, &c)?,
         Command::CloseEpoch(c) => epochs::close(cx, c)?,
-        Command::WriteMessages(c) => messages::write(cx, c)?,
+        Command::WriteMessages(c) => messages::write(cx, c, Vec::new())?,
+        Command::WriteWithFiles(c, files) => messages::write(cx, c, files)?,
         Command::Deletion(c) => deletions::step(cx, c)?,
         Command::Backup(c) => backup::step(cx, c)?,
         Command::Timer(c) => timers::step(cx, c)?,

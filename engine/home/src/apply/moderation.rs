@@ -1,14 +1,15 @@
-//! Stores blocks, bans and takedowns, and refuses the statements that they forbid.
+//! Stores blocks, bans, takedowns and the setting of the admin list, and refuses the statements
+//! that they forbid.
 
 use crate::apply::context::Context;
 use crate::apply::rights;
 use crate::command::{ModerationStep, Reply};
 use crate::limits::OPERATOR_NAME_BYTES_MAX;
-use crate::moderation::{COUNTED_MS, exclusion, has_blocked, is_banned, takedown};
+use crate::moderation::{COUNTED_MS, exclusion, has_blocked, is_ban_in_force, is_banned, takedown};
 use crate::quota::{self, SMALL_ROW_BYTES};
 use crate::read;
 use crate::rows::table::CLOSURES;
-use crate::rows::{ChatRow, KvResult, TakedownRow, table};
+use crate::rows::{ChatRow, KvResult, TakedownRow, has_level_4, table};
 use quorate_authz::membership::{ChatAction, ChatRefusal, ChatStatement, MembershipDelta};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_protocol::api::moderation::check_reason;
@@ -25,6 +26,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: ModerationStep) -> KvResult<Reply
                 None => unban(cx, chat, account).map(|()| Reply::Done),
             }
         }
+        ModerationStep::KeepRemoved { chat, by, keeps } => keep_removed(cx, chat, by, keeps),
         ModerationStep::TakeDown { chat, reason, by } => take_down(cx, chat, reason, by),
         ModerationStep::LiftTakedown { chat } => match cx.chat(&chat)? {
             Some(_) => table::TAKEDOWN.delete(cx.kv, chat).map(|()| Reply::Done),
@@ -95,6 +97,22 @@ fn unban(cx: &mut Context<'_>, chat: ChatId, account: AccountId) -> KvResult<()>
     table::BAN.delete(cx.kv, (chat, account))
 }
 
+fn keep_removed(cx: &mut Context<'_>, chat: ChatId, by: AccountId, keeps: bool) -> KvResult<Reply> {
+    let Some(row) = cx.chat(&chat)? else { return Ok(Reply::Forbidden(ChatRefusal::NotMember)) };
+    if let Some(why) = rights::role_refusal(cx.kv, &row, &by, ChatAction::Administer)? {
+        return Ok(Reply::Forbidden(why));
+    }
+    match keeps {
+        true if row.summary.kind.has_fixed_members() => {
+            let why = "only a group or channel can keep removed texts for its admins";
+            return Ok(Reply::refused(StatementCode::FixedMembers, why, None));
+        }
+        true => table::KEEPS_REMOVED.insert(cx.kv, chat)?,
+        false => table::KEEPS_REMOVED.delete(cx.kv, chat)?,
+    }
+    Ok(Reply::Done)
+}
+
 fn take_down(cx: &mut Context<'_>, chat: ChatId, reason: String, by: String) -> KvResult<Reply> {
     if let Err(why) = check_reason(&reason) {
         return Ok(Reply::invalid(why.detail));
@@ -152,6 +170,14 @@ pub(super) fn statement_refusal(
     s: &ChatStatement,
     delta: &MembershipDelta,
 ) -> KvResult<Option<Reply>> {
+    // The chain makes an acting admin a real one with its first statement, because it knows no bans.
+    let is_promoted = delta
+        .members
+        .iter()
+        .any(|(id, new)| *id == s.account && new.is_some_and(|m| m.administers()));
+    if is_promoted && is_ban_in_force(cx.kv, &s.chat, &s.account)? && has_level_4(cx.kv)? {
+        return Ok(Some(Reply::Forbidden(ChatRefusal::Banned)));
+    }
     if s.change.restricts() {
         return Ok(None);
     }

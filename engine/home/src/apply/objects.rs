@@ -1,26 +1,29 @@
 //! Applies upload steps and deletes expired uploads.
 
 use crate::apply::context::{Context, conflict};
-use crate::apply::messages;
-use crate::command::Reply;
+use crate::apply::{files, messages};
+use crate::command::{ConflictReason, Reply};
 use crate::deletion::rows::Timer;
 use crate::deletion::timers::Writing;
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::objects::{
-    ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, ObjectHeader,
-    ObjectRef, ObjectRow, Placement, UPLOAD_MS_MAX, UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_CHAT_MAX,
-    UPLOADS_OF_DEVICE_MAX, UploadReply, UploadRow, UploadStep,
+    ABOUT_BYTES_MAX, BeginUpload, CHUNK_RECORD_MS_MAX, ChunksStored, CompleteUpload, FileState,
+    ObjectHeader, ObjectRef, ObjectRow, Placement, RewrapUpload, UPLOAD_MS_MAX,
+    UPLOADS_OF_ACCOUNT_MAX, UPLOADS_OF_CHAT_MAX, UPLOADS_OF_DEVICE_MAX, UploadReply, UploadRow,
+    UploadStep,
 };
 use crate::quota::{self, DEPOSIT_BYTES, SMALL_ROW_BYTES};
 use crate::read;
-use crate::rows::{KvResult, table};
+use crate::rows::{ChatRow, KvResult, table};
 use quorate_core::crypto::blob::WRAPPED_KEY_LEN;
 use quorate_core::crypto::message::record_keys::ListItem;
-use quorate_core::types::ChatId;
+use quorate_core::types::{ChatId, WallMs};
 
 pub(crate) fn step(cx: &mut Context<'_>, step: UploadStep) -> KvResult<Reply> {
     match step {
-        UploadStep::Begin(c) => begin(cx, c),
+        UploadStep::Begin(c) => begin(cx, c, false),
+        UploadStep::BeginForMessage(c) => begin(cx, c, true),
+        UploadStep::Rewrap(c) => rewrap(cx, c),
         UploadStep::Stored(c) => stored(cx, &c),
         UploadStep::Complete(c) => complete(cx, &c),
         UploadStep::Abandon(upload) => abandon(cx, &upload),
@@ -33,7 +36,7 @@ fn live(cx: &Context<'_>, of: &ObjectRef) -> KvResult<Option<UploadRow>> {
     Ok(read::upload(cx.kv, of)?.filter(|row| cx.now < row.expires_ms))
 }
 
-fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
+fn begin(cx: &mut Context<'_>, c: BeginUpload, for_message: bool) -> KvResult<Reply> {
     if let Some(reason) = validate(&c) {
         return Ok(Reply::invalid(reason));
     }
@@ -59,15 +62,16 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
     if let Some(why) = quota::refusal(cx.kv, &c.account, c.layout.length())? {
         return Ok(Reply::Forbidden(why));
     }
-    let deadline = Writing::New(1).deadline(cx.kv, &chat, cx.now)?;
-    let epoch = match messages::writable_epoch(cx, &chat, &c.key, Writing::New(1), deadline)? {
+    let what = Writing::upload(cx.kv)?;
+    let deadline = what.deadline(cx.kv, &chat, cx.now)?;
+    let epoch = match messages::writable_epoch(cx, &chat, &c.key, what, deadline)? {
         Ok(epoch) => epoch,
         Err(why) => return Ok(conflict(&chat, why)),
     };
     let texts = (c.about.len() + 3 * c.idempotency.len()) as u64;
     let rows = DEPOSIT_BYTES + texts + SMALL_ROW_BYTES * u64::from(c.layout.chunks());
     cx.pay(&c.account, c.layout.length() + rows)?;
-    let row = UploadRow {
+    let mut row = UploadRow {
         header: ObjectHeader {
             account: c.account,
             device: c.device,
@@ -83,16 +87,46 @@ fn begin(cx: &mut Context<'_>, c: BeginUpload) -> KvResult<Reply> {
         stored: 0,
         changes: 0,
     };
-    if let Some(deadline) = deadline {
+    if what == Writing::Upload {
+        row.expires_ms = row.expires_ms.min(open_key_ms(&chat));
+        files::set_state(cx, &of, FileState::Uploading { for_message })?;
+    } else if let Some(deadline) = deadline {
         Timer::Object(of).start(cx.kv, deadline.at_ms)?;
     }
     table::UPLOAD_KEY.put(cx.kv, (chat_id, c.device, &row.idempotency), &blob)?;
     table::EPOCH_ITEM.insert(cx.kv, (chat_id, epoch, ListItem::Object(blob)))?;
     table::UPLOAD.put(cx.kv, of, &row)?;
     table::UPLOAD_TIME.insert(cx.kv, (row.expires_ms, of))?;
-    messages::count_records(&mut chat, epoch, 1);
+    chat.count_records(epoch, 1);
     cx.put_chat(&chat_id, &chat)?;
     Ok(Reply::Upload(UploadReply::Begun { blob, repeated: false }))
+}
+
+/// Returns when the key of the open epoch expires, and with it the uploads under it.
+fn open_key_ms(chat: &ChatRow) -> WallMs {
+    chat.open.as_ref().and_then(|open| open.expires_ms).unwrap_or(WallMs::MAX)
+}
+
+fn rewrap(cx: &mut Context<'_>, c: RewrapUpload) -> KvResult<Reply> {
+    let of = ObjectRef { chat: c.key.chat, blob: c.blob };
+    let Some((mut chat, mut row)) = cx.chat(&of.chat)?.zip(live(cx, &of)?) else {
+        return Ok(Reply::NotFound);
+    };
+    if c.wrapped_key.len() != WRAPPED_KEY_LEN || read::file_state(cx.kv, &of)?.is_none() {
+        return Ok(Reply::invalid(
+            "the wrapped key has the wrong length, or the upload has a timer",
+        ));
+    }
+    let deadline = Writing::Upload.deadline(cx.kv, &chat, cx.now)?;
+    if let Err(why) = messages::writable_epoch(cx, &chat, &c.key, Writing::Upload, deadline)? {
+        return Ok(conflict(&chat, why));
+    }
+    files::move_to_open_epoch(cx, &mut chat, (&of, &mut row.header), c.wrapped_key)?;
+    table::UPLOAD_TIME.delete(cx.kv, (row.expires_ms, of))?;
+    row.expires_ms = row.header.at_ms.saturating_add(UPLOAD_MS_MAX).min(open_key_ms(&chat));
+    table::UPLOAD_TIME.insert(cx.kv, (row.expires_ms, of))?;
+    table::UPLOAD.put(cx.kv, of, &row)?;
+    cx.put_chat(&of.chat, &chat).map(|()| Reply::Done)
 }
 
 /// Returns why an upload is invalid regardless of the state.
@@ -177,6 +211,19 @@ fn complete(cx: &mut Context<'_>, c: &CompleteUpload) -> KvResult<Reply> {
     if c.manifest.len() != row.header.layout.manifest_len() {
         return Ok(Reply::invalid("the manifest has the wrong length"));
     }
+    if let Some(FileState::Uploading { for_message }) = read::file_state(cx.kv, &c.upload)? {
+        let (of, epoch) = (&c.upload, row.header.epoch);
+        let Some(chat) = cx.chat(&of.chat)? else { return Ok(Reply::NotFound) };
+        let deadline = Writing::New(1).deadline(cx.kv, &chat, cx.now)?;
+        if for_message {
+            files::await_message(cx, (of, epoch), None)?;
+        } else if files::key_fits(cx, &of.chat, epoch, deadline)? {
+            files::set_state(cx, of, FileState::Alone { statement: chat.summary.tip.number })?;
+            deadline.map_or(Ok(()), |deadline| Timer::Object(*of).start(cx.kv, deadline.at_ms))?;
+        } else {
+            return Ok(conflict(&chat, ConflictReason::File));
+        }
+    }
     table::UPLOAD_TIME.delete(cx.kv, (row.expires_ms, c.upload))?;
     table::UPLOAD.delete(cx.kv, c.upload)?;
     let object =
@@ -205,6 +252,7 @@ fn end(cx: &mut Context<'_>, of: &ObjectRef, row: &UploadRow) -> KvResult<()> {
     let name = (of.chat, row.header.device, &row.idempotency);
     table::UPLOAD_KEY.delete(cx.kv, name)?;
     table::UPLOAD.delete(cx.kv, of)?;
+    files::forget(cx, of)?;
     table::UPLOAD_TIME.delete(cx.kv, (row.expires_ms, of))?;
     table::EPOCH_ITEM.delete(cx.kv, (of.chat, row.header.epoch, ListItem::Object(of.blob)))?;
     discard(cx, of)

@@ -3,10 +3,10 @@
 //! The leader checks before it fetches a key. For records, `apply` checks again, so that no write
 //! commits after the removal or demotion of its author.
 
-use crate::deletion::withheld::is_ending;
 use crate::moderation::{exclusion, takedown};
 use crate::read;
 use crate::rows::{ChatRow, KvResult};
+use crate::view::withheld::is_ending;
 use quorate_authz::membership::{ChatAction, ChatRefusal};
 use quorate_authz::standing::Role;
 use quorate_core::types::kv::KvRead;

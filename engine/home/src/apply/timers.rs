@@ -8,7 +8,7 @@
 
 use crate::apply::context::Context;
 use crate::apply::deletions::{
-    self, Checked, admin_list, erasure, holds, pending, rekey, remove, rounds,
+    self, Checked, admin_list, erasure, holds, pending, rekey, remove, rounds, unseen,
 };
 use crate::apply::{SWEEP_PER_SWEEP, accounts, marks, objects};
 use crate::command::{RecordDeletion, Reply, TimerStep};
@@ -40,7 +40,7 @@ pub(super) fn step(cx: &mut Context<'_>, step: TimerStep) -> KvResult<Reply> {
 fn seen(cx: &mut Context<'_>, c: &RecordDeletion, ttl_s: u32) -> KvResult<Reply> {
     // The sender chose this deletion, so it needs no announcement.
     let c = &RecordDeletion { is_announced: true, ..c.clone() };
-    let Checked { mandate, plan } = match deletions::check(cx, c)? {
+    let Checked { mandate, plan } = match deletions::check(cx, c, false)? {
         Ok(checked) => checked,
         Err(reply) => return Ok(reply),
     };
@@ -116,6 +116,11 @@ pub(super) fn end_due(
             }
             Timer::Object(upload) => drop(objects::step(cx, UploadStep::Abandon(upload))?),
             Timer::Seen(of) => delete_seen(cx, &of)?,
+            Timer::Unsent(of) => remove::expire_unsent(cx, &of)?,
+            Timer::Unseen(chat, from) => {
+                unseen::remove_some(cx, (chat, from), at_ms)?;
+                break;
+            }
             Timer::Epoch(chat, epoch) => rekey::end_epoch(cx, &chat, epoch, None)?,
             Timer::AdminKey(id) => admin_list::retire_key(cx, id, &[])?,
             Timer::Retired(id) => erasure::forget(cx, id)?,

@@ -5,7 +5,7 @@
 
 use crate::command::RestoreStep;
 use crate::deletion::pending::names_epoch;
-use crate::deletion::read::{record_for, rekey};
+use crate::deletion::read::rekey;
 use crate::moderation::takedown;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, RecordRow, table};
@@ -450,7 +450,7 @@ pub fn sample(
     {
         is_readable = read::first_epoch(kv, &chat, member.reads.start(), member.since_ms)?
             <= row.epoch
-            && record_for(kv, &chat, &reader, id)?.is_some();
+            && crate::view::View::of(kv, &chat, &reader)?.header(id)?.is_some();
     }
     Ok(Some(SampledRecord { chat, id, is_equal: row == saved, is_readable }))
 }

@@ -1,4 +1,5 @@
 //! The admin list: texts that members of a group or channel removed in the last 48 hours.
+//! A chat has it only if an admin has [turned it on](crate::moderation::keeps_removed).
 //!
 //! Before a deletion replaces an epoch's key, the record keys of these texts are sealed under an
 //! *admin key*. Custodians release it only to admins, and destroy it when the last text expires.
@@ -9,6 +10,7 @@ use crate::command::{EpochIntent, RetiredKeyId, SealedRecordKey};
 use crate::limits::EPOCH_RECORDS_MAX;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, RecordRow, table};
+use crate::view::withheld::first_shown;
 use quorate_core::crypto::message::record_keys::{ListBinding, ListItem, ListKey, RecordKey};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::table::{RowFormat, Table};
@@ -54,7 +56,7 @@ pub struct ListedText {
 /// Returns the next text after `after`.
 pub fn next_text(kv: &dyn KvRead, chat: &ChatId, after: TextId) -> KvResult<Option<ListedText>> {
     let cleared = read::cleared(kv, chat)?.map_or(0, |row| row.next - 1);
-    let cleared = cleared.max(super::withheld::first_shown(kv, chat)? - 1);
+    let cleared = cleared.max(first_shown(kv, chat)? - 1);
     let (id, revision) = after.max((cleared, Revision::MAX));
     let next = table::REMOVED_TEXT.under(chat).after((chat, id, revision)).first(kv)?;
     let Some((key @ (_, id, _), record)) = next else { return Ok(None) };

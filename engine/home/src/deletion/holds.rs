@@ -23,7 +23,7 @@
 
 use super::read::{has_waited, retired};
 use super::rows::{Era, HoldRow, Preserved};
-use super::withheld::is_withheld;
+
 use crate::command::RetiredKeyId;
 use crate::limits::BATCH_ITEMS_MAX;
 use crate::moves::repair::is_owed;
@@ -31,6 +31,7 @@ use crate::moves::state;
 use crate::objects::{ObjectRef, ObjectRow};
 use crate::read;
 use crate::rows::{EpochRow, KvResult, LeafState, RecordRow, table};
+use crate::view::withheld::{is_withheld, shown_object};
 use quorate_core::policy::Policy;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{
@@ -204,7 +205,7 @@ impl Hold {
 
     /// Returns the present era if a pending deletion hides this live object.
     pub fn era_of_hidden(&self, kv: &dyn KvRead, blob: BlobId) -> KvResult<Option<Era>> {
-        let shown = read::shown_object(kv, &ObjectRef { chat: self.chat, blob })?;
+        let shown = shown_object(kv, &ObjectRef { chat: self.chat, blob })?;
         Ok(shown.is_none().then_some(self.row.era))
     }
 

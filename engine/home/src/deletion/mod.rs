@@ -20,6 +20,7 @@
 //! again.
 
 pub mod admin_list;
+pub mod dependents;
 pub mod hand_over;
 pub mod holds;
 pub mod later_statements;
@@ -32,6 +33,6 @@ pub mod rows;
 mod stalled;
 pub mod status;
 pub mod timers;
-pub mod withheld;
+pub mod unfinished;
 
 pub use list::Opener;

@@ -2,7 +2,7 @@
 //!
 //! A pending deletion only adds rows to [`table::WITHHELD_MESSAGE`] and the tables beside it. Other
 //! deletions, timers and new keys ignore these rows, so a cancellation, which removes them, brings
-//! back nothing that is gone. Whatever shows content must read through this module.
+//! back nothing that is gone. Whatever shows content must read through [`crate::view`].
 
 use super::plan::{Plan, Selection, old_messages};
 use super::read::deletion;
@@ -10,12 +10,14 @@ use super::rows::{DeletionId, PendingRow};
 use crate::marks::mark;
 use crate::read;
 use crate::rows::{KvResult, Meta, table};
+use crate::view::withheld::EVERYTHING;
 use quorate_authz::deletion::pending::{self, FOREIGN_PER_DAY_MAX, PENDING_MS};
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::Member;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{AccountId, ChatId, EpochNo, StatementHash, WallMs};
+use quorate_protocol::api::sync::InboxDeletion;
 use quorate_protocol::backup::DELETIONS_PER_PAGE;
 
 /// Pending deletions of one chat with the scope `clear` or `chat`. A first `chat` can exceed it.
@@ -64,6 +66,16 @@ pub fn pending_deletions(
 ) -> KvResult<Vec<(Mandate, PendingRow)>> {
     let all = table::PENDING_DELETION.under(chat).resume(after.map(|hash| (chat, hash)));
     all.filter_map(kv, limit, |(_, hash), _| pending_deletion(kv, chat, hash))
+}
+
+/// Returns the chat's pending deletions with the scope `clear` or `chat`.
+pub(crate) fn pending_clears(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Vec<InboxDeletion>> {
+    table::WITHHELD_CHAT.under(chat).filter_map(kv, WHOLE_CHAT_MAX + 1, |(_, hidden, hash), _| {
+        let Some(row) = table::PENDING_DELETION.get(kv, (chat, hash))? else { return Ok(None) };
+        let (account, ends_chat) = (row.account, hidden == EVERYTHING);
+        let until_ms = row.until_ms(&read::meta(kv)?);
+        Ok(until_ms.map(|until_ms| InboxDeletion { account, own: false, ends_chat, until_ms }))
+    })
 }
 
 /// Whether a pending deletion names `epoch`.

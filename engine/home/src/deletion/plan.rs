@@ -5,17 +5,20 @@
 //! a message's former and refused revisions, and recent *stained* epochs. An epoch is stained if
 //! the home refused a write under its key, or if the raft term changed while it was open.
 
+use super::dependents::Dependents;
 use super::read::rekey;
 use super::stalled::stalled_epochs;
-use super::withheld::{hidden_range, hides};
+
 use crate::dates::OpenDates;
 use crate::limits::{
     COMMAND_BYTES_MAX, DELETED_AT_ONCE_MAX, EPOCH_AGE_MS_MAX, EXTRA_EPOCHS_MAX, IDEMPOTENCY_MS_MAX,
 };
+use crate::moderation::keeps_removed;
 use crate::objects::ObjectRef;
 use crate::read;
 use crate::rows::table::CLOSURES;
-use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, table};
+use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, has_level_4, table};
+use crate::view::{hidden_range, hides};
 use quorate_authz::deletion::pending::{FOREIGN_PER_DAY_MAX, PENDING_MS};
 use quorate_authz::deletion::{DELETION_EPOCHS_MAX, Deletion, DeletionScope};
 use quorate_authz::membership::ChatKind;
@@ -42,6 +45,8 @@ pub struct Selection {
     pub objects: Vec<BlobId>,
     /// For `own`: the statement names no epoch.
     pub hide_only: bool,
+    /// The messages' files stay, unless `objects` has them.
+    pub keep_files: bool,
     /// The dates that the statement opens, beside those that are recent at `now_ms`.
     pub old: Option<Dates>,
     pub now_ms: WallMs,
@@ -72,7 +77,18 @@ impl From<&Deletion> for Selection {
         let (ranges, objects) = (d.ranges().collect(), d.objects.clone());
         let Deletion { chat, account, what, old, at_ms: now_ms, .. } = *d;
         let (hide_only, signed_epochs) = (d.only_hides(), None);
-        Self { chat, account, what, ranges, objects, hide_only, old, now_ms, signed_epochs }
+        Self {
+            chat,
+            account,
+            what,
+            ranges,
+            objects,
+            hide_only,
+            keep_files: false,
+            old,
+            now_ms,
+            signed_epochs,
+        }
     }
 }
 
@@ -86,8 +102,13 @@ pub struct Plan {
     pub hidden: Vec<(MessageId, MessageId)>,
     /// For `me`: the ranges that the account or its partner hid earlier, and that this one spans.
     pub spanned: usize,
-    /// For `me`: other members still see some of the messages.
+    /// For `me`: other members may still see some of the messages.
     pub kept_by_others: bool,
+    /// For `me` in a dialogue: the recent epochs of all messages that it hides.
+    ///
+    /// The signer must not learn what the partner has hidden. So such a statement names no epoch,
+    /// and these wait for a new key whether or not anything in them is destroyed.
+    pub secret_epochs: Option<BTreeSet<EpochNo>>,
     /// How many of the messages and objects other accounts wrote.
     pub foreign: usize,
     /// How many of them are older than a day. For `me`, the first hidden ones count, too.
@@ -204,11 +225,11 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
         return Ok(Err(PlanError::NotFound));
     }
     // These texts are copied to the admin list.
-    let are_listed = s.what == DeletionScope::Own && !chat.summary.kind.has_fixed_members();
+    let are_listed = s.what == DeletionScope::Own && keeps_removed(kv, &chat)?;
     if plan.is_too_long() || (are_listed && plan.bytes > COMMAND_BYTES_MAX) {
         return Ok(Err(PlanError::TooLarge));
     }
-    let with_content = plan.epochs.clone();
+    let mut with_content = plan.epochs.clone();
     // All versions of a profile are in one epoch.
     let has_copies = s.what != DeletionScope::Rekey && plan.messages != [0];
     if has_copies && !plan.add_copies(kv, s)? {
@@ -217,6 +238,9 @@ pub fn plan(kv: &dyn KvRead, s: &Selection) -> KvResult<Result<Plan, PlanError>>
     if s.what == DeletionScope::Former && plan.epochs.is_empty() {
         // A bot, or a member who has joined again, may not open the key. `former` names an epoch.
         return Ok(Ok(plan.naming_without_key(last)));
+    }
+    if s.what != DeletionScope::Former && !plan.add_dependents(kv, s, &mut with_content)? {
+        return Ok(Err(PlanError::TooLarge));
     }
     plan.add_rounds(kv, s, &with_content)?;
     Ok(if plan.epochs.len() <= DELETION_EPOCHS_MAX { Ok(plan) } else { Err(PlanError::TooLarge) })
@@ -250,6 +274,47 @@ impl Plan {
                 self.rounds.push((epoch, if needs_key { row.round() } else { 0 }));
             }
         }
+        Ok(())
+    }
+
+    /// Adds those epochs of files and annotations that the statement can name without further dates.
+    ///
+    /// Returns false if there are too many files.
+    fn add_dependents(
+        &mut self,
+        kv: &dyn KvRead,
+        s: &Selection,
+        with_content: &mut BTreeSet<EpochNo>,
+    ) -> KvResult<bool> {
+        let found = Dependents::find(kv, &s.chat, (&self.messages, &s.objects), !s.keep_files)?;
+        let names_epochs = !self.epochs.is_empty() && !found.epochs.is_empty();
+        let first = if names_epochs { s.first_epoch(kv)? } else { EpochNo::MAX };
+        for &epoch in found.epochs.range(first..) {
+            // A reaction that arrives after the signature must not make the statement outdated.
+            if s.signed_epochs.as_ref().is_none_or(|signed| signed.contains(&epoch))
+                && (self.epochs.len() < DELETION_EPOCHS_MAX || self.epochs.contains(&epoch))
+                && s.closed_date(kv, epoch)?.is_none()
+            {
+                self.epochs.insert(epoch);
+                with_content.insert(epoch);
+            }
+        }
+        Ok(found.files == 0 || self.messages.len() + found.files <= DELETED_AT_ONCE_MAX)
+    }
+
+    /// Makes a deletion for oneself look the same, whatever the partner has hidden.
+    fn keep_secret(&mut self, kv: &dyn KvRead, s: &Selection) -> KvResult<()> {
+        let (mut epochs, mut left) = (BTreeSet::new(), DELETED_AT_ONCE_MAX);
+        for &(first, last) in &self.hidden {
+            let headers = read::headers(kv, &s.chat, first..last + 1, left)?;
+            left -= headers.len();
+            epochs.extend(headers.iter().map(|(_, header)| header.epoch));
+        }
+        let recent = self.secret_epochs.insert(BTreeSet::new());
+        for epoch in epochs.into_iter().rev().take(DELETION_EPOCHS_MAX) {
+            recent.extend(s.closed_date(kv, epoch)?.is_none().then_some(epoch));
+        }
+        self.kept_by_others = true;
         Ok(())
     }
 
@@ -329,6 +394,9 @@ impl Plan {
             }
         }
         self.old = self.old.max(old_hidden);
+        if matches!(others, OtherReaders::Partner(_)) && has_level_4(kv)? {
+            self.keep_secret(kv, s)?;
+        }
         Ok(!self.hidden.is_empty() || !self.messages.is_empty() || self.is_too_long())
     }
 
@@ -368,7 +436,16 @@ impl Plan {
         // However many epochs are stained, a single message must remain deletable.
         let most = EXTRA_EPOCHS_MAX * (self.messages.len() + s.objects.len());
         self.epochs.extend(stained.into_iter().rev().take(most));
-        if s.hide_only {
+        // The signer cannot open the keys from before its membership, so those wait for another member.
+        if let Some(&first) = self.epochs.first().filter(|_| joined > 0)
+            && s.what == DeletionScope::Anyone
+            && has_level_4(kv)?
+        {
+            let earlier = stained_before(kv, &s.chat, 0, first)?.into_iter();
+            self.out_of_reach
+                .extend(earlier.filter(|epoch| *epoch < joined).take(EXTRA_EPOCHS_MAX));
+        }
+        if s.hide_only || self.secret_epochs.is_some() {
             self.out_of_reach.append(&mut self.epochs);
         }
         if !self.epochs.is_empty() {

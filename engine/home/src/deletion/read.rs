@@ -1,24 +1,21 @@
-//! Queries about deletions, members' views, and the work that a leader has left.
+//! Queries about deletions, and the work that a leader has left.
 
 use super::rows::{DeletionId, DeletionRow, EraseQueue, PendingRekey, RekeyRow, RetiredRow};
-use super::withheld::{bounded_page, first_shown, hides, last_hidden, shown_page};
-use crate::annotations;
+
 use crate::command::RetiredKeyId;
 use crate::limits::{COLLECTION_MS_MAX, REKEY_WAIT_MS_MAX};
-use crate::read::{self, shown_record};
+use crate::read;
 use crate::rows::rules::LogIndex;
-use crate::rows::{self, KvResult, RecordHeader, table};
+use crate::rows::{KvResult, table};
 use quorate_authz::deletion::{Deletion, Mandate};
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::table::Table;
 use quorate_core::types::{
-    AccountId, ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, MessageId, Round, StatementHash,
-    WallMs,
+    AccountId, ChatId, CustodianId, EpochNo, KeyEpoch, KeyId, Round, StatementHash, WallMs,
 };
 use quorate_protocol::erasure::{EraseCause, EraseKey, EraseOutcome};
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 pub fn deletion(kv: &dyn KvRead, chat: &ChatId, id: &DeletionId) -> KvResult<Option<DeletionRow>> {
     table::DELETION.get(kv, id.key(chat))
@@ -59,143 +56,6 @@ pub fn deletions(
 
 pub fn rekey(kv: &dyn KvRead, chat: &ChatId, epoch: EpochNo) -> KvResult<RekeyRow> {
     Ok(table::REKEY.get(kv, (chat, epoch))?.unwrap_or_default())
-}
-
-/// Returns a message or profile, unless `account` or a pending deletion has hidden it.
-pub fn record_for(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: &AccountId,
-    id: MessageId,
-) -> KvResult<Option<rows::RecordRow>> {
-    if hides(kv, chat, account, (id, id))? {
-        return Ok(None);
-    }
-    Ok(shown_record(kv, chat, id)?.filter(|row| !row.kind.is_annotation()))
-}
-
-/// Like [`record_for`], but also returns `None` for a large record.
-pub fn small_record_for(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: &AccountId,
-    id: MessageId,
-) -> KvResult<Option<rows::RecordRow>> {
-    let is_large = table::LARGE_RECORD.contains(kv, (chat, id))?;
-    if is_large { Ok(None) } else { record_for(kv, chat, account, id) }
-}
-
-/// Reads up to `limit` records with `read`, and leaves out those that are hidden from `account`.
-///
-/// `read` is [`read::records`] or [`read::headers`].
-pub fn page_for<T>(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: &AccountId,
-    ids: Range<MessageId>,
-    limit: usize,
-    read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
-) -> KvResult<Vec<T>> {
-    shown_page(kv, chat, Some(account), ids, limit, read)
-}
-
-/// Like [`page_for`], but returns `None` if many hidden ranges are in the way.
-pub fn short_page_for<T>(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: &AccountId,
-    ids: Range<MessageId>,
-    limit: usize,
-    read: impl Fn(&dyn KvRead, &ChatId, Range<MessageId>, usize) -> KvResult<Vec<T>>,
-) -> KvResult<Option<Vec<T>>> {
-    bounded_page(kv, chat, Some(account), ids, limit, WALKED_RANGES_MAX, read)
-}
-
-/// Returns the id at which a page must end, so that it passes a limited number of hidden ranges.
-pub fn end_of_hidden(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: &AccountId,
-    from: MessageId,
-) -> KvResult<MessageId> {
-    const ROWS_MAX: usize = 2048;
-    let own = table::HIDDEN.under((chat, account)).from((chat, account, from));
-    let own = own.keys(kv, ROWS_MAX)?.get(ROWS_MAX - 1).map(|(.., last)| last + 1);
-    let withheld = table::WITHHELD_MESSAGE.under(chat).from((chat, from));
-    let withheld = withheld.values(kv, ROWS_MAX)?.get(ROWS_MAX - 1).map(|last| last + 1);
-    Ok(own.into_iter().chain(withheld).min().unwrap_or(MessageId::MAX))
-}
-
-/// Hidden ranges that one walk over a chat's messages passes.
-pub(crate) const WALKED_RANGES_MAX: usize = 64;
-
-/// The result of [`last_records`]. Both lists begin with the newest message.
-#[derive(Debug)]
-pub struct LastRecords {
-    pub headers: Vec<(MessageId, RecordHeader)>,
-    /// The records of those headers, except the large ones.
-    pub small: Vec<(MessageId, rows::RecordRow)>,
-    /// The id before which the walk has not looked.
-    pub end: MessageId,
-}
-
-/// Walks backwards over the messages in `ids` that `account`, or any account, gets.
-///
-/// Returns up to `limit` headers, the newest first, and the id before which it has not looked. That
-/// is `ids.start` if no message is left. Many hidden ranges end the walk early.
-pub fn last_shown(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: Option<&AccountId>,
-    ids: Range<MessageId>,
-    limit: usize,
-) -> KvResult<(Vec<(MessageId, RecordHeader)>, MessageId)> {
-    last_records(kv, chat, account, ids, limit, false).map(|last| (last.headers, last.end))
-}
-
-/// Like [`last_shown`], but keeps the small records, which the walk must load anyway.
-pub fn last_records(
-    kv: &dyn KvRead,
-    chat: &ChatId,
-    account: Option<&AccountId>,
-    ids: Range<MessageId>,
-    limit: usize,
-    with_annotations: bool,
-) -> KvResult<LastRecords> {
-    let mut kept = Vec::new();
-    let first_kept = read::cleared(kv, chat)?.map_or(1, |row| row.next);
-    let floor = ids.start.max(first_kept).max(first_shown(kv, chat)?);
-    let (mut found, mut end, mut ranges) = (Vec::new(), ids.end, 0);
-    while end > floor && found.len() < limit && ranges < WALKED_RANGES_MAX {
-        let run = if with_annotations { None } else { annotations::run_before(kv, chat, end)? };
-        let skipped = run.map(|run| (run.first, run.last)).into_iter();
-        let hidden =
-            skipped.chain(last_hidden(kv, chat, account, end)?).max_by_key(|range| range.1);
-        let start = hidden.map_or(floor, |(_, last)| last.saturating_add(1).clamp(floor, end));
-        let large = table::LARGE_RECORD.between((chat, start), (chat, end)).reverse().first(kv)?;
-        let large = large.map(|((_, id), header)| (id, header));
-        let small =
-            table::RECORD.between((chat, large.map_or(start, |(id, _)| id + 1)), (chat, end));
-        let small = small.reverse().rows(kv, limit - found.len())?;
-        found.extend(small.iter().map(|((_, id), row)| (*id, RecordHeader::from(row))));
-        kept.extend(small.into_iter().map(|((_, id), row)| (id, row)));
-        found.extend(large.filter(|_| found.len() < limit));
-        end = match found.last() {
-            Some((id, _)) if found.len() == limit || large.is_some() => *id,
-            _ => {
-                ranges += 1;
-                let before = hidden.map_or(floor, |(first, _)| first);
-                if run.is_some() && before > floor {
-                    // Runs outlive their records, so the walk goes on at the next stored one.
-                    let stored = table::RECORD.between((chat, floor), (chat, before)).reverse();
-                    stored.keys(kv, 1)?.first().map_or(floor, |(_, id)| id + 1)
-                } else {
-                    before
-                }
-            }
-        };
-    }
-    Ok(LastRecords { headers: found, small: kept, end: if end > floor { end } else { ids.start } })
 }
 
 /// The end of a collection window, with its chat and epoch.

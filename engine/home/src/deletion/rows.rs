@@ -5,6 +5,7 @@ use crate::moves::rows::Holders;
 use crate::objects::ObjectRef;
 use crate::rows::{self, ClearedRow, EpochRow, OpenEpoch};
 use quorate_authz::envelope::Envelope;
+use quorate_core::types::table::{First, Migrate};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, EpochNo, KeyId, KeyTerms, MessageId, PolicyId, Round,
     StatementHash, WallMs,
@@ -35,8 +36,71 @@ pub struct DeletionRow {
     pub epochs: Vec<(EpochNo, u64)>,
     /// For `clear` and `chat`: all other epochs before this one end.
     pub ends_before: EpochNo,
-    /// For `me`: other members still see some of the messages.
+    /// For `me`: other members may still see some of the messages.
     pub kept_by_others: bool,
+    /// Whether `epochs` has those of all annotations that went with the messages.
+    pub covers_annotations: bool,
+}
+
+/// A [`DeletionRow`] of level 3.
+#[derive(Serialize, Deserialize)]
+pub struct DeletionRowV1 {
+    statement: Envelope,
+    at_ms: WallMs,
+    epochs: Vec<(EpochNo, u64)>,
+    ends_before: EpochNo,
+    kept_by_others: bool,
+}
+
+impl Migrate for DeletionRow {
+    const VERSION: u8 = 2;
+    const LEVEL: u32 = 4;
+    type Previous = First<DeletionRowV1>;
+
+    fn from_previous(First(old): Self::Previous) -> Self {
+        let DeletionRowV1 { statement, at_ms, epochs, ends_before, kept_by_others } = old;
+        Self { statement, at_ms, epochs, ends_before, kept_by_others, covers_annotations: false }
+    }
+
+    fn into_previous(self) -> Self::Previous {
+        let Self { statement, at_ms, epochs, ends_before, kept_by_others, .. } = self;
+        First(DeletionRowV1 { statement, at_ms, epochs, ends_before, kept_by_others })
+    }
+}
+
+/// What has made an epoch wait for a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// No signed deletion, so no client finishes it unasked.
+    Unsigned,
+    /// A deletion for everyone.
+    Shared(DeletionId),
+    /// A deletion for oneself, of which only its signer may learn.
+    Secret(DeletionId),
+}
+
+/// The causes for which an epoch waits for a statement.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedRow {
+    /// Whether it has a cause that is not secret.
+    pub is_shared: bool,
+    /// The latest deletion for everyone.
+    pub shared: Option<DeletionId>,
+    /// The latest secret deletion of each person in a dialogue.
+    pub secret: Vec<DeletionId>,
+}
+
+impl UnfinishedRow {
+    pub(crate) fn add(&mut self, cause: Cause) {
+        match cause {
+            Cause::Unsigned => self.is_shared = true,
+            Cause::Shared(id) => (self.is_shared, self.shared) = (true, Some(id)),
+            Cause::Secret(id) => {
+                self.secret.retain(|other| other.account != id.account);
+                self.secret.push(id);
+            }
+        }
+    }
 }
 
 /// The number of removals that only the end of an epoch covers.
@@ -296,6 +360,10 @@ pub enum Timer {
     Subscriptions(ChatId),
     /// The day after the end of a legal hold.
     Hold(ChatId),
+    /// The time in which a file waits for its message.
+    Unsent(ObjectRef),
+    /// The day after a dialogue has lost a reader, and the first message that is left to look at.
+    Unseen(ChatId, MessageId),
 }
 
 rows::encoded_key_part!(Timer);

@@ -5,7 +5,8 @@
 //! They refuse a share whose expiry does not fit the timer in the chat's chain.
 
 use super::rows::{Deadline, Timer};
-use crate::rows::{ChatRow, KvResult, table};
+use crate::objects::UPLOAD_KEY_MS_MIN;
+use crate::rows::{ChatRow, KvResult, has_level_4, table};
 use quorate_authz::membership::key_slack_ms;
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::{ChatId, MessageId, WallMs};
@@ -15,16 +16,27 @@ use quorate_core::types::{ChatId, MessageId, WallMs};
 pub enum Writing {
     /// This many new records or objects.
     New(u32),
-    /// A record that exists already. It keeps its deadline.
-    Again(MessageId),
+    /// A record that exists already, with this many new files. It keeps its deadline.
+    Again(MessageId, u32),
+    /// An upload, which has no deadline yet. Its key must fit the timer, and last for a while.
+    Upload,
 }
 
 impl Writing {
     /// Any revision of the profile. It has a key of its own, and no deadline.
-    pub const PROFILE: Self = Self::Again(0);
+    pub const PROFILE: Self = Self::Again(0, 0);
+
+    /// Returns what a new upload is. Below level 4, its timer starts at once.
+    pub fn upload(kv: &dyn KvRead) -> KvResult<Self> {
+        Ok(if has_level_4(kv)? { Self::Upload } else { Self::New(1) })
+    }
 
     pub fn count(self) -> u32 {
-        if let Self::New(count) = self { count } else { 1 }
+        match self {
+            Self::New(count) => count,
+            Self::Again(_, files) => 1 + files,
+            Self::Upload => 1,
+        }
     }
 
     pub fn deadline(
@@ -33,13 +45,14 @@ impl Writing {
         chat: &ChatRow,
         now_ms: WallMs,
     ) -> KvResult<Option<Deadline>> {
-        if let Self::Again(id) = self {
+        if let Self::Again(id, _) = self {
             return table::DEADLINE.get(kv, (chat.summary.chat, id));
         }
         Ok(chat.summary.ttl_s().map(|ttl_s| {
             let ttl_ms = u64::from(ttl_s) * 1000;
-            let slack_ms = key_slack_ms(ttl_ms);
-            Deadline { at_ms: now_ms.saturating_add(ttl_ms), slack_ms }
+            let life_ms = if self == Self::Upload { ttl_ms.max(UPLOAD_KEY_MS_MIN) } else { ttl_ms };
+            let slack_ms = ttl_ms + key_slack_ms(ttl_ms) - life_ms;
+            Deadline { at_ms: now_ms.saturating_add(life_ms), slack_ms }
         }))
     }
 }
@@ -79,7 +92,9 @@ impl Timer {
             | Self::Row(_)
             | Self::Orphaned(_)
             | Self::Subscriptions(_)
-            | Self::Pending(..) => None,
+            | Self::Pending(..)
+            | Self::Unsent(_)
+            | Self::Unseen(..) => None,
         }
     }
 }

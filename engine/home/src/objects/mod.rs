@@ -7,6 +7,9 @@
 //!             deleted; sweeps remove its chunk rows in batches
 //! ```
 //!
+//! An upload has no timer. An object gets it when it is complete, or with its message ([`FileState`]).
+//! Its key must then expire with it, so the leader wraps that again under a key that fits.
+//!
 //! The encrypted chunks are files on a majority of the home's nodes, or in a bucket ([`placement`]).
 //! The shard stores only each chunk's tag, which identifies the valid file.
 //! An object exists once its manifest does.
@@ -21,13 +24,18 @@ use quorate_core::crypto::authorship::Authorship;
 use quorate_core::crypto::blob::{BlobBinding, Layout};
 use quorate_core::types::table::StartsWith;
 use quorate_core::types::{
-    AccountId, BlobId, ChatId, DeploymentId, DeviceId, EpochNo, KeyId, WallMs,
+    AccountId, BlobId, ChatId, DeploymentId, DeviceId, EpochNo, KeyId, MessageId, StatementHash,
+    WallMs,
 };
 use quorate_protocol::api::operator::PlacementPhase as Phase;
 use quorate_protocol::peer::KeyRef;
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+use std::collections::BTreeSet;
 
-/// How long an upload may take, in entry time.
+/// An upload gets a new key when its own has less than this left. A timer's key lives an hour at least.
+pub const UPLOAD_KEY_MS_MIN: u64 = 30 * 60 * 1000;
+/// How long an upload may take, and how long a file then waits for its message, in entry time.
 pub const UPLOAD_MS_MAX: u64 = 24 * 3600 * 1000;
 /// A chunk that was encrypted longer ago than this, in entry time, is refused.
 pub const CHUNK_RECORD_MS_MAX: u64 = 60_000;
@@ -70,6 +78,68 @@ pub enum UploadStep {
     Abandon(ObjectRef),
     /// Starts or advances a move of all chunks.
     Place(Box<ChangePlacement>),
+    /// Like `Begin`, for a file that stays private until a message names it. From level 4 on.
+    BeginForMessage(BeginUpload),
+    /// Moves an upload to the open epoch, whose key lives longer or fits the timer. From level 4 on.
+    Rewrap(RewrapUpload),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RewrapUpload {
+    pub blob: BlobId,
+    /// The key of the chat's open epoch.
+    pub key: KeyRef,
+    /// The object's key, wrapped under that one.
+    #[serde(with = "serde_bytes")]
+    pub wrapped_key: Vec<u8>,
+}
+
+/// A file that a message names for the first time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SentFile {
+    pub message: MessageId,
+    pub blob: BlobId,
+    /// The file's key, wrapped under the message's key. Without it, the file stays in its epoch.
+    pub wrapped_key: Option<ByteBuf>,
+}
+
+/// What an edit does with files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EditedFiles {
+    pub sent: Vec<SentFile>,
+    /// The message's files that the new content does not name.
+    pub dropped: Vec<BlobId>,
+    /// Whether those stay, as objects without a message.
+    pub keep: bool,
+}
+
+/// What an upload or object belongs to. One from level 3 has no such row, and belongs to nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileRow {
+    pub state: FileState,
+    /// The epochs that it has left. Old raft entries hold its key under theirs.
+    pub former_epochs: BTreeSet<EpochNo>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileState {
+    Uploading {
+        for_message: bool,
+    },
+    /// It was completed without a message, when the chat's newest statement had this number.
+    Alone {
+        statement: u64,
+    },
+    /// Only its uploader sees it. `dropped_by` is the statement of the edit that took it from a message.
+    Unsent {
+        until_ms: WallMs,
+        dropped_by: Option<StatementHash>,
+    },
+    /// It was removed while it was unsent. A message that names it is refused.
+    Expired,
+    OfMessage(MessageId),
+    /// It belonged to this message, and was kept when that was deleted or edited.
+    Kept(MessageId),
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -182,6 +252,14 @@ pub struct UploadRow {
     pub stored: u32,
     /// Incremented whenever a chunk is added or replaced.
     pub changes: u64,
+}
+
+impl UploadRow {
+    /// Whether the upload would soon end early, because its key expires.
+    pub fn needs_new_key(&self, now_ms: WallMs) -> bool {
+        let latest_ms = self.header.at_ms.saturating_add(UPLOAD_MS_MAX);
+        self.expires_ms < latest_ms.min(now_ms.saturating_add(UPLOAD_KEY_MS_MIN))
+    }
 }
 
 /// An object. Its manifest has a row of its own.

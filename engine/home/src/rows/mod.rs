@@ -14,8 +14,8 @@ use quorate_core::crypto::authorship::Authorship;
 use quorate_core::crypto::message::{RecordBinding, RecordKind};
 use quorate_core::policy::Margins;
 use quorate_core::sharing::reshare::Origin;
-use quorate_core::types::kv::KvError;
-use quorate_core::types::table::{AsKey, Key, KeyPart};
+use quorate_core::types::kv::{KvError, KvRead};
+use quorate_core::types::table::{AsKey, Key, KeyPart, level};
 use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeploymentId, DeviceId, EpochNo, KeyEpoch, KeyId,
     KeyTerms, MessageId, PROFILE_EPOCH, PolicyId, Revision, SessionId, StatementHash, WallMs,
@@ -27,6 +27,11 @@ use quorate_protocol::takeover::ClusterToken;
 use serde::{Deserialize, Serialize};
 
 pub type KvResult<T> = Result<T, KvError>;
+
+/// Whether the shard has feature level 4. Below it, `apply` must do exactly what 0.2.0 does.
+pub fn has_level_4(kv: &dyn KvRead) -> KvResult<bool> {
+    Ok(level(kv)? >= 4)
+}
 
 /// Makes a serde type the last part of a key. Such keys do not sort like their values.
 macro_rules! encoded_key_part {
@@ -172,6 +177,13 @@ impl ChatRow {
         after_last.max(self.summary.timer.map_or(0, |timer| timer.from_epoch))
     }
 
+    /// Counts records against the limit of `epoch`, if that is the open one.
+    pub(crate) fn count_records(&mut self, epoch: EpochNo, count: u32) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.epoch == epoch) {
+            open.records = open.records.saturating_add(count);
+        }
+    }
+
     /// Returns the first epoch that has no key yet, and so can follow a new timer.
     pub fn first_unsplit_epoch(&self) -> EpochNo {
         let intent = self.intent.filter(|(epoch, _)| *epoch != PROFILE_EPOCH);
@@ -196,6 +208,15 @@ pub struct ClearedRow {
 }
 
 quorate_core::key_part!(struct ClearedRow { next, last_epoch });
+
+/// Where a reader's part of a chat begins. The default is the chat's beginning.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// The first message that the reader gets.
+    pub message: MessageId,
+    /// It gets an object without a message only if that was completed after this statement.
+    pub statement: u64,
+}
 
 /// A service credential. Every shard has a copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

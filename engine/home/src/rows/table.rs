@@ -7,22 +7,24 @@ use super::rules::{Backup, Expiry, LogIndex, Owner, Properties, Rules};
 use super::{
     ChatEvent, ChatRow, ClearedRow, EpochRow, IdempotencyKey, IdempotencyRow, Incarnation, KeyList,
     KeySplitRow, Meta, OutboxRow, PolicyRow, PrecedenceRow, ProofRow, QuotaRow, QuotaSetting,
-    ReceiptKey, RecordHeader, RecordRow, RegisterMarks, RestoreRow, ServiceRow, TakedownRow,
+    ReceiptKey, RecordHeader, RecordRow, RegisterMarks, RestoreRow, ServiceRow, Start, TakedownRow,
 };
 use crate::command::RetiredKeyId;
 use crate::deletion::rows::{
     Deadline, DeletionId, DeletionRow, EndingKeys, Era, EraseQueue, HoldRow, ListPartRow,
-    PendingRow, Preserved, RekeyRow, RemovedRow, RetiredRow, Timer,
+    PendingRow, Preserved, RekeyRow, RemovedRow, RetiredRow, Timer, UnfinishedRow,
 };
 use crate::limits::{METADATA_MS_MAX, SEALED_BYTES_MAX};
 use crate::moves::rows::{HolderClass, KeyClass, MoveRow, OldSharesRow};
-use crate::objects::{ObjectRef, ObjectRow, Placement, UploadRow};
+use crate::objects::{FileRow, ObjectRef, ObjectRow, Placement, UploadRow};
 use quorate_authz::chain::ChainId;
 use quorate_authz::deletion::ERASURE_LIFE_MS;
 use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::deletion::restores::Restores;
 use quorate_authz::envelope::{ENVELOPE_BYTES_MAX, Envelope};
-use quorate_authz::membership::{ClosureTables, IssuedInvite, Member, MembershipDelta, Succession};
+use quorate_authz::membership::{
+    ClosureTables, INVITE_LIFE_MS_MAX, IssuedInvite, Member, MembershipDelta, Succession,
+};
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::table::{Nothing, PROGRESS, Progress, Raw, RawArray, RowLimits, Table};
 use quorate_core::types::{
@@ -197,6 +199,18 @@ quorate_core::tables! {
     pub MEMBER: Table<(ChatId, AccountId), Member> = Table::new(0x10, "member"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
+    /// Where each member that was added at level 4 begins. It outlasts a removal, which can be undone.
+    pub MEMBER_START: Table<(ChatId, AccountId), Start> = Table::new(0xc0, "member-start"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// Where subscribers, and those who join without an invite, begin.
+    pub PUBLIC_START: Table<ChatId, Start> = Table::new(0xc1, "public-start"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
     /// A chat's members in the order in which they would become its acting admin.
     pub MEMBER_RANK: Table<(ChatId, u64, AccountId), Nothing> = Table::new(0x30, "member-rank"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
@@ -204,6 +218,13 @@ quorate_core::tables! {
     /// Invites that are neither revoked nor used up.
     pub INVITE: Table<(ChatId, PublicKey), IssuedInvite> = Table::new(0x12, "invite"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+    /// The invites that existed when the statement with this number removed an account.
+    pub BARRED_INVITES: Table<(ChatId, AccountId, u64), Vec<PublicKey>> =
+        Table::new(0xc2, "barred-invites").up_to(32 << 10), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::after_ms(INVITE_LIFE_MS_MAX + PENDING_MS),
     };
     /// The acting admin of each chat with a closed member.
     pub SUCCESSION: Table<ChatId, Succession> = Table::new(0x79, "succession"), {
@@ -320,6 +341,12 @@ quorate_core::tables! {
     pub LARGE_RECORD: Table<(ChatId, MessageId), RecordHeader> = Table::new(0x2d, "large-record"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
     };
+    /// The first id of each run of ids whose messages are gone, by its last id.
+    pub GAP: Table<(ChatId, MessageId), MessageId> = Table::new(0xc3, "gap"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
     /// Each run of annotations by its first id: its last id, and the chat's annotations up to that.
     pub ANNOTATION_RUN: Table<(ChatId, MessageId), (MessageId, u64)> =
         Table::new(0x2e, "annotation-run"), {
@@ -394,6 +421,18 @@ quorate_core::tables! {
     /// Complete objects.
     pub OBJECT: Table<ObjectRef, ObjectRow> = Table::new(0x1c, "object").up_to(16 << 10), {
         owner: Owner::custom("`remove::remove_object`, which also discards the chunks"),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
+    /// What each upload or object from level 4 on belongs to.
+    pub FILE: Table<ObjectRef, FileRow> = Table::new(0xc4, "file").up_to(1 << 10), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`files::forget`, with the object"),
+    };
+    /// The files of each message.
+    pub MESSAGE_FILE: Table<(ChatId, MessageId, BlobId), Nothing> = Table::new(0xc5, "message-file"), {
+        owner: Owner::chat(),
         backup: Backup::included(),
         expiry: Expiry::never(),
     };
@@ -508,7 +547,7 @@ quorate_core::tables! {
 
     /// Deletion statements, by signer.
     pub DELETION: Table<(ChatId, AccountId, StatementHash), DeletionRow> =
-        Table::new(0x15, "deletion").up_to(2 << 20), {
+        Table::new(0x15, "deletion").up_to(2 << 20).migrated(), {
         owner: Owner::shard("the proof of a deletion needs it"),
         backup: Backup::included(),
         expiry: Expiry::after_ms(METADATA_MS_MAX),
@@ -554,6 +593,13 @@ quorate_core::tables! {
     /// Epochs that need a new key, and that no statement could name yet.
     pub UNNAMED_EPOCH: Table<(ChatId, EpochNo), Nothing> = Table::new(0x6c, "unnamed-epoch"), {
         owner: Owner::chat(), backup: Backup::included(), expiry: Expiry::never(),
+    };
+
+    /// Why a row of [`UNNAMED_EPOCH`] exists. Without it, the cause is unknown.
+    pub UNFINISHED: Table<(ChatId, EpochNo), UnfinishedRow> = Table::new(0xc6, "unfinished").up_to(1 << 10), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::custom("`Context::stop_awaiting`, when a statement names the epoch"),
     };
 
     // ---- Pending deletions
@@ -612,6 +658,12 @@ quorate_core::tables! {
 
     // ---- The admin list
 
+    /// The chats that have turned the list on.
+    pub KEEPS_REMOVED: Table<ChatId, Nothing> = Table::new(0xc7, "keeps-removed"), {
+        owner: Owner::chat(),
+        backup: Backup::included(),
+        expiry: Expiry::never(),
+    };
     /// Describes each text that is or was on the list.
     pub REMOVED: Table<(ChatId, MessageId, Revision), RemovedRow> =
         Table::new(0x83, "removed").up_to(4 << 10), {

@@ -10,10 +10,11 @@ mod block;
 pub use block::{BuiltBlock, TextBlock};
 
 use crate::deletion::list::{Opener, candidates};
-use crate::deletion::read::page_for;
+use crate::events::{self, EDITS_KEPT};
 use crate::limits::EPOCH_AGE_MS_MAX;
 use crate::read;
-use crate::rows::KvResult;
+use crate::rows::{ChatEvent, KvResult, table};
+use crate::view::View;
 use block::{Details, Sender};
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::planted::{Fault, planted};
@@ -23,6 +24,7 @@ use quorate_core::words::{Query, normalize};
 use quorate_protocol::api::{SearchHit, SearchRequest};
 use quorate_protocol::operation::InvalidRequest;
 use quorate_protocol::peer::KeyRef;
+use std::collections::BTreeSet;
 use std::iter::{once, repeat};
 use std::ops::Range;
 
@@ -117,10 +119,10 @@ impl Search {
 
     /// Whether the reader gets any message of the epoch. The first header usually decides it.
     fn shows_any(&self, kv: &dyn KvRead, epoch: &SearchedEpoch) -> KvResult<bool> {
+        let view = View::of(kv, &self.chat, &self.reader)?;
         for mut ids in epoch.message_ids(kv)?.into_iter().rev() {
             for limit in once(1).chain(repeat(HEADERS_MAX)) {
-                let page =
-                    page_for(kv, &self.chat, &self.reader, ids.clone(), limit, read::headers)?;
+                let page = view.page(ids.clone(), limit, read::headers)?;
                 if page
                     .iter()
                     .any(|(_, row)| row.epoch == epoch.number && !row.kind.is_annotation())
@@ -177,8 +179,34 @@ impl Search {
 
     /// Whether the reader would get this revision of the message now.
     pub fn is_shown(&self, kv: &dyn KvRead, hit: &SearchHit) -> KvResult<bool> {
-        let shown = page_for(kv, &self.chat, &self.reader, hit.id..hit.id + 1, 1, read::headers)?;
-        Ok(shown.first().is_some_and(|(_, header)| header.revision == hit.revision)
+        let shown = View::of(kv, &self.chat, &self.reader)?.header(hit.id)?;
+        Ok(shown.is_some_and(|header| header.revision == hit.revision)
             || planted(Fault::SearchReturnsDeleted))
+    }
+
+    /// Returns the epochs into which edits have moved messages since the chat had `since` edits.
+    ///
+    /// A search walks back from the newest epoch, so it may have missed both texts of such a
+    /// message, unless `hits` has it. Also returns the present number of edits.
+    pub fn edited_epochs(
+        &self,
+        kv: &dyn KvRead,
+        since: u64,
+        hits: &[SearchHit],
+    ) -> KvResult<(BTreeSet<EpochNo>, u64)> {
+        let (chat, mut epochs) = (&self.chat, BTreeSet::new());
+        let (view, edits) = (View::of(kv, chat, &self.reader)?, events::edits(kv, chat)?);
+        if edits.saturating_sub(since) > EDITS_KEPT {
+            epochs.extend(read::chat(kv, chat)?.and_then(|row| row.last).map(|(epoch, _)| epoch));
+        }
+        for event in table::EDIT.under(chat).after((chat, since)).values(kv, EDITS_KEPT as usize)? {
+            if let ChatEvent::Edited(edit) = event
+                && edit.message > 0
+                && hits.iter().all(|hit| hit.id != edit.message)
+            {
+                epochs.extend(view.header(edit.message)?.map(|header| header.epoch));
+            }
+        }
+        Ok((epochs, edits))
     }
 }

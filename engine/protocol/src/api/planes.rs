@@ -38,7 +38,7 @@ planes! {
         SubmitChatStatement, SubmitAccountStatement, GetAccountChain, ListDeviceChanges,
         AppendMessages, ListMessages, GetMessage, EditMessage,
         SubmitDeletion, PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion,
-        ListPendingDeletions, CancelDeletion,
+        ListPendingDeletions, CancelDeletion, ListUnfinishedDeletions,
         GetStatus, GetDeployment, GetTrustNews,
         SearchMessages,
         drills::DrillChat,
@@ -49,7 +49,7 @@ planes! {
         objects::StartUpload, objects::GetUpload, objects::CompleteUpload, objects::AbandonUpload,
         objects::ListObjects, objects::GetObject,
         releases::ListKeyReleases,
-        timers::GetChatTimer, timers::MarkSeen, timers::ListRemovedTexts,
+        timers::GetChatTimer, timers::MarkSeen, timers::ListRemovedTexts, timers::SetRemovedSetting,
     }
     /// Adds the operations of operators, whose handlers are in `node/server`.
     operator_operations {

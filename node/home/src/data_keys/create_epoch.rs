@@ -71,7 +71,7 @@ pub async fn writable_key_from(
     for _ in 0..ATTEMPTS_MAX {
         let row = known.take().map_or_else(|| shard.chat(chat), Ok)?;
         let deadline = match (what, row.summary.ttl_s()) {
-            (Writing::New(_), None) => None,
+            (Writing::New(_) | Writing::Upload, None) => None,
             _ => shard
                 .view(|kv| what.deadline(kv, &row, cx.clock.wall().max(read::meta(kv)?.time_ms)))?,
         };

@@ -8,11 +8,13 @@ mod hand_over;
 pub(crate) mod holds;
 mod planted;
 mod rekey;
+mod reports;
 
 pub(crate) use erase::renew_attestations;
 pub(crate) use hand_over::{
     HAND_OVER_MS_MAX, await_cancellation, await_hand_over, offer_cancellations,
 };
+pub(crate) use reports::{attest_chat, confirm_deletions};
 
 use crate::context::{Context, LedShard};
 use crate::data_keys::DataKeys;

@@ -23,11 +23,12 @@ use quorate_home::deletion::list::Survivors;
 use quorate_home::deletion::read::{can_switch, deletion, due, rekey, suffice};
 use quorate_home::deletion::rows::{DeletionId, PendingRekey};
 use quorate_home::opening::{self, EpochTarget};
-use quorate_home::rows::{EpochRow, LeafState, table};
+use quorate_home::quorum::NoQuorum;
+use quorate_home::rows::{EpochRow, LeafState, has_level_4, table};
 use quorate_home::{Command, read};
 use quorate_net::workers::{Next, Step, Wakeup, WorkResult, Worker, Workers};
 use quorate_platform::system_rng;
-use quorate_protocol::peer::KeyRef;
+use quorate_protocol::peer::{KeyRef, Refusal};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -297,13 +298,34 @@ impl RekeyJob<'_> {
             // The causes of the previous key are still listed.
             d.reach(epoch, &self.row.terms).is_ok().then_some(row.statement)
         });
-        let mandate = Vec::from_iter(mandates).into_iter().cycle().nth(attempt as usize);
-        let mandate = mandate.ok_or_else(|| not_done("an admin must retry a deletion"))?;
+        let mandates = Vec::from_iter(mandates);
+        let Some(mandate) = mandates.iter().cycle().nth(attempt as usize).cloned() else {
+            self.note_stall().await?;
+            return Err(not_done("a member must retry a deletion"));
+        };
         let authority = Authority::Mandate(Arc::new(mandate));
         let found = gather(cx, new_lease_key(), authority, vec![split]).await.pop();
         let (split, quorum) = found.ok_or_else(|| not_done("no custodian was asked"))?;
+        if let Err(NoQuorum { refused, .. }) = &quorum {
+            let mut willing = split.policy.custodians();
+            willing.retain(|c| {
+                !refused.iter().any(|(by, why)| by == c && matches!(why, Refusal::Mandate(_)))
+            });
+            if attempt as usize + 1 >= mandates.len() && !split.policy.satisfied_by(&willing) {
+                self.note_stall().await?;
+            }
+        }
         let key = split.combine(cx, &quorum?).await?;
         Ok(Opener::new(cx.config.deployment, old, &key.data_key))
+    }
+
+    /// Lets the members' inboxes show that the epoch needs a new statement.
+    async fn note_stall(&self) -> Result<()> {
+        let key = (self.old.chat, self.epoch);
+        if self.shard.view(|kv| Ok(has_level_4(kv)? && !table::UNNAMED_EPOCH.contains(kv, key)?))? {
+            self.shard.propose(Command::Deletion(DeletionStep::Stalled(self.old))).await?;
+        }
+        Ok(())
     }
 
     /// Sends the new key's shares, and records the answers once they suffice or all are in.

@@ -1,12 +1,12 @@
 //! An object's key and its encrypted description.
 
-use crate::access::AuthorizedCaller;
+use crate::access::{Author, AuthorizedCaller};
 use crate::context::Context;
 use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
 use crate::error::Result;
 use crate::objects::damaged;
-use quorate_core::crypto::blob::{self, BlobError, BlobKey};
+use quorate_core::crypto::blob::{self, BlobBinding, BlobError, BlobKey};
 use quorate_home::deletion::list::Ciphertext;
 use quorate_home::objects::{ObjectHeader, ObjectRef};
 use quorate_protocol::peer::{KeyRef, Reason};
@@ -59,4 +59,19 @@ pub async fn fetch_key(
 ) -> Result<BlobKey> {
     let key = KeyRef { chat: of.chat, key_id: header.key_id };
     unwrap_key(&data_keys.cx, of, header, &data_keys.key(key, header.epoch, reason, who).await?)
+}
+
+/// Returns an object's key, wrapped under the data key `to`. It needs the one that wraps it now.
+pub async fn wrap_again(
+    data_keys: &DataKeys,
+    who: &Author,
+    (of, header): (&ObjectRef, &ObjectHeader),
+    (to, lease): (KeyRef, &LeasedKey),
+) -> Result<Vec<u8>> {
+    let cx = &data_keys.cx;
+    let former =
+        data_keys.key_to_write(cx.current_key(of.chat, header.epoch)?, header.epoch, who).await?;
+    let blob_key = unwrap_key(cx, of, header, &former)?;
+    let place = BlobBinding { key_id: to.key_id, ..header.binding(cx.config.deployment, of) };
+    Ok(blob::wrap_key(&lease.subkeys(), &place, rand::random(), &blob_key).to_vec())
 }

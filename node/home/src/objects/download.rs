@@ -1,6 +1,6 @@
 //! Reads objects on the shard's leader.
 
-use crate::access::AuthorizedCaller;
+use crate::access::{AuthorizedCaller, denied};
 use crate::context::Context;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, not_found};
@@ -9,15 +9,31 @@ use crate::objects::replicas::{self, ChunkCheck};
 use crate::objects::{Objects, damaged, no_object};
 use crate::shard::Shard;
 use bytes::Bytes;
+use quorate_authz::grant::GrantRefusal;
 use quorate_core::crypto::blob::{BlobError, BlobKey, Manifest};
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::objects::placement::ChunkPlace;
-use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow, Placement};
-use quorate_home::read::{self, shown_object};
+use quorate_home::objects::{ChunkRef, FileState, ObjectRef, ObjectRow, Placement};
+use quorate_home::read;
+use quorate_home::view::View;
 use quorate_protocol::api::objects::{Object, ObjectList};
 use quorate_protocol::peer::Reason;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Returns an object that the caller gets.
+pub fn find(shard: &Shard, who: &AuthorizedCaller, of: &ObjectRef) -> Result<ObjectRow> {
+    shard.view(|kv| {
+        let view = View::of(kv, &of.chat, &who.account())?;
+        Ok(match view.object(of.blob)? {
+            Some(row) => Ok(row),
+            None if view.is_earlier_object(of.blob)? => {
+                Err(denied(GrantRefusal::EpochBeforeMembership))
+            }
+            None => Err(no_object(of)),
+        })
+    })?
+}
 
 /// Returns an object's metadata with its decrypted description.
 pub async fn describe(
@@ -50,6 +66,10 @@ fn to_api(cx: &Context, of: &ObjectRef, row: &ObjectRow, key: Option<BlobKey>) -
         name: about.name,
         media_type: about.media_type,
         seen_ttl_s: about.seen_ttl_s,
+        message: match cx.shard(&of.chat).view(|kv| read::file_state(kv, of))? {
+            Some(FileState::OfMessage(id)) => Some(id),
+            _ => None,
+        },
     })
 }
 
@@ -63,7 +83,7 @@ pub async fn list(
     limit: usize,
 ) -> Result<ObjectList> {
     let read::ObjectPage { rows, next } =
-        shard.view(|kv| read::objects(kv, chat, after.as_ref(), limit))?;
+        shard.view(|kv| View::of(kv, chat, &who.account())?.objects(after.as_ref(), limit))?;
     let epochs = rows.iter().map(|(_, row)| (row.header.key_id, row.header.epoch)).collect();
     let mut leases = BTreeMap::new();
     for (key_id, lease) in data_keys.keys(*chat, epochs, who).await {
@@ -96,8 +116,8 @@ pub async fn chunk(
     (of, index): (ObjectRef, u32),
 ) -> Result<Bytes> {
     let _permit = objects.permits.acquire().await;
-    let found = shard.view(|kv| Ok(shown_object(kv, &of)?.zip(read::manifest(kv, &of)?)))?;
-    let (row, manifest) = found.ok_or_else(|| no_object(&of))?;
+    let row = find(shard, who, &of)?;
+    let manifest = shard.view(|kv| read::manifest(kv, &of))?.ok_or_else(|| no_object(&of))?;
     let key =
         description::fetch_key(&objects.data_keys, who, &of, &row.header, Reason::Read).await?;
     let manifest = Manifest::open(&key, &of.blob, &manifest).map_err(|e| damaged(&of, &e))?;

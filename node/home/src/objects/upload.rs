@@ -17,10 +17,11 @@ use quorate_core::types::{BlobId, ChatId};
 use quorate_home::command::Reply;
 use quorate_home::deletion::timers::Writing;
 use quorate_home::objects::{
-    self, ChunkRef, ChunksStored, CompleteUpload, ObjectHeader, ObjectRef, Placement, UploadReply,
-    UploadRow, UploadStep,
+    self, ChunkRef, ChunksStored, CompleteUpload, ObjectHeader, ObjectRef, Placement, RewrapUpload,
+    UploadReply, UploadRow, UploadStep,
 };
-use quorate_home::read::shown_object;
+use quorate_home::view::is_deleted_upload;
+use quorate_home::view::withheld::shown_object;
 use quorate_home::{Command, read};
 use quorate_http::home_api::{HomeError, UploadRefusal};
 use quorate_platform::system_rng;
@@ -88,7 +89,7 @@ pub async fn begin(
             compare(data_keys, &author, &of, &header, (layout, &about)).await?;
             return Ok((0, show(shard, who, &of)?));
         }
-        if shard.view(|kv| read::is_deleted_upload(kv, &chat, &device, &idempotency))? {
+        if shard.view(|kv| is_deleted_upload(kv, &chat, &device, &idempotency))? {
             let detail = "the object with this idempotency key was uploaded, and then deleted";
             return Err(refusal(UploadRefusal::Deleted, detail));
         }
@@ -100,8 +101,9 @@ pub async fn begin(
         if about.seen_ttl_s.is_some() && shard.chat(&chat)?.summary.kind.partner().is_none() {
             return Err(invalid("only objects in a dialogue can expire after being seen"));
         }
+        let what = shard.view(Writing::upload)?;
         let (key, lease) =
-            create_epoch::writable_key(data_keys, shard, &chat, Writing::New(1), &author).await?;
+            create_epoch::writable_key(data_keys, shard, &chat, what, &author).await?;
         let blob = BlobId(rand::random());
         let of = ObjectRef { chat, blob };
         let blob_key = BlobKey::generate(&mut system_rng());
@@ -109,7 +111,11 @@ pub async fn begin(
         let authorship = Authorship::new(who.account(), device, at_ms);
         let place = BlobBinding { deployment, chat, key_id: key.key_id, blob, authorship };
         let wrapped = blob::wrap_key(&lease.subkeys(), &place, rand::random(), &blob_key);
-        let step = UploadStep::Begin(objects::BeginUpload {
+        let step = match request.for_message && what == Writing::Upload {
+            true => UploadStep::BeginForMessage,
+            false => UploadStep::Begin,
+        };
+        let step = step(objects::BeginUpload {
             key,
             blob,
             account: who.account(),
@@ -134,6 +140,26 @@ pub async fn begin(
         }
     }
     Err(not_done(format!("uploads to chat {chat} keep conflicting")))
+}
+
+/// Moves an upload under a key that fits the chat's timer, and that lasts for a while.
+async fn rewrap(
+    data_keys: &Arc<DataKeys>,
+    shard: &Shard,
+    who: &AuthorizedCaller,
+    (of, header): (&ObjectRef, &ObjectHeader),
+) -> Result<()> {
+    let author = Author::Person(who.clone());
+    let (key, lease) =
+        create_epoch::writable_key(data_keys, shard, &of.chat, Writing::Upload, &author).await?;
+    let wrapped_key =
+        description::wrap_again(data_keys, &author, (of, header), (key, &lease)).await?;
+    let step = UploadStep::Rewrap(RewrapUpload { blob: of.blob, key, wrapped_key });
+    match shard.propose(Command::Upload(step)).await?.1 {
+        // The caller finds out itself if the upload has ended.
+        Reply::Done | Reply::NotFound => Ok(()),
+        other => Err(rejected("new key of an upload", other)),
+    }
 }
 
 /// Returns an upload that has not expired.
@@ -241,7 +267,11 @@ pub async fn put_chunk(
     if shard.view(|kv| read::chunks(kv, &of, index, 1))?.iter().any(|stored| stored.0 == index) {
         require_quota(shard, who.account(), 0)?;
     }
-    let row = own_upload(shard, who, &of)?;
+    let mut row = own_upload(shard, who, &of)?;
+    if row.needs_new_key(objects.cx.clock.wall()) {
+        Box::pin(rewrap(&objects.data_keys, shard, who, (&of, &row.header))).await?;
+        row = own_upload(shard, who, &of)?;
+    }
     let layout = row.header.layout;
     if layout.chunk_len(index) != Some(plain.len()) {
         let detail = match layout.chunk_len(index) {
@@ -318,6 +348,9 @@ pub async fn complete(
         match shard.propose(Command::Upload(step)).await? {
             (index, Reply::Upload(UploadReply::Complete)) => at = index,
             (_, Reply::Upload(UploadReply::Changed | UploadReply::Incomplete)) => {}
+            (_, Reply::Conflict(_)) => {
+                Box::pin(rewrap(data_keys, shard, who, (of, &row.header))).await?
+            }
             (_, Reply::NotFound) => return Err(no_upload(of)),
             (_, reply) => return Err(rejected("upload", reply)),
         }

@@ -18,9 +18,9 @@ use quorate_core::crypto::message::RecordKind;
 use quorate_core::types::{ChatId, EpochNo, PROFILE_EPOCH, StatementHash};
 use quorate_home::command::{ChatStatement, Reply};
 use quorate_home::deletion::pending::next_due_ms;
-use quorate_home::deletion::withheld::deleted_count;
-use quorate_home::read::shown_header;
+use quorate_home::moderation::keeps_removed;
 use quorate_home::rows::{ChatRow, EpochRow, LeafState, table};
+use quorate_home::view::withheld::{deleted_count, shown_header};
 use quorate_home::{Command, SMALL_RECORD_BYTES_MAX, read};
 use quorate_protocol::api::{
     AddChat, Chat, ChatEpoch, ChatEpochs, ChatTip, ChatsQuery, GetChat, GetChatTip, ListEpochs,
@@ -284,6 +284,7 @@ fn to_api(shard: &Shard, id: &ChatId, row: &ChatRow) -> Result<Chat> {
         annotations: (row.annotations > 0).then_some(row.annotations),
         pending_until_ms,
         ttl_s: row.summary.ttl_s(),
+        keeps_removed: shard.view(|kv| keeps_removed(kv, row))?,
         epochs: row.last.map_or(0, |(epoch, _)| epoch.saturating_add(1)),
         under_replicated: row.open.as_ref().is_some_and(|o| o.under_replicated)
             || shard.view(|kv| table::UNDER_REPLICATED.contains(kv, (id, PROFILE_EPOCH)))?,

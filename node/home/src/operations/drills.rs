@@ -159,7 +159,7 @@ async fn open(
     let work = move || {
         let wanted = open_records::Wanted { limit: MESSAGES_MAX, annotations: false };
         let loaded = open_records::load(&cx, &chat, &reader, 1, wanted, Some(&turn))?;
-        let (records, _) = loaded.unwrap_or_default();
+        let records = loaded.unwrap_or_default().records;
         let (mut keys, mut out) = (BTreeMap::new(), Vec::with_capacity(records.len()));
         for (epoch, opener) in openers {
             keys.insert(epoch, open_records::RecordKeys::of_opener(&cx, opener, &chat, epoch)?);

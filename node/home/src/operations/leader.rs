@@ -34,6 +34,11 @@ pub trait LeaderOperation: Clone + Serialize + DeserializeOwned + Send + Sync + 
     fn is_drill_read(&self) -> bool {
         false
     }
+    /// Leaves out what needs feature level 4, because the leader may still run 0.2.0.
+    fn below_level_4(self) -> Self {
+        self
+    }
+
     /// Returns the reply and the log index at which it is valid.
     ///
     /// That is [`Leader::index`] for a read, the commit index for a write, and 0 for a repeated write.

@@ -35,6 +35,11 @@ impl LeaderOperation for EditMessage {
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
+    fn below_level_4(mut self) -> Self {
+        self.body.keep_files = false;
+        self
+    }
+
     async fn run(mut self, leader: &Leader) -> Outcome<Self> {
         planted::ignore_revision(&leader.shard, &mut self)?;
         let (who, now) = (leader.writer(self.chat).await?, self.body.now);

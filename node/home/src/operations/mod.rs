@@ -10,6 +10,7 @@ pub mod deletions;
 pub mod disclosure;
 pub mod drills;
 pub mod events;
+mod files;
 pub mod identify;
 pub mod leader;
 pub mod marks;
@@ -76,9 +77,9 @@ operations! {
     ListChatStatements,
     AppendMessages, ListMessages, GetMessage, EditMessage, SubmitDeletion,
     PlanDeletion, ListDeletions, GetDeletion, GetDeletionProof, RetryDeletion, DrillChat,
-    ListPendingDeletions, CancelDeletion,
+    ListPendingDeletions, CancelDeletion, ListUnfinishedDeletions,
     SearchMessages, ListEpochs,
-    GetChatTimer, MarkSeen, ListRemovedTexts,
+    GetChatTimer, MarkSeen, ListRemovedTexts, SetRemovedSetting,
     BanAccount, UnbanAccount, ListBans,
     StartUpload, GetUpload, CompleteUpload, AbandonUpload, ListObjects, GetObject,
     SetMark, DeleteMark, ListChatEvents,

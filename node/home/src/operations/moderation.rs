@@ -1,16 +1,18 @@
-//! Blocks, bans and takedowns. The shard's state machine enforces them.
+//! Blocks, bans, takedowns and the setting of the admin list. The shard's state machine enforces them.
 
 use crate::access::{self, require_right};
-use crate::error::{Result, invalid, no_chat, rejected};
+use crate::error::{Result, invalid, no_chat, rejected, unavailable};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::shard::Shard;
 use quorate_authz::grant::GrantAction;
 use quorate_authz::membership::{ChatAction, ChatRefusal};
 use quorate_core::types::{AccountId, ChatId};
 use quorate_home::command::{ModerationStep, Reply};
+use quorate_home::rows::has_level_4;
 use quorate_home::{Command, moderation};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::moderation::{BanAccount, Bans, ListBans, ListedTakedown, UnbanAccount};
+use quorate_protocol::api::timers::{RemovedSetting, SetRemovedSetting};
 use quorate_protocol::operation::{Nothing, PAGE_ITEMS_MAX};
 use serde::{Deserialize, Serialize};
 
@@ -127,6 +129,28 @@ impl LeaderOperation for ListBans {
             leader.shard.view(|kv| moderation::bans(kv, &chat, after.as_ref(), limit))?;
         let next = accounts.last().copied().filter(|_| accounts.len() == limit);
         Ok((leader.index, Bans { accounts, next }))
+    }
+}
+
+impl LeaderOperation for SetRemovedSetting {
+    type Reply = RemovedSetting;
+    const WRITES: bool = true;
+
+    fn shard(&self) -> ShardRef {
+        ShardRef::Chat(self.chat)
+    }
+
+    async fn run(self, leader: &Leader) -> Outcome<Self> {
+        let (chat, keeps) = (self.chat, self.body.keeps_removed);
+        let by = leader.despite_takedown(GrantAction::Write, chat).await?.account();
+        leader.shard.read_index().await?;
+        if !leader.shard.view(has_level_4)? {
+            let why = "the home has this setting only after `quorate cluster finalize-upgrade`; ask its operators";
+            return Err(unavailable(why));
+        }
+        let (index, _) =
+            commit(&leader.shard, ModerationStep::KeepRemoved { chat, by, keeps }).await?;
+        Ok((index, self.body))
     }
 }
 

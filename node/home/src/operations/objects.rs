@@ -1,12 +1,12 @@
 //! Operations on uploads and objects. Chunks take another path: `objects::service`.
 
-use crate::objects::{download, no_object, relocate, upload};
+use crate::objects::{download, relocate, upload};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use quorate_authz::grant::GrantAction;
 use quorate_core::types::{BlobId, ChatId};
 use quorate_home::objects::placement::Phase;
 use quorate_home::objects::{CopyProgress, ObjectRef, Placement};
-use quorate_home::read::shown_object;
+
 use quorate_protocol::api::objects::{
     AbandonUpload, CompleteUpload, GetObject, GetUpload, ListObjects, Object, ObjectList,
     StartUpload, Upload,
@@ -26,6 +26,11 @@ impl LeaderOperation for StartUpload {
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
+    fn below_level_4(mut self) -> Self {
+        self.body.for_message = false;
+        self
+    }
+
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.writer(self.chat).await?;
         upload::begin(&leader.data_keys, &leader.shard, &who, self.chat, self.body).await
@@ -78,7 +83,7 @@ impl LeaderOperation for GetObject {
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let who = leader.reader(self.chat).await?;
         let of = of(self.chat, self.object);
-        let row = leader.shard.view(|kv| shown_object(kv, &of))?.ok_or_else(|| no_object(&of))?;
+        let row = download::find(&leader.shard, &who, &of)?;
         Ok((
             leader.index,
             download::describe(&leader.data_keys, &who, &of, row, Reason::Read).await?,

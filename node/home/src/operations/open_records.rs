@@ -3,23 +3,21 @@
 //! Small reads run on the async runtime, because a thread hop would cost more than they do.
 //! Records are loaded only in a [`Turn`], and are not kept while their keys are fetched.
 
-use crate::access::{AuthorizedCaller, HeldGrant};
+use crate::access::{AuthorizedCaller, HeldGrant, denied};
 use crate::context::Context;
 use crate::context::large_reads::{SMALL_READ_BYTES_MAX, Turn};
 use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
 use crate::error::{OperationError, Result, no_chat, not_done, not_found};
 use crate::shard::blocking;
+use quorate_authz::grant::GrantRefusal;
 use quorate_core::crypto::message::{MessageKey, RECORD_OVERHEAD};
 use quorate_core::types::{AccountId, ChatId, EpochNo, KeyId, MessageId, WallMs};
-use quorate_home::annotations::{end_of_runs, is_target_shown, records_without};
+use quorate_home::annotations::{end_of_runs, records_without};
 use quorate_home::dates::{Direction, PageGaps};
 use quorate_home::deletion::list::{Ciphertext, Opener};
-use quorate_home::deletion::read::{
-    LastRecords, end_of_hidden, last_records, page_for, record_for, short_page_for,
-    small_record_for,
-};
 use quorate_home::rows::{ChatRow, RecordHeader, RecordRow};
+use quorate_home::view::{LastRecords, View};
 use quorate_home::{PAGE_BYTES_MAX, marks, read};
 use quorate_http::home_api::HomeError;
 use quorate_platform::panics;
@@ -121,8 +119,13 @@ pub async fn page(
         let attempt = in_turn(data_keys, who.account(), is_large, move |turn| {
             let turn = is_large.then_some(turn);
             let loaded = load(&work, &chat, &allowed.account(), from, wanted, turn)?;
-            let Some((records, next)) = loaded else { return Ok((Attempt::Large, keys)) };
-            let attempt = open_page(&work, &allowed, &chat, records, end, next, &mut keys)?;
+            let Some(Loaded { records, earlier, next }) = loaded else {
+                return Ok((Attempt::Large, keys));
+            };
+            let mut attempt = open_page(&work, &allowed, &chat, records, end, next, &mut keys)?;
+            if let Attempt::Done(page) = &mut attempt {
+                page.skipped += earlier;
+            }
             Result::<_>::Ok((attempt, keys))
         });
         let (attempt, known) = attempt.await??;
@@ -153,8 +156,11 @@ pub async fn last_page(
         let shard = cx.shard(&chat);
         shard.chat(&chat)?;
         let Wanted { limit, annotations } = wanted;
-        let LastRecords { mut headers, mut small, mut end } = shard.view(|kv| {
-            last_records(kv, &chat, Some(&account), first..before, limit, annotations)
+        let (LastRecords { mut headers, mut small, mut end }, earlier) = shard.view(|kv| {
+            let view = View::of(kv, &chat, &account)?;
+            let last = view.last_records(first..before, limit, annotations)?;
+            let earlier = if last.end > first { 0 } else { view.count_earlier(first..before)? };
+            Ok((last, earlier))
         })?;
         let messages = headers.iter().map(|(id, header)| (*id, header.epoch));
         let gaps = find_gaps(&cx, &allowed, &chat, messages, Direction::Backwards)?;
@@ -165,18 +171,20 @@ pub async fn last_page(
         }
         let bytes: usize = small.iter().map(|(_, row)| row.sealed.len()).sum();
         if small.len() < headers.len() || bytes > SMALL_READ_BYTES_MAX {
-            return Ok((Attempt::Large, headers, end, gaps));
+            return Ok((Attempt::Large, headers, end, gaps, earlier));
         }
         small.reverse();
         let (next, mut keys) = ((end > first).then_some(end), LeasedKeys::new());
         let attempt = open_page(&cx, &allowed, &chat, small, before, next, &mut keys)?;
-        Result::<_>::Ok((attempt, headers, end, gaps))
+        Result::<_>::Ok((attempt, headers, end, gaps, earlier))
     };
-    let (attempt, mut headers, mut end, gaps) = in_turn(data_keys, account, false, walk).await??;
+    let (attempt, mut headers, mut end, gaps, mut earlier) =
+        in_turn(data_keys, account, false, walk).await??;
     let next_open = gaps.next_open.filter(|before| *before > first);
     let mut gaps = PageGaps { closed: Vec::new(), next_open, ..gaps };
     if let Attempt::Done(mut page) = attempt {
         (page.gaps.beyond, page.gaps.next_open) = (gaps.beyond, next_open);
+        page.skipped += earlier;
         return Ok(page);
     }
     // The page is large or needs keys from custodians, so it is read again, forwards.
@@ -187,10 +195,10 @@ pub async fn last_page(
     };
     if let Some(count @ 1..) = headers.iter().position(is_too_much) {
         headers.truncate(count);
-        (end, gaps) = (headers[count - 1].0, PageGaps::default());
+        (end, gaps, earlier) = (headers[count - 1].0, PageGaps::default(), 0);
     }
     let next = (end > first).then_some(end);
-    let mut all = RawPage { json: PAGE_START.to_vec(), skipped: 0, next, gaps };
+    let mut all = RawPage { json: PAGE_START.to_vec(), skipped: earlier, next, gaps };
     // A page ends early at large messages, even at those that the reader has hidden.
     while let Some(&(from, _)) = headers.last() {
         let wanted = Wanted { limit: headers.len(), ..wanted };
@@ -248,9 +256,10 @@ pub async fn message(
     id: MessageId,
 ) -> Result<RawMessage> {
     let cx = &data_keys.cx;
-    let (account, missing) = (who.account(), || not_found(format!("message {id} of chat {chat}")));
+    let account = who.account();
     // Most reads find a small record whose key is leased. They need no header first.
-    if let Some(row) = cx.shard(&chat).view(|kv| small_record_for(kv, &chat, &account, id))?
+    if let Some(row) =
+        cx.shard(&chat).view(|kv| View::of(kv, &chat, &account)?.small_message(id))?
         && let Some(lease) = leased_key(cx, chat, &row)
     {
         who.may_use(&lease.facts, Reason::Read)?;
@@ -260,18 +269,20 @@ pub async fn message(
     }
     // The loop repeats only if the message is edited while its key is fetched.
     loop {
-        let ids = id..id.saturating_add(1);
-        let header =
-            cx.shard(&chat).view(|kv| page_for(kv, &chat, &account, ids.clone(), 1, read::headers));
-        let (_, header) =
-            header?.pop().filter(|(_, row)| !row.kind.is_annotation()).ok_or_else(missing)?;
+        let header = cx.shard(&chat).view(|kv| {
+            let view = View::of(kv, &chat, &account)?;
+            Ok(view.header(id)?.ok_or_else(|| match view.is_earlier(id) {
+                true => denied(GrantRefusal::EpochBeforeMembership),
+                false => not_found(format!("message {id} of chat {chat}")),
+            }))
+        })??;
         let key = KeyRef { chat, key_id: header.key_id };
         let lease = Box::pin(data_keys.key(key, header.epoch, Reason::Read, who)).await?;
         let is_large = header.bytes > SMALL_READ_BYTES_MAX;
         let own = cx.clone();
         let work = move || {
             let cx = &own;
-            let row = cx.shard(&chat).view(|kv| record_for(kv, &chat, &account, id))?;
+            let row = cx.shard(&chat).view(|kv| View::of(kv, &chat, &account)?.message(id))?;
             let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
             let has_same_key = (row.epoch, row.key_id) == (header.epoch, header.key_id);
             has_same_key.then(|| open_leased(cx, &lease, &chat, id, row)).transpose()
@@ -301,15 +312,9 @@ pub fn prefetch(
     let prefetch = move || {
         let cx = &data_keys.cx;
         let headers = cx.shard(&chat).view(|kv| {
-            let ids = from..read::page_end(kv, &chat, from, limit, PAGE_BYTES_MAX)?;
-            let found = short_page_for(
-                kv,
-                &chat,
-                &grant.parsed.claims().account,
-                ids,
-                limit,
-                read::headers,
-            )?;
+            let view = View::of(kv, &chat, &grant.parsed.claims().account)?;
+            let ids = from..view.page_end(from, limit, PAGE_BYTES_MAX)?;
+            let found = view.short_page(ids, limit, read::headers)?;
             Ok(found.unwrap_or_default())
         });
         let messages = headers.iter().flatten().filter(|(_, header)| !header.kind.is_annotation());
@@ -327,7 +332,16 @@ pub fn prefetch(
     quorate_platform::spawn_blocking(|| panics::catch(prefetch));
 }
 
-/// Returns a page's records and the next id. Without a large turn, returns `None` for a large page.
+/// The records of a page that goes forwards.
+#[derive(Default)]
+pub struct Loaded {
+    pub records: Records,
+    /// The messages that it has passed because they precede the reader's start.
+    earlier: u64,
+    next: Option<MessageId>,
+}
+
+/// Loads a page. Without a large turn, returns `None` for a large page.
 pub fn load(
     cx: &Context,
     chat: &ChatId,
@@ -335,28 +349,31 @@ pub fn load(
     from: MessageId,
     Wanted { limit, annotations }: Wanted,
     turn: Option<&Turn>,
-) -> Result<Option<(Records, Option<MessageId>)>> {
+) -> Result<Option<Loaded>> {
     let bytes_max = if turn.is_some() { PAGE_BYTES_MAX } else { SMALL_READ_BYTES_MAX };
     let loaded = cx.shard(chat).view(|kv| {
         let Some(row) = read::chat(kv, chat)?.filter(|r| r.next > 0) else {
             return Ok(None);
         };
-        let mut end = read::page_end(kv, chat, from, limit, bytes_max)?.min(row.next);
+        let view = View::of(kv, chat, reader)?;
+        let mut end = view.page_end(from, limit, bytes_max)?.min(row.next);
         let skips = !annotations && has_annotations(&row);
         if skips {
-            end = end.min(end_of_runs(kv, chat, from)?);
+            end = end.min(end_of_runs(kv, chat, from.max(view.start().message))?);
         }
         let read = if skips { records_without } else { read::records };
         let records = match turn {
             Some(_) => {
-                end = end.min(end_of_hidden(kv, chat, reader, from)?);
-                Some(page_for(kv, chat, reader, from..end, limit, read)?)
+                end = end.min(view.end_of_hidden(from)?);
+                Some(view.page(from..end, limit, read)?)
             }
-            None => short_page_for(kv, chat, reader, from..end, limit, read)?,
+            None => view.short_page(from..end, limit, read)?,
         };
-        Ok(Some((records, end, row.next)))
+        let last = records.as_ref().and_then(|found| found.get(limit - 1));
+        let earlier = view.count_earlier(from..last.map_or(end, |(id, _)| *id))?;
+        Ok(Some((records, earlier, end, row.next)))
     })?;
-    let (records, end, chat_end) = loaded.ok_or_else(|| no_chat(chat))?;
+    let (records, earlier, end, chat_end) = loaded.ok_or_else(|| no_chat(chat))?;
     let Some(records) = records else { return Ok(None) };
     // Small records have no row with their size. Together they have at most 512 KiB.
     let bytes: usize = records.iter().map(|(_, row)| row.sealed.len()).sum();
@@ -368,7 +385,7 @@ pub fn load(
         None if end < chat_end && turn.is_none() => return Ok(None),
         None => end,
     };
-    Ok(Some((records, (at < chat_end).then_some(at))))
+    Ok(Some(Loaded { records, earlier, next: (at < chat_end).then_some(at) }))
 }
 
 /// Opens the records before `end`, unless one of their keys is neither in `keys` nor leased.
@@ -406,7 +423,7 @@ fn hidden_annotations(
 ) -> Result<BTreeSet<MessageId>> {
     let mut hidden = BTreeSet::new();
     for (id, row) in records.iter().filter(|(_, row)| row.kind.target().is_some()) {
-        if !cx.shard(chat).view(|kv| is_target_shown(kv, chat, Some(reader), row.kind))? {
+        if !cx.shard(chat).view(|kv| View::of(kv, chat, reader)?.shows_target(row.kind))? {
             hidden.insert(*id);
         }
     }

@@ -15,8 +15,9 @@ use quorate_authz::grant::GrantAction;
 use quorate_core::types::kv::{KvError, KvRead, Row};
 use quorate_core::types::{EpochNo, KeyId, MessageId};
 use quorate_home::deletion::Opener;
-use quorate_home::read;
+use quorate_home::rows::has_level_4;
 use quorate_home::search::{BuiltBlock, Search, SearchedEpoch, TextBlock};
+use quorate_home::{events, read};
 use quorate_http::home_api::HomeError;
 use quorate_platform::system_rng;
 use quorate_protocol::api::{
@@ -52,6 +53,8 @@ impl LeaderOperation for SearchMessages {
         let who =
             access::admit(&leader.access, &leader.caller, GrantAction::Search, Some(chat)).await?;
         let newest = SearchCursor { epoch: EpochNo::MAX, before: MessageId::MAX };
+        let edits =
+            leader.shard.view(|kv| body.edits.map_or_else(|| events::edits(kv, &chat), Ok))?;
         let mut walk = Walk {
             search: Search::new(chat, who.account(), &body).map_err(invalid)?,
             data_keys: leader.data_keys.clone(),
@@ -85,6 +88,7 @@ impl LeaderOperation for SearchMessages {
                 Step::Done => break,
             }
         }
+        walk.note_edits(edits)?;
         let elapsed_ms = clock.mono().saturating_sub(walk.started_ms);
         metrics::histogram!("quorate_home_search_seconds").record(elapsed_ms as f64 / 1000.0);
         let page = walk.page;
@@ -137,6 +141,20 @@ impl Walk {
             Step::Fetch(_) if self.is_late => Step::Done,
             step => step,
         })
+    }
+
+    /// Reports the epochs into which messages have moved since the chat had `since` edits.
+    fn note_edits(&mut self, since: u64) -> Result<()> {
+        let (epochs, edits) =
+            self.shard.view(|kv| self.search.edited_epochs(kv, since, &self.page.hits))?;
+        for number in epochs {
+            if let Some(epoch) = self.epoch(Some(number))? {
+                self.skip(&epoch, ErrorCode::RevisionMismatch);
+            }
+        }
+        // A leader that runs 0.2.0 would refuse the field in the next request.
+        self.page.edits = self.shard.view(has_level_4)?.then_some(edits);
+        Ok(())
     }
 
     /// Returns the newest epoch up to `last` that belongs to the caller's membership.

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::context::leases::LeasedKey;
 use crate::data_keys::{DataKeys, create_epoch};
 use crate::error::{OperationError, Result, invalid, no_chat, not_done, not_found, rejected};
+use crate::operations::files::{self, UnsentFile};
 use crate::shard::{Shard, blocking};
 use parking_lot::Mutex;
 use quorate_authz::membership::ChatAction;
@@ -16,16 +17,19 @@ use quorate_core::crypto::authorship::Authorship;
 use quorate_core::crypto::message::{self, RecordBinding, RecordKind};
 use quorate_core::crypto::subkeys::Subkeys;
 use quorate_core::types::{ChatId, DeviceId, MessageId};
-use quorate_home::annotations::is_target_shown;
+
 use quorate_home::apply::{preview, rights};
 use quorate_home::command::{
     DeletionStep, EditMessage, NewRecord, RecordDeletion, Repeat, Reply, WriteMessages, WriteResult,
 };
 use quorate_home::deletion::timers::Writing;
-use quorate_home::read::{shown_header, shown_record};
+use quorate_home::objects::EditedFiles;
 use quorate_home::rows::{ChatRow, IdempotencyRow, record_kind};
+use quorate_home::view::View;
+use quorate_home::view::withheld::{shown_header, shown_record};
 use quorate_home::{Command, IDEMPOTENCY_MS_MAX, read};
 use quorate_http::home_api::HomeError;
+use quorate_protocol::api::objects::FILES_OF_REQUEST_MAX;
 use quorate_protocol::api::{
     self, ANNOTATION_BYTES_MAX, CONTENT_BYTES_MAX, ContentText, MESSAGES_PER_CALL_MAX, Written,
 };
@@ -214,7 +218,7 @@ async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob])
         if group.iter().all(|job| job.done.is_none()) {
             return Ok(());
         }
-        let WritePlan { row, permitted, fresh } =
+        let WritePlan { row, permitted, mut fresh } =
             answer_repeats(data_keys, shard, &chat, group).await?;
         let Some(who) = fresh.first().map(|(j, _)| group[*j].append.who.clone()) else {
             return Ok(());
@@ -222,9 +226,11 @@ async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob])
         if !permitted && reject_forbidden(shard, &chat, group).await {
             continue;
         }
+        let Some(unsent) = find_files(shard, chat, group, &mut fresh) else { continue };
         let count = u32::try_from(fresh.len()).unwrap_or(u32::MAX);
         let first = row.next;
-        let what = if first == 0 { Writing::PROFILE } else { Writing::New(count) };
+        let what =
+            if first == 0 { Writing::PROFILE } else { Writing::New(count + unsent.len() as u32) };
         let found =
             create_epoch::writable_key_from(data_keys, shard, &chat, Some(row), what, &who, None);
         let (key, lease) = match found.await {
@@ -242,8 +248,27 @@ async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob])
         if reject_uncovered(&lease, group) {
             continue;
         }
+        let mut sent = Vec::with_capacity(unsent.len());
+        for (place, file) in &unsent {
+            let job = &mut group[fresh[*place].0];
+            let message = (first + *place as u64, what);
+            match Box::pin(file.send(data_keys, &job.append.who, message, (key, &lease))).await {
+                Ok(file) => sent.push(file),
+                Err(e) => {
+                    job.finish(Err(e));
+                    break;
+                }
+            }
+        }
+        if sent.len() < unsent.len() {
+            continue;
+        }
         let records = seal_all(cx, key, lease, first, group, &fresh).await?;
-        let command = Command::WriteMessages(WriteMessages { key, first, records });
+        let messages = WriteMessages { key, first, records };
+        let command = match sent.is_empty() {
+            true => Command::WriteMessages(messages),
+            false => Command::WriteWithFiles(messages, sent),
+        };
         quorate_net::failpoint!("home::before_write");
         let (index, reply) = shard.propose(command).await?;
         quorate_net::failpoint!("home::after_write");
@@ -262,6 +287,46 @@ async fn write(data_keys: &Arc<DataKeys>, chat: ChatId, group: &mut [AppendJob])
         }
     }
     Err(not_done(format!("writes to chat {chat} keep conflicting")))
+}
+
+/// Returns the files of the records `fresh`, each with its record's place there.
+///
+/// It leaves the requests with further files to the next turn. `None` means that it has failed a job.
+fn find_files(
+    shard: &Shard,
+    chat: ChatId,
+    group: &mut [AppendJob],
+    fresh: &mut Vec<RecordIndex>,
+) -> Option<Vec<(usize, UnsentFile)>> {
+    let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
+    for (place, &(j, m)) in fresh.iter().enumerate() {
+        let NewRecords { who, kind, messages } = &group[j].append;
+        let found = match kind {
+            RecordKind::Message => files::unsent(shard, chat, who.account(), &messages[m].1),
+            _ => continue,
+        };
+        let refusal = match found {
+            Ok(found) => {
+                let new = found.into_iter().filter(|file| seen.insert(file.of));
+                all.extend(new.map(|file| (place, file)));
+                if all.len() <= FILES_OF_REQUEST_MAX {
+                    continue;
+                }
+                if let Some(before @ 1..) = fresh.iter().position(|(job, _)| *job == j) {
+                    fresh.truncate(before);
+                    all.retain(|(place, _)| *place < before);
+                    break;
+                }
+                invalid(format!(
+                    "the messages of one request can have at most {FILES_OF_REQUEST_MAX} files"
+                ))
+            }
+            Err(e) => e,
+        };
+        group[j].finish(Err(refusal));
+        return None;
+    }
+    Some(all)
 }
 
 /// Fails the jobs whose account may not write in the chat. Returns whether there were any.
@@ -407,7 +472,7 @@ async fn answer_repeats(
 /// Fails if the records are annotations of something that is not a shown message.
 async fn require_target(shard: &Shard, chat: &ChatId, append: &NewRecords) -> Result<()> {
     let Some(target) = append.kind.target() else { return Ok(()) };
-    let is_shown = || shard.view(|kv| is_target_shown(kv, chat, None, append.kind));
+    let is_shown = || shard.view(|kv| View::of_all(kv, chat).shows_target(append.kind));
     if is_shown()? {
         return Ok(());
     }
@@ -550,7 +615,13 @@ pub async fn edit(
         let action = rights::record_action(id, old.map(|(author, _)| author), &who.account());
         require_right(shard, &chat, who.account(), action).await?;
         let (_, sent_ms) = old.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
-        let (row, what) = (shard.chat(&chat)?, Writing::Again(id));
+        let unsent = match kind {
+            RecordKind::Message => files::unsent(shard, chat, who.account(), &content)?,
+            _ => Vec::new(),
+        };
+        let (kept, dropped) = files::kept_and_dropped(shard, (chat, id), &content)?;
+        files::require_few(kept.len() + unsent.len())?;
+        let (row, what) = (shard.chat(&chat)?, Writing::Again(id, unsent.len() as u32));
         let exemption = row.summary.timer.map(|_| &former.statement);
         let (target, now_ms) = ((chat, id, revision), cx.clock.wall());
         let refusal = || shard.view(|kv| preview::edit_refusal(kv, now_ms, target, &former));
@@ -592,7 +663,15 @@ pub async fn edit(
         };
         let record = record(&lease.subkeys(), &at, idempotency.clone(), &content, &digested);
         let edit = Box::new(EditMessage { key, message: id, revision, record });
-        let command = Command::Deletion(DeletionStep::Edit(edit, former.clone()));
+        let mut edited = EditedFiles { sent: Vec::new(), dropped, keep: body.keep_files };
+        for file in &unsent {
+            edited.sent.push(file.send(data_keys, who, (id, what), (key, &lease)).await?);
+        }
+        let command =
+            Command::Deletion(match edited.sent.is_empty() && edited.dropped.is_empty() {
+                true => DeletionStep::Edit(edit, former.clone()),
+                false => DeletionStep::EditWithFiles(edit, former.clone(), edited),
+            });
         // A deletion does not cover a version that follows it in the raft log.
         let _deletions = data_keys.deleters.chats.get(chat).lock_owned().await;
         if shard.view(|kv| shown_header(kv, &chat, id))?.is_none() {

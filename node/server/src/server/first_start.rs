@@ -1,6 +1,7 @@
 //! Tells a home's shards what kind of [first start](FirstStart) this is, and ends that permission.
 
 use super::state::NodeState;
+use quorate_core::types::table;
 use quorate_deployment::pki::enrolment::FirstStart;
 use quorate_net::workers::{Next, Step, WorkResult, Worker};
 use std::sync::{Arc, Weak};
@@ -22,6 +23,12 @@ impl Worker for EndFirstStart {
             return Ok(Next::within_ms(FORMING_CHECK_EVERY_MS));
         }
         if let Some(home) = node.home() {
+            // Otherwise the first users, or a restore, would write the formats of the level before.
+            for group in node.cluster.groups() {
+                if group.view(table::level)?? < group.feature_level() {
+                    return Ok(Next::within_ms(FORMING_CHECK_EVERY_MS));
+                }
+            }
             let is_for_restore = self.1 == FirstStart::Restore;
             home.found(is_for_restore).await?;
             // Until then, an operator can empty the nodes, and restore another backup.

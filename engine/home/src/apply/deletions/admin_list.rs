@@ -9,6 +9,7 @@ use crate::deletion::admin_list::{TEXTS_MAX, admin_key, admin_key_id, admin_keys
 use crate::deletion::rows::{DeletionId, EndingKeys, RemovedRow, Timer};
 use crate::deletion::timers::Writing;
 use crate::limits::ADMIN_LIST_MS;
+use crate::moderation::keeps_removed;
 use crate::read;
 use crate::rows::{EpochRow, KvResult, RecordHeader, RecordRow, table};
 use quorate_core::types::{ChatId, EpochNo, KeyEpoch, MessageId};
@@ -16,22 +17,21 @@ use quorate_core::types::{ChatId, EpochNo, KeyEpoch, MessageId};
 /// Admin keys of an epoch that one command retires. A command may end many epochs.
 const RETIRED_KEYS_MAX: usize = 16;
 
-/// Lists a text that its author has just removed, if the chat is a group or channel.
+/// Lists a text that its author has just removed, if the chat keeps such texts.
 pub fn keep(
     cx: &mut Context<'_>,
     chat: &ChatId,
     id: MessageId,
     record: &RecordRow,
 ) -> KvResult<()> {
-    let Some(row) = cx.chat(chat)?.filter(|row| id > 0 && !row.summary.kind.has_fixed_members())
-    else {
+    let Some(row) = cx.chat(chat)?.filter(|_| id > 0) else {
         return Ok(());
     };
-    if record.kind.is_annotation() {
+    if record.kind.is_annotation() || !keeps_removed(cx.kv, &row)? {
         return Ok(());
     }
     let deadline_ms =
-        Writing::Again(id).deadline(cx.kv, &row, cx.now)?.map_or(u64::MAX, |d| d.at_ms);
+        Writing::Again(id, 0).deadline(cx.kv, &row, cx.now)?.map_or(u64::MAX, |d| d.at_ms);
     let until_ms = deadline_ms.min(cx.now.saturating_add(ADMIN_LIST_MS));
     let RecordRow { epoch, revision, .. } = *record;
     let removals = cx.rekey(chat, epoch)?.removals;

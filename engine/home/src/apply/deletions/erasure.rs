@@ -1,5 +1,6 @@
 //! Tracks retired keys until every custodian has purged them.
 
+use super::stalls::{note_refusal, refuses_statement};
 use crate::apply::context::Context;
 use crate::apply::{epochs, moves};
 use crate::command::{Reply, RetiredKeyId};
@@ -240,10 +241,14 @@ pub fn erased(
         if !row.erasable || !custodians(cx, &row)?.contains(custodian) {
             continue;
         }
-        if let Some(queue) = EraseQueue::of(answer(cx.kv, &id.key_id, custodian)?.as_ref()) {
+        let earlier = answer(cx.kv, &id.key_id, custodian)?;
+        if let Some(queue) = EraseQueue::of(earlier.as_ref()) {
             table::ERASE_QUEUE.delete(cx.kv, (custodian, queue, id))?;
         }
         table::ERASE_ANSWER.put(cx.kv, (id.key_id, custodian), outcome)?;
+        if refuses_statement(Some(outcome)) && !refuses_statement(earlier.as_ref()) {
+            note_refusal(cx, id, &row)?;
+        }
         if let Some(queue) = EraseQueue::of(Some(outcome)) {
             table::ERASE_QUEUE.insert(cx.kv, (custodian, queue, id))?;
         }

@@ -102,6 +102,7 @@ pub(crate) fn add_lost_epochs(
         epochs: Vec::new(),
         ends_before: 0,
         kept_by_others: false,
+        covers_annotations: false,
     });
     row.epochs.retain(|(epoch, _)| !epochs.contains(epoch));
     row.epochs.extend(epochs.iter().map(|epoch| (*epoch, ALL_REMOVED)));

@@ -10,29 +10,37 @@ pub(super) mod rekey;
 pub(super) mod remove;
 mod retry;
 pub(super) mod rounds;
+mod stalls;
+pub(super) mod unseen;
 
 pub(super) use remove::end_chat;
 
 use crate::apply::context::Context;
-use crate::apply::messages;
+use crate::apply::{files, messages};
 use crate::command::{DeletionStep, EditMessage, RecordDeletion, Reply};
+use crate::deletion::dependents::Dependents;
 use crate::deletion::pending::{must_announce, old_counter};
 use crate::deletion::plan::{self, Plan, PlanError, Selection};
 use crate::deletion::read::{deletion, has_key_before};
 use crate::deletion::rows::{ALL_REMOVED, DeletionId, DeletionRow, EndingKeys};
+use crate::deletion::unfinished::may_finish;
 use crate::events;
 use crate::limits::COMMAND_BYTES_MAX;
-use crate::objects::ObjectRef;
+use crate::moderation::{is_blocked_in, keeps_removed};
+use crate::objects::{EditedFiles, ObjectRef};
 use crate::read;
 use crate::rows::rules::LogIndex;
-use crate::rows::{ChatRow, KvResult, Removal, table};
-use quorate_authz::deletion::{DeletionScope, Mandate, MandateContext, MandateRefusal};
+use crate::rows::{ChatRow, KvResult, Removal, has_level_4, table};
+use crate::view::View;
+use quorate_authz::deletion::{Deletion, DeletionScope, Mandate, MandateContext, MandateRefusal};
 use quorate_authz::identity::device_id;
+use quorate_authz::membership::ChatRefusal;
 use quorate_authz::standing::DeviceStanding;
 use quorate_core::planted::{Fault, planted};
 use quorate_core::refusal::require;
 use quorate_core::types::{AccountId, ChatId, DeviceId, EpochNo, MessageId, PROFILE_EPOCH};
 use quorate_protocol::code::StatementCode;
+use std::collections::BTreeSet;
 
 /// A statement that its signer may carry out in the present state.
 pub(super) struct Checked {
@@ -42,8 +50,15 @@ pub(super) struct Checked {
 
 pub(super) fn step(cx: &mut Context<'_>, step: DeletionStep) -> KvResult<Reply> {
     match step {
-        DeletionStep::Record(c) => record(cx, &c),
-        DeletionStep::Edit(edit, former) => edit_and_delete(cx, *edit, &former),
+        DeletionStep::Record(c) => record(cx, &c, false),
+        DeletionStep::RecordKeepingFiles(c) => record(cx, &c, true),
+        DeletionStep::Edit(edit, former) => {
+            edit_and_delete(cx, *edit, &former, EditedFiles::default())
+        }
+        DeletionStep::EditWithFiles(edit, former, files) => {
+            edit_and_delete(cx, *edit, &former, files)
+        }
+        DeletionStep::Stalled(key) => stalls::note_unopened(cx, &key),
         DeletionStep::Pause(key) => rekey::pause(cx, key),
         DeletionStep::Intent(c) => rekey::intent(cx, c),
         DeletionStep::Switch { chat, epoch } => rekey::switch(cx, &chat, epoch),
@@ -65,7 +80,7 @@ fn refused(why: MandateRefusal) -> Reply {
     Reply::refused(why.code().into(), why.text(), None)
 }
 
-fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
+fn record(cx: &mut Context<'_>, c: &RecordDeletion, keep_files: bool) -> KvResult<Reply> {
     let mandate = match Mandate::read(&c.statement) {
         Ok(mandate) => mandate,
         Err(why) => return Ok(refused(why)),
@@ -86,9 +101,42 @@ fn record(cx: &mut Context<'_>, c: &RecordDeletion) -> KvResult<Reply> {
             None,
         ));
     }
-    match check(cx, c)? {
-        Ok(checked) => pending::admit(cx, checked, c),
+    match check(cx, c, keep_files)? {
+        Ok(checked) if evades_block(cx, &checked)? => Ok(Reply::Forbidden(ChatRefusal::Blocked)),
+        Ok(checked) => pending::admit(cx, checked, c, keep_files),
         Err(reply) => Ok(reply),
+    }
+}
+
+/// Whether a blocked person deletes what the other person of the dialogue has written.
+fn evades_block(cx: &Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<bool> {
+    let d = mandate.deletion();
+    let is_foreign = d.what.ends_epochs() || (d.what == DeletionScope::Anyone && plan.foreign > 0);
+    let Some(chat) = cx.chat(&d.chat)?.filter(|_| is_foreign) else { return Ok(false) };
+    Ok(is_blocked_in(cx.kv, &chat, &d.account)? && has_level_4(cx.kv)?)
+}
+
+/// Whether an admin deletes other people's content from before its own start.
+fn precedes_start(cx: &Context<'_>, d: &Deletion) -> KvResult<bool> {
+    let view = View::of(cx.kv, &d.chat, &d.account)?;
+    match d.what {
+        DeletionScope::Clear => {
+            Ok(!read::headers(cx.kv, &d.chat, 1..view.start().message, 1)?.is_empty())
+        }
+        DeletionScope::Anyone => {
+            let mut authors = Vec::new();
+            for &id in d.messages.iter().filter(|id| view.is_earlier(**id)) {
+                authors.extend(read::header(cx.kv, &d.chat, id)?.map(|header| header.account));
+            }
+            for &blob in &d.objects {
+                if view.is_earlier_object(blob)? {
+                    let row = read::object(cx.kv, &ObjectRef { chat: d.chat, blob })?;
+                    authors.extend(row.map(|row| row.header.account));
+                }
+            }
+            Ok(authors.iter().any(|author| *author != d.account))
+        }
+        _ => Ok(false),
     }
 }
 
@@ -97,15 +145,19 @@ fn edit_and_delete(
     cx: &mut Context<'_>,
     edit: EditMessage,
     former: &RecordDeletion,
+    EditedFiles { sent, dropped, keep }: EditedFiles,
 ) -> KvResult<Reply> {
     let target = (edit.key.chat, edit.record.account, edit.message);
-    messages::edit_after(cx, edit, |cx| {
+    messages::edit_after(cx, edit, sent, |cx| {
         let checked = match check_former(cx, target, former)? {
             Ok(checked) => checked,
             Err(reply) => return Ok(Some(reply)),
         };
         let (chat, _, id) = target;
         holds::preserve_record(cx, (&chat, id), |cx| read::record(cx.kv, &chat, id))?;
+        for blob in dropped {
+            files::detach(cx, (&chat, id), blob, (!keep).then(|| checked.mandate.id()))?;
+        }
         if planted(Fault::EditKeepsFormer) {
             return Ok(None);
         }
@@ -121,7 +173,7 @@ pub(super) fn check_former(
     (chat, account, message): (ChatId, AccountId, MessageId),
     former: &RecordDeletion,
 ) -> KvResult<Result<Checked, Reply>> {
-    let checked = match check(cx, former)? {
+    let checked = match check(cx, former, false)? {
         Ok(checked) => checked,
         refused => return Ok(refused),
     };
@@ -172,6 +224,7 @@ fn check_role(
     };
     if d.what == DeletionScope::Rekey
         && !member.administers()
+        && !may_finish(cx.kv, chat, &member)?
         && !table::DELETION.under((d.chat, d.account)).any(cx.kv)?
     {
         return Ok(Err(MandateRefusal::RoleMissing));
@@ -180,7 +233,11 @@ fn check_role(
 }
 
 /// Checks a statement's signature, its signer's rights, and its list of epochs.
-pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Checked, Reply>> {
+pub(super) fn check(
+    cx: &Context<'_>,
+    c: &RecordDeletion,
+    keep_files: bool,
+) -> KvResult<Result<Checked, Reply>> {
     let mandate = match Mandate::read(&c.statement) {
         Ok(mandate) => mandate,
         Err(why) => return Ok(Err(refused(why))),
@@ -197,7 +254,7 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
         return Ok(Err(Reply::refused(MandateRefusal::HorizonOver.code().into(), why, None)));
     }
     let signed_epochs = Some(d.epoch_numbers().collect());
-    let selection = Selection { now_ms: cx.now, signed_epochs, ..d.into() };
+    let selection = Selection { now_ms: cx.now, signed_epochs, keep_files, ..d.into() };
     if let Err(why) = check_signer(cx, c, &mandate).and(check_role(cx, &chat, &mandate)?) {
         return Ok(Err(refused(why)));
     }
@@ -207,14 +264,15 @@ pub(super) fn check(cx: &Context<'_>, c: &RecordDeletion) -> KvResult<Result<Che
     }
     let joined = selection.first_epoch(cx.kv)?;
     let before_membership = MandateRefusal::EpochBeforeMembership;
-    if d.what == DeletionScope::Clear && has_key_before(cx.kv, &d.chat, joined)? {
+    let is_earlier = precedes_start(cx, d)?;
+    if d.what == DeletionScope::Clear && (is_earlier || has_key_before(cx.kv, &d.chat, joined)?) {
         let why = "the chat has history from before your membership; ask an admin who can read it \
                    to clear the chat, or delete a range of messages";
         return Ok(Err(Reply::refused(before_membership.code().into(), why, None)));
     }
     // An author may have written a message during an earlier membership.
     let is_limited = !d.what.ends_epochs() && d.what != DeletionScope::Own;
-    if is_limited && d.epoch_numbers().any(|epoch| epoch < joined) {
+    if is_earlier || (is_limited && d.epoch_numbers().any(|epoch| epoch < joined)) {
         return Ok(Err(refused(before_membership)));
     }
     let (code, why) = match plan::plan(cx.kv, &selection)? {
@@ -272,7 +330,12 @@ fn count_old(
 }
 
 /// Hides the content, and schedules the destruction of the keys that open it.
-pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> KvResult<Reply> {
+pub(super) fn carry_out(cx: &mut Context<'_>, mut checked: Checked, now: bool) -> KvResult<Reply> {
+    let touched = match checked.mandate.deletion().what.ends_epochs() {
+        true => BTreeSet::new(),
+        false => hide(cx, &checked)?,
+    };
+    checked.plan.out_of_reach.extend(touched);
     let (d, id) = (checked.mandate.deletion(), id_of(&checked.mandate));
     let last = cx.chat(&d.chat)?.and_then(|chat| chat.last).filter(|_| d.what.ends_epochs());
     let last = checked.plan.clears.map(|(until, _)| until.last_epoch).or(last.map(|(n, _)| n));
@@ -285,16 +348,42 @@ pub(super) fn carry_out(cx: &mut Context<'_>, checked: Checked, now: bool) -> Kv
             remove::clear(cx, &d.chat, id, checked.plan.clears).map(|()| Vec::new())?
         }
         _ => {
-            hide(cx, &checked)?;
-            schedule_keys(cx, &checked, now)?
+            let counts = schedule_keys(cx, &checked, now)?;
+            // Its status would tell the signer what the partner has hidden.
+            let is_secret = checked.plan.secret_epochs.is_some() && d.epochs.is_empty();
+            if is_secret { Vec::new() } else { counts }
         }
     };
+    let covers_annotations = has_level_4(cx.kv)? && !leaves_annotations(cx, &checked)?;
     let (statement, kept_by_others) =
         (checked.mandate.envelope().clone(), checked.plan.kept_by_others);
-    let row = DeletionRow { statement, at_ms: cx.now, epochs, ends_before, kept_by_others };
+    let row = DeletionRow {
+        statement,
+        at_ms: cx.now,
+        epochs,
+        ends_before,
+        kept_by_others,
+        covers_annotations,
+    };
     put_deletion(cx, &checked.mandate, &row)?;
     table::RECENT_DELETION.insert(cx.kv, (LogIndex(cx.at.index), d.chat, id.account, id.hash))?;
     Ok(Reply::DeletionRecorded { at_ms: cx.now, repeated: false })
+}
+
+/// Whether removed messages have annotations left, which later commands must drop.
+fn leaves_annotations(cx: &Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<bool> {
+    let d = mandate.deletion();
+    let removed = match d.what {
+        DeletionScope::Own | DeletionScope::Anyone => &d.messages,
+        DeletionScope::Me if plan.secret_epochs.is_none() => &plan.messages,
+        _ => return Ok(false),
+    };
+    for id in removed {
+        if table::ANNOTATION.under((d.chat, id)).any(cx.kv)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Schedules the new keys. Returns each epoch with the removals that its key must cover.
@@ -318,7 +407,7 @@ fn schedule_keys(
             removals = removals.min(row.covers);
             erasure::keep_for_proof(cx, &d.chat, (epoch, removals))?;
         } else if row.pending.map_or(row.covers, |pending| pending.removals) < removals {
-            cx.await_statement(&d.chat, epoch)?;
+            cx.await_statement(&d.chat, epoch, stalls::cause_of(mandate))?;
         }
         counts.push((epoch, removals));
     }
@@ -338,10 +427,11 @@ fn put_deletion(cx: &mut Context<'_>, mandate: &Mandate, row: &DeletionRow) -> K
     table::DELETION.put(cx.kv, id.key(&d.chat), row)
 }
 
-fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<()> {
+/// Removes or hides the content. Returns the epochs of what the plan has not listed.
+fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<BTreeSet<EpochNo>> {
     let d = mandate.deletion();
     if d.what == DeletionScope::Rekey {
-        return Ok(());
+        return Ok(BTreeSet::new());
     }
     if d.what == DeletionScope::Former {
         // The edit overwrites the row, counts the removal, and has an event of its own.
@@ -350,17 +440,15 @@ fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<(
                 admin_list::keep(cx, &d.chat, *id, &row)?;
             }
         }
-        return Ok(());
+        return Ok(BTreeSet::new());
     }
-    let has_list = cx.chat(&d.chat)?.is_some_and(|chat| !chat.summary.kind.has_fixed_members());
-    for id in &plan.messages {
-        let is_listed = has_list && d.what == DeletionScope::Own;
-        let text = if is_listed { read::record(cx.kv, &d.chat, *id)? } else { None };
-        remove::remove_message(cx, &d.chat, *id)?;
-        if let Some(row) = text {
-            admin_list::keep(cx, &d.chat, *id, &row)?;
+    let touched = match &plan.secret_epochs {
+        Some(recent) => {
+            recent.iter().try_for_each(|epoch| cx.count_removal(&d.chat, *epoch, None))?;
+            &remove::remove_unseen(cx, &d.chat, &plan.messages)? | recent
         }
-    }
+        None => remove_messages(cx, d, &plan.messages)?,
+    };
     for blob in &d.objects {
         remove::remove_object(cx, &ObjectRef { chat: d.chat, blob: *blob })?;
     }
@@ -378,7 +466,30 @@ fn hide(cx: &mut Context<'_>, Checked { mandate, plan }: &Checked) -> KvResult<(
         cx.kv,
         &d.chat,
         Removal { messages, objects: d.objects.clone(), only_for },
-    )
+    )?;
+    Ok(touched)
+}
+
+/// Removes messages with their files and annotations, and returns the epochs of those.
+fn remove_messages(
+    cx: &mut Context<'_>,
+    d: &Deletion,
+    messages: &[MessageId],
+) -> KvResult<BTreeSet<EpochNo>> {
+    let dependents = Dependents::find(cx.kv, &d.chat, (messages, &d.objects), true)?;
+    for id in &dependents.annotations {
+        remove::remove_message(cx, &d.chat, *id)?;
+    }
+    let chat = cx.chat(&d.chat)?.filter(|_| d.what == DeletionScope::Own);
+    let is_listed = chat.map_or(Ok(false), |chat| keeps_removed(cx.kv, &chat))?;
+    for id in messages {
+        let text = if is_listed { read::record(cx.kv, &d.chat, *id)? } else { None };
+        remove::remove_message(cx, &d.chat, *id)?;
+        if let Some(row) = text {
+            admin_list::keep(cx, &d.chat, *id, &row)?;
+        }
+    }
+    Ok(dependents.epochs)
 }
 
 /// Leaves keys for [`drop_garbage`] to retire.

@@ -9,6 +9,7 @@ use super::{
     rounds, signer_context,
 };
 use crate::apply::context::Context;
+use crate::apply::files;
 use crate::command::{RecordDeletion, Reply};
 use crate::deletion::holds::Hold;
 use crate::deletion::pending::{
@@ -17,14 +18,15 @@ use crate::deletion::pending::{
 use crate::deletion::plan::Plan;
 use crate::deletion::read::deletion;
 use crate::deletion::rows::{ALL_REMOVED, DeletionRow, PendingRow, Timer};
-use crate::deletion::withheld::{EVERYTHING, is_ending};
+
 use crate::events;
 use crate::limits::COMMAND_BYTES_MAX;
 use crate::marks::mark;
 use crate::objects::ObjectRef;
-use crate::read::{self, shown_header, shown_object};
+use crate::read;
 use crate::rows::table::CLOSURES;
-use crate::rows::{ChatEvent, KvResult, Removal, table};
+use crate::rows::{ChatEvent, KvResult, Removal, has_level_4, table};
+use crate::view::withheld::{EVERYTHING, is_ending, shown_header, shown_object};
 use quorate_authz::deletion::pending::{Cancellation, PENDING_MS, kept_until_ms};
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 use quorate_authz::envelope::Envelope;
@@ -36,7 +38,12 @@ use quorate_protocol::code::StatementCode;
 const MEMBERS_READ_MAX: usize = 1024;
 
 /// Carries a new deletion out, or makes it pending.
-pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, c: &RecordDeletion) -> KvResult<Reply> {
+pub(super) fn admit(
+    cx: &mut Context<'_>,
+    checked: Checked,
+    c: &RecordDeletion,
+    keep_files: bool,
+) -> KvResult<Reply> {
     let (d, plan) = (checked.mandate.deletion(), &checked.plan);
     // A pending deletion that is not required would only hide content from court orders.
     let is_required = must_wait(cx.kv, &d.into(), plan, cx.now)?;
@@ -60,6 +67,9 @@ pub(super) fn admit(cx: &mut Context<'_>, checked: Checked, c: &RecordDeletion) 
         table::DELETED_COUNT.put(cx.kv, key, &plan.foreign)?;
     }
     count_old(cx, &checked, c)?;
+    if keep_files {
+        files::keep_all(cx, &d.chat, &plan.messages)?;
+    }
     if !d.pending {
         return carry_out(cx, checked, c.now);
     }
@@ -128,6 +138,7 @@ pub(in crate::apply) fn begin(
         epochs: Vec::new(),
         ends_before: 0,
         kept_by_others: false,
+        covers_annotations: has_level_4(cx.kv)?,
     };
     table::DELETION.put(cx.kv, id.key(&chat), &recorded)?;
     table::PENDING_DELETION.put(cx.kv, (chat, id.hash), &row)?;

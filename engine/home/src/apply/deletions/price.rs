@@ -2,11 +2,12 @@
 
 use crate::apply::context::Context;
 use crate::deletion::plan::Plan;
-use crate::deletion::withheld::{EVERYTHING, is_withheld, whole};
+
 use crate::objects::ObjectRef;
 use crate::quota::{DEPOSIT_BYTES, SMALL_ROW_BYTES};
-use crate::read::shown_object;
+
 use crate::rows::{KvResult, table};
+use crate::view::withheld::{EVERYTHING, is_withheld, shown_object, whole};
 use quorate_authz::deletion::{Deletion, DeletionScope, Mandate};
 
 /// A statement's log entry and indexes, at a custodian.

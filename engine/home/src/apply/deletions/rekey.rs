@@ -42,7 +42,7 @@ pub fn schedule(
     // The cause opens the key of the latest `Pause`, so that key must not stay.
     row.removals = row.removals.max(row.listed + 1);
     let removals = row.removals;
-    table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
+    cx.stop_awaiting(chat, epoch)?;
     let mut pending = match take_pending(cx, chat, epoch, &mut row)? {
         Some(pending) => pending,
         None => open_window(cx, &mut row, PendingRekey::default()),
@@ -234,7 +234,7 @@ pub fn switch(cx: &mut Context<'_>, chat: &ChatId, epoch: EpochNo) -> KvResult<R
     row.refilled_ms = refilled_ms.saturating_add(REKEY_INTERVAL_MS);
     if covers == row.removals {
         row.changed_blocks = 0;
-        table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
+        cx.stop_awaiting(chat, epoch)?;
     }
     match take_pending(cx, chat, epoch, &mut row)?.filter(|pending| pending.removals > covers) {
         // These deletions came after the `Pause`.
@@ -299,7 +299,7 @@ pub fn end_epoch(
         retire_current(cx, (chat, epoch), row.covers, &mut old, &[])?;
         put_epoch(cx.kv, (*chat, epoch), &EpochRow { ended: true, ..old })?;
         let (removals, covers) = (row.removals + 1, ALL_REMOVED);
-        table::UNNAMED_EPOCH.delete(cx.kv, (chat, epoch))?;
+        cx.stop_awaiting(chat, epoch)?;
         cx.put_rekey(
             chat,
             epoch,

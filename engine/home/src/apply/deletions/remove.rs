@@ -5,17 +5,21 @@
 
 use super::{admin_list, erasure, holds, queue, rekey};
 use crate::apply::context::Context;
-use crate::apply::{epochs, marks, moderation, objects};
+use crate::apply::{epochs, files, marks, moderation, objects};
+use crate::deletion::dependents::Dependents;
 use crate::deletion::pending::WHOLE_CHAT_MAX;
-use crate::deletion::rows::{DeletionId, EndingEpochs, EndingKeys};
+use crate::deletion::rows::{Cause, DeletionId, EndingEpochs, EndingKeys};
 use crate::events;
 use crate::limits::{COMMAND_BYTES_MAX, IDEMPOTENCY_MS_MAX, SMALL_RECORD_BYTES_MAX};
-use crate::objects::ObjectRef;
+use crate::objects::{FileState, ObjectRef};
 use crate::read;
 use crate::rows::rules::Owner;
 use crate::rows::table::TABLES;
-use crate::rows::{ChatRow, ClearedRow, KvResult, RecordHeader, Removal, records, table};
+use crate::rows::{
+    ChatRow, ClearedRow, KvResult, RecordHeader, Removal, has_level_4, records, table,
+};
 use quorate_authz::membership::ChatPayload;
+use quorate_core::crypto::message::RecordKind;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::kv::{Kv, KvRead};
 use quorate_core::types::table::prefix_end;
@@ -23,6 +27,7 @@ use quorate_core::types::{
     AccountId, ChatId, EpochNo, KeyId, MessageId, PROFILE_EPOCH, StatementHash,
 };
 use quorate_protocol::peer::KeyRef;
+use std::collections::BTreeSet;
 
 /// Rows that one command drops.
 const GARBAGE_ROWS_MAX: usize = 1024;
@@ -33,10 +38,40 @@ const STEP: usize = 4;
 /// Rows of a closed account that go at once, in each table.
 const ACCOUNT_ROWS_MAX: usize = 16;
 
-/// Removes a record without an event, and returns its header.
+/// Removes a record and its files without an event, and returns its header.
 ///
-/// Later commands drop its annotations. As with an expired message, their epochs keep their keys.
+/// Later commands drop its annotations.
 pub fn remove_message(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    id: MessageId,
+) -> KvResult<Option<RecordHeader>> {
+    let row = remove_uncounted(cx, chat, id)?;
+    if row.is_some()
+        && let Some(of) = cx.chat(chat)?.filter(|_| id > 0)
+    {
+        cx.put_chat(chat, &ChatRow { deleted: of.deleted + 1, ..of })?;
+        count_deleted(cx, chat, id)?;
+    }
+    Ok(row)
+}
+
+/// Removes messages that nobody sees any more, with their dependents. Returns the epochs of all.
+///
+/// The chat's number of deleted messages stays, because it would tell what the partner has hidden.
+pub fn remove_unseen(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    messages: &[MessageId],
+) -> KvResult<BTreeSet<EpochNo>> {
+    let mut found = Dependents::find(cx.kv, chat, (messages, &[]), true)?;
+    for id in found.annotations.iter().chain(messages) {
+        found.epochs.extend(remove_uncounted(cx, chat, *id)?.map(|row| row.epoch));
+    }
+    Ok(found.epochs)
+}
+
+fn remove_uncounted(
     cx: &mut Context<'_>,
     chat: &ChatId,
     id: MessageId,
@@ -55,20 +90,75 @@ pub fn remove_message(
     table::EPOCH_ITEM.delete(cx.kv, (chat, row.epoch, ListItem::Record(id, 0)))?;
     cx.meta.records = cx.meta.records.saturating_sub(1);
     cx.count_removal(chat, row.epoch, Some(id))?;
-    if let Some(of) = cx.chat(chat)?.filter(|_| id > 0) {
-        if of.annotations > 0 && table::ANNOTATION.under((chat, id)).any(cx.kv)? {
-            cx.add_garbage(table::ANNOTATION.under((chat, id)))?;
+    if id > 0
+        && cx.chat(chat)?.is_some_and(|of| of.annotations > 0)
+        && table::ANNOTATION.under((chat, id)).any(cx.kv)?
+    {
+        cx.add_garbage(table::ANNOTATION.under((chat, id)))?;
+    }
+    if row.kind == RecordKind::Message && has_level_4(cx.kv)? {
+        note_gap(cx, chat, (id, id))?;
+        for blob in read::files_of(cx.kv, chat, id)? {
+            remove_object(cx, &ObjectRef { chat: *chat, blob })?;
         }
-        cx.put_chat(chat, &ChatRow { deleted: of.deleted + 1, ..of })?;
-        count_deleted(cx, chat, id)?;
     }
     Ok(Some(row))
+}
+
+/// Notes that the ids from `first` to `last` have no message, so that no count includes them.
+fn note_gap(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    (mut first, mut last): (MessageId, MessageId),
+) -> KvResult<()> {
+    if let Some(earlier) = table::GAP.get(cx.kv, (chat, first - 1))? {
+        table::GAP.delete(cx.kv, (chat, first - 1))?;
+        first = earlier;
+    }
+    if let Some(((_, end), begin)) = table::GAP.under(chat).after((chat, last)).first(cx.kv)?
+        && begin == last + 1
+    {
+        last = end;
+    }
+    table::GAP.put(cx.kv, (chat, last), &first)
+}
+
+/// Removes a file that no message has named in time.
+pub fn expire_unsent(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
+    let found = read::object(cx.kv, of)?.zip(read::file_state(cx.kv, of)?);
+    let Some((row, FileState::Unsent { dropped_by, .. })) = found else { return Ok(()) };
+    let Some(hash) = dropped_by else {
+        // Its message may come late, and its client must then be able to upload it again.
+        table::UPLOAD_KEY.delete(cx.kv, (of.chat, row.header.device, &row.idempotency))?;
+        return remove_object(cx, of);
+    };
+    // Members have seen it, and the client that edited its message has not deleted it.
+    let cause = Cause::Shared(DeletionId { account: row.header.account, hash });
+    let epochs = Dependents::find(cx.kv, &of.chat, (&[], &[of.blob]), true)?.epochs;
+    remove_object(cx, of)?;
+    epochs.into_iter().try_for_each(|epoch| await_lasting(cx, &of.chat, epoch, cause))
+}
+
+/// Lets an epoch wait for a statement, unless its key is gone or expires anyway.
+pub fn await_lasting(
+    cx: &mut Context<'_>,
+    chat: &ChatId,
+    epoch: EpochNo,
+    cause: Cause,
+) -> KvResult<()> {
+    match read::epoch(cx.kv, chat, epoch)? {
+        Some(row) if !row.ended && row.expires_ms.is_none() => {
+            cx.await_statement(chat, epoch, cause)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Removes an object without an event. Each node deletes its chunk files later.
 pub fn remove_object(cx: &mut Context<'_>, of: &ObjectRef) -> KvResult<()> {
     let Some(row) = table::OBJECT.get(cx.kv, of)? else { return Ok(()) };
     table::OBJECT.delete(cx.kv, of)?;
+    files::forget(cx, of)?;
     let name = (of.chat, row.header.device, &row.idempotency);
     if table::UPLOAD_KEY.get(cx.kv, name)? == Some(of.blob) {
         // Until then, a repeated upload cannot bring the object back.
@@ -214,6 +304,10 @@ fn hide_until(
     cx.add_garbage(table::RECORD.between(from, to))?;
     cx.add_garbage(table::FORMER_EPOCHS.between(from, to))?;
     cx.add_garbage(table::VIEWS.between(from, to))?;
+    let gaps = || table::GAP.between(from, to);
+    if gaps().any(cx.kv)? {
+        cx.add_garbage(gaps())?;
+    }
     if has_annotations {
         // From 0, because a range is stored under its start, and that of message 1 may be queued.
         cx.add_garbage(table::ANNOTATION.between((chat, 0u64), to))?;
@@ -276,9 +370,12 @@ fn drop_row(cx: &mut Context<'_>, key: &[u8], value: &[u8]) -> KvResult<()> {
         }
     } else if table::ANNOTATION.holds(key) {
         if let Ok((chat, _, id)) = table::ANNOTATION.decode_key(key)
-            && read::header(cx.kv, &chat, id)?.is_some()
+            && let Some(header) = read::header(cx.kv, &chat, id)?
         {
             remove_message(cx, &chat, id)?;
+            if has_level_4(cx.kv)? {
+                await_lasting(cx, &chat, header.epoch, Cause::Unsigned)?;
+            }
         }
     } else if table::MARK.holds(key)
         && let Ok((account, chat)) = table::MARK.decode_key(key)

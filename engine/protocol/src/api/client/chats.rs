@@ -50,6 +50,9 @@ pub struct Chat {
     pub pending_until_ms: Option<u64>,
     /// The timer: seconds after which new messages and objects are deleted.
     pub ttl_s: Option<u32>,
+    /// Whether admins can read a text for 48 hours after its author has deleted or edited it.
+    #[serde(default)]
+    pub keeps_removed: bool,
     /// Key epochs opened so far, without that of the profile.
     pub epochs: u32,
     /// Whether the current key or the profile's has less fault tolerance than the write margin.

@@ -5,10 +5,12 @@ mod pending;
 mod proof;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 
 pub use levels::{DeletionLevel, KeyStage, OldKey, OtherSplit, ShareStatus, level_of};
 pub use pending::*;
 pub use proof::{DeletionProof, DeletionProofError, IgnoredAttestation, ReportSignature};
+pub use unfinished::*;
 
 use super::statements::{ONE_STATEMENT_BODY_BYTES_MAX, PostStatement};
 use crate::api::registry;
@@ -45,6 +47,9 @@ pub struct DeletionTarget {
     /// Only for `own`: hide the content for everybody, but name no epoch, and so open no key.
     #[serde(default)]
     pub hide_only: bool,
+    /// Only in a plan, and no field of the statement: the deletion will have `keep_files`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_files: bool,
 }
 
 impl DeletionTarget {
@@ -57,6 +62,7 @@ impl DeletionTarget {
             objects: Vec::new(),
             pending: false,
             hide_only: false,
+            keep_files: false,
         }
     }
 
@@ -146,6 +152,9 @@ pub struct PostDeletion {
     /// Replace the keys at once, without waiting for further deletions in the same epochs.
     #[serde(default)]
     pub now: bool,
+    /// Keep the messages' files that the statement does not name, as objects without a message.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_files: bool,
 }
 
 /// A deletion, and how far it has come.
@@ -162,7 +171,7 @@ pub struct Deletion {
     pub recorded_ms: u64,
     /// Whether an earlier request already recorded it.
     pub repeated: bool,
-    /// Whether another member still sees some of the messages. Only after `me`.
+    /// Whether another member may still see some of the messages. Only after `me`.
     pub kept_by_others: bool,
     /// Until when admins can still read the deleted texts, Unix milliseconds. Absent afterwards.
     pub admins_until_ms: Option<u64>,
@@ -194,10 +203,6 @@ impl Deletion {
     pub fn new(mandate: &quorate_authz::deletion::Mandate, recorded_ms: u64) -> Self {
         let d = mandate.deletion();
         let (messages, objects) = (d.messages.clone(), d.objects.clone());
-        // This follows from the statement alone, so no home can leave it out of a proof.
-        let drops_annotations =
-            d.what != DeletionScope::Former && !d.what.ends_epochs() && d.ranges().next().is_some();
-        let annotations = "annotations, such as reactions, that go or have gone with their message; no key is replaced for them";
         Self {
             id: mandate.id(),
             account: d.account,
@@ -208,6 +213,7 @@ impl Deletion {
                 objects,
                 pending: d.pending,
                 hide_only: d.what == DeletionScope::Own && d.epochs.is_empty(),
+                keep_files: false,
             },
             recorded_ms,
             repeated: false,
@@ -218,7 +224,7 @@ impl Deletion {
             level: DeletionLevel::Hidden,
             waits_for: Vec::new(),
             keys: Vec::new(),
-            not_covered: Vec::from_iter(drops_annotations.then(|| annotations.to_owned())),
+            not_covered: Vec::new(),
             reported_by_home: Vec::new(),
             cleared_before_ms: None,
             ignored: Vec::new(),

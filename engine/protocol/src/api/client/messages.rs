@@ -109,6 +109,9 @@ pub struct Edit {
     /// Replace the key of the former content at once, as in a deletion.
     #[serde(default)]
     pub now: bool,
+    /// Keep the message's files that the new content does not name, as objects without a message.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_files: bool,
 }
 
 /// A decrypted message.
@@ -185,7 +188,7 @@ impl<'de> Deserialize<'de> for JsonText {
 pub struct Page {
     /// In order of id, also when going backwards. Deleted messages and annotations leave gaps.
     pub messages: Vec<Message>,
-    /// Messages of this page that are left out, because the membership begins with a later epoch.
+    /// Messages that this page has passed over, because they were sent before the membership began.
     pub skipped: u64,
     /// Pass as `from` for the next page, or as `before` if the request had that. Absent at the end.
     pub next: Option<u64>,

@@ -12,6 +12,10 @@ pub const CHUNK_BYTES: u32 = 1 << 20;
 /// The smallest chunk size for an object with several chunks.
 pub const CHUNK_BYTES_MIN: u32 = 64 << 10;
 pub const NAME_CHARS_MAX: usize = 255;
+/// Uploads with `for_message` that one message can name.
+pub const FILES_OF_MESSAGE_MAX: usize = 64;
+/// The same for all messages of one request.
+pub const FILES_OF_REQUEST_MAX: usize = 1024;
 pub const MEDIA_TYPE_CHARS_MAX: usize = 127;
 pub use crate::operation::PAGE_ITEMS_MAX as OBJECTS_PER_PAGE_MAX;
 const BEGIN_BODY_BYTES_MAX: usize = 16 << 10;
@@ -42,6 +46,10 @@ pub struct BeginUpload {
     #[serde(default)]
     #[schema(minimum = 1, maximum = 3600)]
     pub seen_ttl_s: Option<u32>,
+    /// The object is for a message of this account, which will name it in `quorate:files`.
+    /// Until then nobody else sees it, and it expires after at most a day. It then shares the message's timer and deletion.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub for_message: bool,
 }
 
 /// An upload in progress, or one that became an object.
@@ -101,6 +109,9 @@ pub struct Object {
     pub media_type: Option<String>,
     /// If set, the recipient's client must call `POST …/seen` when it shows the object.
     pub seen_ttl_s: Option<u32>,
+    /// The message with which it is deleted. Only an upload with `for_message` gets one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<u64>,
 }
 
 /// utoipa takes a field of a type named `Object` for any JSON object.

@@ -42,6 +42,9 @@ pub struct SearchRequest {
     /// The `next` of the previous reply.
     #[schema(value_type = Option<String>, pattern = "^[0-9]+:[0-9]+$")]
     pub after: Option<SearchCursor>,
+    /// The `edits` of the previous reply, if it had any. The home then reports edits since that step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub edits: Option<u64>,
 }
 
 impl std::fmt::Debug for SearchRequest {
@@ -132,6 +135,7 @@ pub struct SkippedEpoch {
     /// Unix milliseconds when the epoch opened.
     pub opened_ms: u64,
     /// Why, as the code of a problem: `corrupt`, `quorum_refused`, `quorum_unreachable`, …
+    /// With `revision_mismatch`, a message was edited into this epoch during the search.
     #[schema(value_type = String)]
     pub code: ErrorCode,
 }
@@ -165,6 +169,9 @@ pub struct SearchPage {
     pub stopped: Option<SearchStop>,
     /// The latest date that this step left out, as the grant does not open it. Unix milliseconds.
     pub older_ms: Option<u64>,
+    /// Pass as `edits` with `next`: how many edits and deletions the chat has had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub edits: Option<u64>,
 }
 
 operation! {

@@ -60,10 +60,12 @@ pub struct InboxRow {
     /// The last message that the account can read; 0 if there is none.
     pub last: u64,
     /// When that message was sent, or else when the chat was created. Unix milliseconds.
+    /// The start of a `pending_deletion` counts like a message.
     pub last_ms: u64,
     /// The date of that message's key, Unix milliseconds.
     pub last_key_ms: Option<u64>,
-    /// How many ids after the mark, from `first` to `last`, are annotations. They are not unread.
+    /// How many ids after the mark, from `first` to `last`, are not unread: annotations, and
+    /// messages that were deleted, hidden or lost, or have expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotations: Option<u64>,
     /// The timer: seconds after which new messages and objects are deleted.
@@ -75,6 +77,29 @@ pub struct InboxRow {
     /// The payload of the chat's genesis. Check that it has this id, and names this home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<String>,
+    /// Whether admins can read a text for 48 hours after its author has deleted or edited it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_removed: bool,
+    /// Set while an admin can still cancel the deletion of the chat, or of all its messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_deletion: Option<InboxDeletion>,
+    /// Whether the key of hidden content waits for a statement `rekey` that the account may sign.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unfinished_deletion: bool,
+}
+
+/// A pending `clear` or `chat` in an [`InboxRow`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct InboxDeletion {
+    /// The account that signed it.
+    #[schema(value_type = schema::Hex32)]
+    pub account: AccountId,
+    /// Whether that is the inbox's own account. Otherwise the deletion counts as one unread message.
+    pub own: bool,
+    /// Whether it deletes the chat itself.
+    pub ends_chat: bool,
+    /// When the destruction begins, Unix milliseconds.
+    pub until_ms: u64,
 }
 
 quorate_core::open_enum! {
@@ -94,15 +119,19 @@ impl InboxRow {
         truncate(blake3::hash(&json))
     }
 
-    /// Counts the ids after the mark, from the first message to the last, without annotations.
+    /// Counts the messages after the mark, and another account's pending deletion.
     ///
-    /// Deleted messages between unread ones count too. A chat that is taken down has none.
+    /// A chat that is taken down has no unread message.
     pub fn unread(&self) -> u64 {
+        let deletion = u64::from(self.pending_deletion.is_some_and(|pending| !pending.own));
         if self.takedown.is_some() {
-            return 0;
+            return deletion;
         }
         let passed = self.mark.unwrap_or(0).max(self.first.saturating_sub(1));
-        self.last.saturating_sub(passed).saturating_sub(self.annotations.unwrap_or(0))
+        self.last
+            .saturating_sub(passed)
+            .saturating_sub(self.annotations.unwrap_or(0))
+            .saturating_add(deletion)
     }
 }
 
@@ -289,6 +318,9 @@ mod tests {
             ttl_s: None,
             public: false,
             annotations: None,
+            keeps_removed: false,
+            pending_deletion: None,
+            unfinished_deletion: false,
         }
     }
 

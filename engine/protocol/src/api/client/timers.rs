@@ -73,7 +73,7 @@ pub struct RemovedText {
 }
 
 /// A page of the admin list.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct RemovedTexts {
     /// In order of message id and revision.
     pub texts: Vec<RemovedText>,
@@ -81,6 +81,9 @@ pub struct RemovedTexts {
     pub next: Option<String>,
     /// If the page leaves out texts outside the grant's dates: the newest date of their keys.
     pub older_ms: Option<u64>,
+    /// Whether the chat keeps such texts. If not, the list is empty.
+    #[serde(default)]
+    pub keeps_removed: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, IntoParams)]
@@ -97,7 +100,7 @@ pub struct RemovedQuery {
 
 operation! {
     /// List the texts that their authors deleted or edited in the last 48 hours. Needs an admin.
-    /// Only groups and channels keep them.
+    /// Only a group or channel that has turned this on keeps them.
     ListRemovedTexts "removed" GET "/v1/chats/{chat}/removed" {
         /// Chat id, 64 hex characters
         chat: ChatId,
@@ -106,4 +109,26 @@ operation! {
     query: RemovedQuery,
     grant: Read, |o| vec![o.chat],
     reply: 200 RemovedTexts, "A page of texts",
+}
+
+/// The setting of a chat's admin list. All members see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemovedSetting {
+    /// Whether admins can read a text for 48 hours after its author has deleted or edited it.
+    pub keeps_removed: bool,
+}
+
+request_bodies!(256 => RemovedSetting);
+
+operation! {
+    /// Turn the admin list of a group or channel on or off. Needs an admin. Safe to repeat.
+    SetRemovedSetting "keep_removed" PUT "/v1/chats/{chat}/removed" {
+        /// Chat id, 64 hex characters
+        chat: ChatId,
+    }
+    tag: "chats",
+    body: RemovedSetting,
+    grant: Write, |o| vec![o.chat],
+    reply: 200 RemovedSetting, "The setting",
 }

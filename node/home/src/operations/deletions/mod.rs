@@ -2,12 +2,13 @@
 
 mod pending;
 mod timers;
+mod unfinished;
 
 use crate::access::directory::is_announced;
 use crate::access::{self, AuthorizedCaller};
 use crate::context::Context;
 use crate::data_keys::DataKeys;
-use crate::deletion::renew_attestations;
+use crate::deletion::{attest_chat, renew_attestations};
 use crate::error::{OperationError, Result, invalid, not_done, not_found, rejected};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::shard::blocking;
@@ -23,7 +24,7 @@ use quorate_home::deletion::plan::{PlanError, Selection, plan};
 use quorate_home::deletion::read::{deletion_for, deletions, rekey, replaced_epochs};
 use quorate_home::deletion::rows::DeletionRow;
 use quorate_home::deletion::status::KeyReport;
-use quorate_home::rows::table;
+use quorate_home::rows::{has_level_4, table};
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::registry::Statement;
@@ -42,6 +43,11 @@ impl LeaderOperation for PlanDeletion {
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
+    fn below_level_4(mut self) -> Self {
+        self.body.keep_files = false;
+        self
+    }
+
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, target, shard) = (self.chat, self.body, leader.shard.clone());
         let who = deleter(leader, chat, target.hide_only).await?;
@@ -50,7 +56,7 @@ impl LeaderOperation for PlanDeletion {
             let list = move || shard.view(|kv| list_own(kv, (chat, account), &target));
             return Ok((leader.index, blocking(list).await??));
         }
-        let DeletionTarget { what, messages, range, objects, hide_only, .. } = target;
+        let DeletionTarget { what, messages, range, objects, hide_only, keep_files, .. } = target;
         let restores = match messages.is_empty() && range.is_none() {
             true => Default::default(),
             false => shard.view(|kv| read::restores(kv, &chat))?,
@@ -69,6 +75,7 @@ impl LeaderOperation for PlanDeletion {
             ranges,
             objects,
             hide_only,
+            keep_files,
             old,
             now_ms,
             signed_epochs: None,
@@ -127,21 +134,27 @@ impl LeaderOperation for SubmitDeletion {
     fn shard(&self) -> ShardRef {
         ShardRef::Chat(self.chat)
     }
+    fn below_level_4(mut self) -> Self {
+        self.body.keep_files = false;
+        self
+    }
+
     async fn run(self, leader: &Leader) -> Outcome<Self> {
         let (chat, now) = (self.chat, self.body.now);
         let named = Mandate::read(&Envelope::from(&self.body.statement));
         let hide_only = named.is_ok_and(|mandate| mandate.deletion().only_hides());
         let who = deleter(leader, chat, hide_only).await?;
         let (mandate, command) = command(&leader.cx, &who, chat, &self.body.statement, now)?;
-        let mut step = Command::Deletion(DeletionStep::Record(command.clone()));
+        let record = match self.body.keep_files && leader.shard.view(has_level_4)? {
+            true => DeletionStep::RecordKeepingFiles,
+            false => DeletionStep::Record,
+        };
+        let mut step = Command::Deletion(record(command.clone()));
         let mut refusal = leader.shard.refusal(&step).await?;
         if refusal.as_ref().is_some_and(Reply::is_unannounced)
             && is_announced(&leader.cx, (who.account(), who.device()), chat).await?
         {
-            step = Command::Deletion(DeletionStep::Record(RecordDeletion {
-                is_announced: true,
-                ..command
-            }));
+            step = Command::Deletion(record(RecordDeletion { is_announced: true, ..command }));
             refusal = leader.shard.refusal(&step).await?;
         }
         let outcome = match refusal {
@@ -285,6 +298,7 @@ impl LeaderOperation for GetDeletionProof {
         let account = signer(leader, &self.chat).await?;
         let mut proof = show(&leader.cx, self.chat, account, self.deletion).await?;
         proof.attestations = renew_attestations(&leader.cx, self.chat, proof.attestations).await?;
+        proof.chat_attestations = attest_chat(&leader.cx, self.chat, &proof.deletion).await;
         proof.home_signature.at_ms = leader.cx.clock.wall();
         let bytes = proof.report_bytes(&leader.cx.config.deployment);
         let signed = leader.cx.transport.attest(&bytes).map_err(not_done)?;
@@ -347,7 +361,12 @@ async fn report(cx: &Arc<Context>, chat: &ChatId, row: &DeletionRow) -> Result<D
     let (pending, meta) = cx
         .shard(chat)
         .view(|kv| Ok((pending_deletion(kv, chat, mandate.id())?, read::meta(kv)?)))?;
+    let d = mandate.deletion();
+    let leaves_annotations =
+        !row.covers_annotations && d.what != DeletionScope::Former && d.ranges().next().is_some();
+    let annotations = "annotations, such as reactions, that go after their message; their keys may wait for a later deletion";
     let facts = Deletion {
+        not_covered: Vec::from_iter(leaves_annotations.then(|| annotations.to_owned())),
         pending_until_ms: pending.as_ref().and_then(|(_, row)| row.until_ms(&meta)),
         cancelled_ms: pending.and_then(|(_, row)| row.cancellation).map(|(at_ms, _)| at_ms),
         kept_by_others: row.kept_by_others,
@@ -356,7 +375,8 @@ async fn report(cx: &Arc<Context>, chat: &ChatId, row: &DeletionRow) -> Result<D
     };
     let (statement, attestations) = (Statement::from(&row.statement), attestations.concat());
     let (deletion, home_signature) = (facts.with_keys(keys), ReportSignature::default());
-    Ok(DeletionProof { statement, deletion, attestations, home_signature })
+    let chat_attestations = Vec::new();
+    Ok(DeletionProof { statement, deletion, attestations, chat_attestations, home_signature })
 }
 
 fn parse(statement: &Envelope) -> Result<Mandate> {

@@ -8,12 +8,13 @@ use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::operations::open_records;
 use crate::shard::blocking;
 use quorate_authz::membership::ChatAction;
-use quorate_core::types::{ChatId, DataKey, KeyId};
+use quorate_core::types::{ChatId, DataKey, KeyId, Revision};
 use quorate_home::Command;
 use quorate_home::command::{Reply, TimerStep};
 use quorate_home::deletion::admin_list::{ListedText, TextId, admin_key, admin_key_id, next_text};
+use quorate_home::moderation::keeps_removed;
 use quorate_home::objects::ObjectRef;
-use quorate_home::read::shown_object;
+use quorate_home::view::View;
 use quorate_protocol::api::timers::{
     ChatTimer, GetChatTimer, ListRemovedTexts, MarkSeen, RemovedText, RemovedTexts, SeenTimer,
 };
@@ -56,7 +57,7 @@ impl LeaderOperation for MarkSeen {
             chat,
             blob: *blob.ok_or_else(|| invalid("the statement names no object"))?,
         };
-        let row = leader.shard.view(|kv| shown_object(kv, &of))?.ok_or_else(|| no_object(&of))?;
+        let row = download::find(&leader.shard, &who, &of)?;
         let ttl_s =
             download::describe(&leader.data_keys, &who, &of, row, Reason::Read).await?.seen_ttl_s;
         let ttl_s = ttl_s.ok_or_else(|| {
@@ -85,6 +86,12 @@ impl LeaderOperation for ListRemovedTexts {
         let after = self.query.after.as_deref().map_or(Some((0, 0)), parse_position);
         let after =
             after.ok_or_else(|| invalid("`after` must be the `next` of an earlier page"))?;
+        let row = leader.shard.chat(&chat)?;
+        if !leader.shard.view(|kv| keeps_removed(kv, &row))? {
+            return Ok((leader.index, RemovedTexts::default()));
+        }
+        let start = leader.shard.view(|kv| Ok(View::of(kv, &chat, &who.account())?.start()))?;
+        let after = after.max((start.message.saturating_sub(1), Revision::MAX));
         let turn = leader.data_keys.large_reads.turn(who.account()).await;
         let (found, page) = load(leader, &who, chat, after, self.query.limit.0)?;
         let admin_keys = fetch_admin_keys(leader, &who, chat, &found).await?;
@@ -148,7 +155,7 @@ fn load(
         }
     }
     let next = has_more.then(|| format!("{}.{}", after.0, after.1));
-    Ok((texts, RemovedTexts { texts: Vec::new(), next, older_ms }))
+    Ok((texts, RemovedTexts { texts: Vec::new(), next, older_ms, keeps_removed: true }))
 }
 
 /// Admin keys are never leased, so custodians check and log every look at the list.

@@ -29,13 +29,13 @@ use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::types::content::SearchFields;
 use quorate_core::types::kv::KvRead;
 use quorate_core::types::{ChatId, MessageId, Revision, WallMs};
-use quorate_home::annotations::is_target_shown;
 use quorate_home::deletion::holds::{EraRecord, Hold};
 use quorate_home::deletion::list::Ciphertext;
 use quorate_home::deletion::pending::next_due_ms;
 use quorate_home::deletion::rows::Preserved;
 use quorate_home::read;
 use quorate_home::rows::{KvResult, RecordRow};
+use quorate_home::view::View;
 use quorate_http::home_api::HomeError;
 use quorate_log::HexBytes;
 use quorate_platform::system_rng;
@@ -179,7 +179,7 @@ impl Records<'_> {
                     let page = match self.hold {
                         Some(hold) => hold.live_records(kv, from)?,
                         None => {
-                            let shown = read::page(kv, self.chat, from, STEP)?;
+                            let shown = View::of_all(kv, self.chat).records(from, STEP)?;
                             shown.into_iter().map(|(id, row)| (id, row, None)).collect()
                         }
                     };
@@ -241,7 +241,7 @@ fn scan(shard: &Shard, chat: &ChatId, from: Place, scope: &OrderScope) -> Result
             }
             looked_at += 1;
             if !scope.names(&row.account, &row.device)
-                || hold.is_none() && !is_target_shown(kv, chat, None, row.kind)?
+                || hold.is_none() && !View::of_all(kv, chat).shows_target(row.kind)?
             {
                 continue;
             }

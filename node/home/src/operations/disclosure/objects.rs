@@ -21,7 +21,8 @@ use quorate_home::deletion::holds::stored_object;
 use quorate_home::deletion::list::Ciphertext;
 use quorate_home::deletion::pending::next_due_ms;
 use quorate_home::objects::{ChunkRef, ObjectRef, ObjectRow};
-use quorate_home::read::{self, shown_object};
+use quorate_home::read;
+use quorate_home::view::withheld::shown_object;
 use quorate_log::HexBytes;
 use quorate_platform::system_rng;
 use quorate_protocol::api::disclosure::objects::{
