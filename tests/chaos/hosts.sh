@@ -89,7 +89,7 @@ equip_tester() {
     cp -r deployment/ae/trust tester/
     for name in anna bo; do await quorate --keystore "tester/$name" login --name "$name" >/dev/null; done
     local key
-    key=$(quorate --json audit init-key --out tester/auditor.key | jq -r .public)
+    key=$(quorate --json audit init-key --no-passphrase --out tester/auditor.key | jq -r .public)
     for name in ch is sg nz; do
         await quorate officer propose "$name" --reason test admit-auditor "tester=$key" >/dev/null
     done

@@ -91,7 +91,7 @@ invitation=$(q ae setup invite | awk 'length($NF) > 60 { word = $NF } END { prin
 for name in ch is sg; do
     options=(--keys key-file)
     [ $name != ch ] || options=(--keys "command,passphrase")
-    for officer in a b c; do options+=(--officer "$officer=$(quorate officer init-key --out $name-$officer.key | tail -n 1)"); done
+    for officer in a b c; do options+=(--officer "$officer=$(quorate officer init-key --out $name-$officer.key)"); done
     # shellcheck disable=SC2046
     q $name setup join "$invitation" $name $(company $name) "${options[@]}" >/dev/null
 done

@@ -22,10 +22,9 @@ pub struct AuditorKey(SigningKey);
 
 impl AuditorKey {
     /// Creates a key in a new file.
-    pub fn create(path: &Path) -> Result<Self, Failure> {
+    pub fn create(path: &Path, protection: &Protection) -> Result<(), Failure> {
         let key = SigningKey::generate(&mut rand::rng());
-        key_file::create(path, "auditor", &key.public(), &key.seed(), &Protection::NONE)?;
-        Ok(Self(key))
+        key_file::create(path, "auditor", &key.public(), &key.seed(), protection)
     }
 
     pub fn load(path: &Path) -> Result<Self, Failure> {

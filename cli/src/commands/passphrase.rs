@@ -1,4 +1,6 @@
-//! Asks for the passphrases of encrypted key files, and runs `quorate passphrase`.
+//! Asks for the passphrases of new and existing key files, and runs `quorate passphrase`.
+
+mod replacement;
 
 use super::Context;
 use super::accounts::secrets::{self, PassphraseSource};
@@ -8,7 +10,9 @@ use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::private_file;
 use quorate_deployment::pki::files::encrypted::{self, PLAIN_BYTES_MAX, Protection};
 use quorate_terminal::output::remark;
-use serde_json::json;
+use replacement::Replacement;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -32,9 +36,9 @@ fn ask(question: &str, path: &Path, is_new: bool) -> Result<Passphrase, Failure>
             Failure::usage(format!("{COMMAND_VARIABLE} failed: {e}"), "correct it, or unset it")
         }),
         None => secrets::prompt(&format!("{question} for {}: ", path.display())).map_err(|e| {
-            let trial = if is_new { "; for a trial, add --no-passphrase" } else { "" };
+            let without = if is_new { "; for a key without one, add --no-passphrase" } else { "" };
             Failure {
-                next: format!("set {COMMAND_VARIABLE} to a command that prints it{trial}"),
+                next: format!("set {COMMAND_VARIABLE} to a command that prints it{without}"),
                 ..e
             }
         }),
@@ -68,7 +72,7 @@ fn derive(passphrase: &Passphrase) -> Result<Protection, Failure> {
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct NewKeyArgs {
-    /// Store the new keys without a passphrase, for trials. For scripts, see `quorate passphrase --help`
+    /// Store the new keys without a passphrase, for trials and unattended audits. For scripts, see `quorate passphrase --help`
     #[arg(long, env = "QUORATE_NO_PASSPHRASE", hide_env_values = true)]
     no_passphrase: bool,
 }
@@ -105,6 +109,48 @@ impl NewKeyArgs {
     }
 }
 
+/// The options of a command that creates one person's key.
+#[derive(Debug, clap::Args)]
+pub struct KeyFileArgs {
+    /// File for the key, mode 0600. An existing key stays, and its public half is shown again
+    // The id `out` would make the program refuse an existing key before the command runs.
+    #[arg(id = "key_file", long = "out", value_name = "FILE")]
+    path: PathBuf,
+    #[command(flatten)]
+    new_key: NewKeyArgs,
+}
+
+/// What a command prints about the key that it created or kept.
+pub(super) struct KeyReport {
+    pub json: Value,
+    /// The only line on standard output, so that scripts can use it.
+    pub result: String,
+    /// The next step, for standard error.
+    pub advice: String,
+}
+
+impl KeyFileArgs {
+    /// Runs `create` unless the file exists, and prints what `report` then reads from the file.
+    pub(super) fn init(
+        &self,
+        context: &Context,
+        create: impl FnOnce(&Path, &Protection) -> Result<(), Failure>,
+        report: impl FnOnce(&Path) -> Result<KeyReport, Failure>,
+    ) -> CommandResult {
+        let path = &self.path;
+        let is_new = !path.exists();
+        if is_new {
+            create(path, &self.new_key.protection(path, &mut Vec::new())?)?;
+        }
+        let KeyReport { json, result, advice } = report(path)?;
+        if !context.output.json {
+            let verb = if is_new { "Created" } else { "Kept the existing" };
+            remark(format!("{verb} key file {}. {advice}", path.display()));
+        }
+        context.done(&json, || result)
+    }
+}
+
 pub(super) fn require_encrypted(path: &Path) -> Result<(), Failure> {
     let name = path.display();
     let next = format!("run `quorate passphrase {name}`");
@@ -114,7 +160,7 @@ pub(super) fn require_encrypted(path: &Path) -> Result<(), Failure> {
 
 #[derive(Debug, clap::Args)]
 pub struct PassphraseArgs {
-    /// The files, such as ca.key and identity.key
+    /// The files, such as ca.key or auditor.key. Each keeps its owner, and must have no other hard link
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Only test that you know their passphrase
@@ -132,7 +178,7 @@ pub(super) fn run(args: PassphraseArgs, context: &Context) -> CommandResult {
     if check {
         ask_only(source);
     }
-    let mut opened = Vec::new();
+    let mut opened = BTreeMap::new();
     for file in &files {
         // Replacing a link would leave its target in the clear.
         let path = file.canonicalize().map_err(|e| Failure::file("read", file, &e))?;
@@ -142,7 +188,11 @@ pub(super) fn run(args: PassphraseArgs, context: &Context) -> CommandResult {
             let what = format!("{} belongs to a node or a keystore, or is no key", file.display());
             return Err(Failure::usage(what, "docs/threat-model.md says what protects each key"));
         }
-        opened.push((path, secret));
+        if !check {
+            // The user learns of another link before typing a new passphrase.
+            replacement::only_link(&path)?;
+        }
+        opened.insert(path, secret);
     }
     let result = json!({"files": files, "encrypted": !remove});
     let names = Vec::from_iter(files.iter().map(|file| file.display().to_string())).join(", ");
@@ -157,7 +207,10 @@ pub(super) fn run(args: PassphraseArgs, context: &Context) -> CommandResult {
         true => (Protection::NONE, "Decrypted"),
         false => (derive(&secrets::passphrase(source, true)?)?, "Encrypted"),
     };
-    opened.iter().try_for_each(|(path, secret)| protection.replace(path, secret))?;
+    // All new files are written first, so that a full disk or a refusal changes none of the keys.
+    let written =
+        opened.iter().map(|(path, secret)| Replacement::write(path, &protection.encode(secret)));
+    written.collect::<Result<Vec<_>, _>>()?.into_iter().try_for_each(Replacement::finish)?;
     context.done(&result, || {
         format!("{verb} {names}. Renew your copies: they, and this disk's free blocks, keep the old form.")
     })

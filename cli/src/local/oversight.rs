@@ -71,7 +71,7 @@ impl<'a> Desk<'a> {
     pub(super) async fn serve_order(&self, chat: &str, custodians: &[&str]) -> StepResult {
         let ruling = self.dir.join("ruling.txt");
         std::fs::write(&ruling, "a ruling").map_err(|e| Failure::file("write", &ruling, &e))?;
-        self.ask("order recipient-key --out court.key").await?;
+        self.ask("order recipient-key --no-passphrase --out court.key").await?;
         self.ask("officer init-key --no-passphrase --out clerk.key").await?;
         let (at, now_ms) = (custodians.join(" "), now_ms());
         let open = format!(
@@ -97,7 +97,7 @@ impl<'a> Desk<'a> {
 
     /// Audits without the drill and the possession check, which take long.
     pub(super) async fn audit(&self) -> StepResult {
-        let key = self.ask("audit init-key --out auditor.key").await?;
+        let key = self.ask("audit init-key --no-passphrase --out auditor.key").await?;
         let public = key["public"].as_str().unwrap_or_default();
         self.run(&format!("audit credential issue Auditor={public} --reason demo")).await?;
         let audit = self.ask("audit run --read-only --key auditor.key --keep audit").await?;

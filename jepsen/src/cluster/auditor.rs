@@ -52,7 +52,13 @@ impl Auditor {
     pub fn admit(&mut self, custodian: &str) -> anyhow::Result<()> {
         if self.key.is_none() {
             let key = self.dir.join("auditor.key");
-            let made = self.quorate.json(&["audit", "init-key", "--out", text(&key)?])?;
+            let made = self.quorate.json(&[
+                "audit",
+                "init-key",
+                "--no-passphrase",
+                "--out",
+                text(&key)?,
+            ])?;
             let public = made["public"].as_str().context("no public key was printed")?;
             self.named_key = format!("chaos-{:08x}={public}", rand::random::<u32>());
             self.key = Some(key);

@@ -15,7 +15,7 @@ impl Quorate {
     /// Admits a new auditor, and returns its key file.
     pub fn admit_auditor(&self, custodian: &str) -> anyhow::Result<PathBuf> {
         let key = self.dir.join(format!("officers/auditor-{custodian}.key"));
-        let made = self.json(&["audit", "init-key", "--out", text(&key)?])?;
+        let made = self.json(&["audit", "init-key", "--no-passphrase", "--out", text(&key)?])?;
         let public = made["public"].as_str().context("no public key was printed")?;
         self.decide(custodian, &["admit-auditor", &format!("harness={public}")])?;
         Ok(key)

@@ -100,7 +100,7 @@ fn create_orders(env: &Environment, chat: &str, dates: (&str, &str)) -> anyhow::
     let quorate = &env.quorate;
     let at = |name: &str| env.scratch.join(name);
     let (key, clerk, document) = (court_key(env), at("clerk.key"), env.documents.join("ruling"));
-    quorate.run(&["order", "recipient-key", "--out", text(&key)?])?;
+    quorate.run(&["order", "recipient-key", "--no-passphrase", "--out", text(&key)?])?;
     quorate.run(&["officer", "init-key", "--no-passphrase", "--out", text(&clerk)?])?;
     std::fs::write(&document, b"the ruling")?;
     let recipient = key.with_extension("key.pub");

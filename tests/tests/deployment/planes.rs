@@ -343,7 +343,13 @@ pub(crate) fn auditors(world: &World) -> [(&'static str, String); 4] {
     let officers = Officers::new(world);
     let [admitted, stranger] = ["admitted", "stranger"].map(|name| {
         let path = world.scratch().join(format!("auditor-{name}.key"));
-        world.quorate_ok(&["audit", "init-key", "--out", path.to_str().unwrap()]);
+        world.quorate_ok(&[
+            "audit",
+            "init-key",
+            "--no-passphrase",
+            "--out",
+            path.to_str().unwrap(),
+        ]);
         AuditorKey::load(&path).unwrap()
     });
     let named = format!("auditor={}", admitted.public());

@@ -135,7 +135,13 @@ function check(name: string, run: () => Promise<void>): void {
 describe("old history in the chat app", () => {
   before(async () => {
     [site, browser] = [await startSite(), await launch()];
-    const auditor = await site.deployment.json("audit", "init-key", "--out", AUDITOR_KEY);
+    const auditor = await site.deployment.json(
+      "audit",
+      "init-key",
+      "--no-passphrase",
+      "--out",
+      AUDITOR_KEY,
+    );
     await site.deployment.quorate(
       "audit",
       "credential",

@@ -18,6 +18,7 @@ mod statement;
 mod watch;
 
 use crate::commands::Context;
+use crate::commands::passphrase::{KeyFileArgs, KeyReport};
 use quorate_audit::files::PrivateFile;
 use quorate_audit::journal::{Journal, Line, fetch_lines};
 use quorate_audit::saved::SavedStates;
@@ -41,12 +42,10 @@ pub(crate) const HELP: &str = "A first audit, as in docs/audit.md:\n  \
 
 #[derive(Debug, clap::Subcommand)]
 pub enum AuditCommand {
-    /// Create an auditor's key; each custodian's officers admit it to their own log
-    InitKey {
-        /// New file for the key, mode 0600
-        #[arg(long, value_name = "FILE")]
-        out: PathBuf,
-    },
+    /// Create an auditor's key and print its public half; each custodian's officers admit it to their own log
+    ///
+    /// Audits ask for the key's passphrase. For audits that a timer starts, add --no-passphrase.
+    InitKey(KeyFileArgs),
     /// Ask custodians' officers to admit or dismiss auditors
     #[command(subcommand)]
     Credential(credential::CredentialCommand),
@@ -146,7 +145,7 @@ pub enum AuditCommand {
 
 pub async fn run(command: AuditCommand, context: &Context) -> CommandResult {
     let result = match command {
-        AuditCommand::InitKey { out } => return init_key(&out, context),
+        AuditCommand::InitKey(file) => return file.init(context, AuditorKey::create, report_key),
         AuditCommand::Credential(command) => return credential::run(command, context).await,
         AuditCommand::Export(args) => run::export(&args, context).await,
         AuditCommand::Journal { out, since } => return journal(&out, since, context).await,
@@ -174,15 +173,16 @@ pub async fn run(command: AuditCommand, context: &Context) -> CommandResult {
     })
 }
 
-fn init_key(out: &Path, context: &Context) -> CommandResult {
-    let key = AuditorKey::create(out)?;
+fn report_key(path: &Path) -> Result<KeyReport, Failure> {
+    let key = AuditorKey::load(path)?;
     let (id, public) = (key.id(), key.public());
-    context.done(&json!({"auditor": id, "public": public, "file": out}), || {
-        let out = out.display();
-        format!(
-            "Created auditor {id}\n  public key {public}\n  key file   {out}\n\
-             Each custodian's officers admit it: quorate audit credential issue NAME={public} --key OFFICER.key --reason TEXT"
-        )
+    Ok(KeyReport {
+        json: json!({"auditor": id, "public": public, "file": path}),
+        result: public.to_string(),
+        advice: format!(
+            "Your id as an auditor is {id}.\nSend this public key to each custodian, whose officers \
+             run `quorate audit credential issue NAME=KEY --key OFFICER.key --reason TEXT`:"
+        ),
     })
 }
 

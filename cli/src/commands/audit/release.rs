@@ -5,6 +5,7 @@
 //! maintainer's key is built into `quorate`, because a changed program could bring its own.
 
 use crate::commands::Context;
+use crate::commands::passphrase::{KeyFileArgs, KeyReport};
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::key_file;
 use quorate_core::crypto::sign::SigningKey;
@@ -38,12 +39,8 @@ pub enum ReleaseCommand {
         #[arg(long, value_name = "KEY")]
         release_key: PublicKey,
     },
-    /// Create a maintainer's key for signing releases
-    InitKey {
-        /// New file for the key, mode 0600
-        #[arg(long, value_name = "FILE")]
-        out: PathBuf,
-    },
+    /// Create a maintainer's key for signing releases, and print its public half
+    InitKey(KeyFileArgs),
     /// Add your signature to a manifest, after checking the files beside it
     Sign {
         /// The file MANIFEST that `.ci/package` wrote
@@ -98,16 +95,32 @@ pub fn run(command: ReleaseCommand, context: &Context) -> CommandResult {
         ReleaseCommand::Verify { manifest, files, release_key } => {
             verify(&manifest, &files, release_key, context)
         }
-        ReleaseCommand::InitKey { out } => {
-            let key = SigningKey::generate(&mut rand::rng());
-            key_file::create(&out, KEY_OWNER, &key.public(), &key.seed(), &Protection::NONE)?;
-            let public = PublicKey(key.public());
-            context.done(&json!({"public": public, "file": out}), || {
-                format!("Created {}\n  public key {public}", out.display())
-            })
-        }
+        ReleaseCommand::InitKey(file) => file.init(context, create_key, report_key),
         ReleaseCommand::Sign { manifest, key } => sign(&manifest, &key, context),
     }
+}
+
+fn create_key(path: &Path, protection: &Protection) -> Result<(), Failure> {
+    let key = SigningKey::generate(&mut rand::rng());
+    key_file::create(path, KEY_OWNER, &key.public(), &key.seed(), protection)
+}
+
+fn read_key(path: &Path) -> Result<SigningKey, Failure> {
+    key_file::read(path, KEY_OWNER, |seed| {
+        let key = SigningKey::from_seed(seed);
+        let public = key.public().to_vec();
+        (key, public)
+    })
+}
+
+fn report_key(path: &Path) -> Result<KeyReport, Failure> {
+    let public = PublicKey(read_key(path)?.public());
+    Ok(KeyReport {
+        json: json!({"public": public, "file": path}),
+        result: public.to_string(),
+        advice: "Keep it offline. Publish this public key, which others give to --release-key:"
+            .into(),
+    })
 }
 
 fn mismatch(what: String, next: &str) -> Failure {
@@ -163,11 +176,7 @@ fn sha256(path: &Path) -> Result<HexBytes<32>, Failure> {
 }
 
 fn sign(path: &Path, key: &Path, context: &Context) -> CommandResult {
-    let key = key_file::read(key, KEY_OWNER, |seed| {
-        let key = SigningKey::from_seed(seed);
-        let public = key.public().to_vec();
-        (key, public)
-    })?;
+    let key = read_key(key)?;
     let rebuild = "build the release again with `.ci/package`";
     let invalid =
         |why| Failure::usage(format!("{} is not a manifest: {why}", path.display()), rebuild);

@@ -145,7 +145,8 @@ pub(super) fn verify(
     let note = Note::parse(bytes).map_err(wrong)?;
     // The signature line has the signer's id, which looks like a key after `ed25519:`.
     if note.to_string().contains(&format!("/{} ", hex::encode(auditor.0))) {
-        let next = "give the public key, which `quorate audit init-key` printed below the id";
+        let next =
+            "give the public key, which is the last line that `quorate audit init-key` printed";
         return Err(Failure::usage("--auditor has the auditor's id instead of its key", next));
     }
     let name = auditor_name(&auditor_id(auditor));

@@ -8,7 +8,7 @@ use super::statements::{
 use super::text::{describe, describe_proposal};
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
-use crate::commands::passphrase::NewKeyArgs;
+use crate::commands::passphrase::{KeyFileArgs, KeyReport};
 use crate::commands::setup::{OfficerAcceptArgs, as_officer};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
@@ -17,6 +17,8 @@ use quorate_authz::officers::{
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_client::key_file;
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::types::PublicKey;
+use quorate_deployment::pki::files::encrypted::Protection;
 use quorate_net::clock::system_clock;
 use quorate_protocol::api::officers::{OfficersView, TrustedRole, TrustedState, TrustedView};
 use quorate_terminal::output::time;
@@ -25,14 +27,8 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum OfficerCommand {
-    /// Create an officer's key and print its public half. If the file exists, print that again
-    InitKey {
-        /// New file for the key, mode 0600
-        #[arg(id = "key_file", long = "out", value_name = "FILE")]
-        out: PathBuf,
-        #[command(flatten)]
-        new_key: NewKeyArgs,
-    },
+    /// Create an officer's key and print its public half
+    InitKey(KeyFileArgs),
     /// Read a charter or a revision, and sign it for your custodian. This works offline
     ///
     /// A revision takes effect once a quorum has signed it and other custodians have cosigned that.
@@ -113,22 +109,24 @@ pub struct Propose {
     proposal: ProposalArgs,
 }
 
+fn create_key(path: &Path, protection: &Protection) -> Result<(), Failure> {
+    let key = SigningKey::generate(&mut rand::rng());
+    key_file::create(path, "officer", &key.public(), &key.seed(), protection)
+}
+
+fn report_key(path: &Path) -> Result<KeyReport, Failure> {
+    let key = read_key(path)?;
+    let public = PublicKey(key.public());
+    Ok(KeyReport {
+        json: json!({"officer": officer_of(&key), "public": public, "file": path}),
+        result: public.to_string(),
+        advice: "Keep a copy in a safe. Send this public key to your operator:".into(),
+    })
+}
+
 pub async fn run(command: OfficerCommand, context: &Context) -> CommandResult {
     match command {
-        OfficerCommand::InitKey { out, new_key } => {
-            let is_new = !out.exists();
-            if is_new {
-                let key = SigningKey::generate(&mut rand::rng());
-                let protection = new_key.protection(&out, &mut Vec::new())?;
-                key_file::create(&out, "officer", &key.public(), &key.seed(), &protection)?;
-            }
-            let key = read_key(&out)?;
-            let (id, public) = (officer_of(&key), quorate_core::types::PublicKey(key.public()));
-            context.done(&json!({"officer": id, "public": public, "file": out}), || {
-                let (verb, out) = (if is_new { "Created" } else { "Kept the existing" }, out.display());
-                format!("{verb} key file {out}; keep a copy in a safe. Send this public key to your operator:\n{public}")
-            })
-        }
+        OfficerCommand::InitKey(file) => file.init(context, create_key, report_key),
         OfficerCommand::Accept(args) => as_officer(args, context),
         OfficerCommand::Recover(roster) => recover(roster, context).await,
         OfficerCommand::List { custodian } => {

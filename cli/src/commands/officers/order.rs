@@ -7,6 +7,7 @@ use super::text;
 use crate::commands::Context;
 use crate::commands::args::{At, Signer};
 use crate::commands::operator::{Outcome, exit_of, newest};
+use crate::commands::passphrase::KeyFileArgs;
 use quorate_authz::envelope::Envelope;
 use quorate_authz::officers::{
     BasisKind, DocumentHash, OfficerKey, Order, OrderScope, Statement, Subject, Verdict,
@@ -60,11 +61,9 @@ pub enum OrderCommand {
     /// Withdraw an order that you submitted
     Withdraw(VoteArgs),
     /// Create the key pair that results are encrypted for
-    RecipientKey {
-        /// New key file; its public half is written next to it, with .pub
-        #[arg(long, value_name = "FILE")]
-        out: PathBuf,
-    },
+    ///
+    /// It writes the public half to FILE.pub, and prints the name of that file.
+    RecipientKey(KeyFileArgs),
     /// Have a home disclose its part of what enough custodians approved, encrypted for the recipient
     ///
     /// It ends with exit code 4 if too few custodians have approved the order and ended their
@@ -161,7 +160,9 @@ pub async fn run(command: OrderCommand, context: &Context) -> CommandResult {
         OrderCommand::Approve(args) => vote(args, Verdict::Approve).await,
         OrderCommand::Reject(args) => vote(args, Verdict::Reject).await,
         OrderCommand::Withdraw(args) => vote(args, Verdict::Withdraw).await,
-        OrderCommand::RecipientKey { out } => result::make_key(&out, context),
+        OrderCommand::RecipientKey(file) => {
+            file.init(context, result::create_key, result::publish_key)
+        }
         OrderCommand::Execute(args) => result::execute(&args, context).await,
         OrderCommand::OpenResult(args) => result::open_result(&args, context),
     }

@@ -10,6 +10,7 @@ use super::parts::{PARTS_MAX, StagingDir, altered, move_durably, read_parts};
 use super::statements::{deployment_id, load, wrong};
 use crate::commands::Context;
 use crate::commands::args::ReceivedArgs;
+use crate::commands::passphrase::KeyReport;
 use quorate_audit::results::home_of;
 use quorate_audit::text::AUTHORSHIP;
 use quorate_authz::chain::STATEMENT_AHEAD_MS_MAX;
@@ -44,6 +45,7 @@ use zeroize::Zeroizing;
 
 /// The order's file in a result's directory.
 const ORDER: &str = "order.json";
+const KEY_OWNER: &str = "recipient";
 
 #[derive(Debug, clap::Args)]
 pub struct Execute {
@@ -76,16 +78,30 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 /// Creates the key pair that an order's results are encrypted for.
-pub(crate) fn make_key(out: &Path, context: &Context) -> CommandResult {
+pub(super) fn create_key(path: &Path, protection: &Protection) -> Result<(), Failure> {
     let key = RecipientKey::generate(&mut rand::rng());
-    let public = hex::encode(&key.public().0);
-    key_file::create(out, "recipient", &key.public().0, &key.seed(), &Protection::NONE)?;
-    let beside = with_suffix(out, ".pub");
+    key_file::create(path, KEY_OWNER, &key.public().0, &key.seed(), protection)
+}
+
+fn read_key(path: &Path) -> Result<RecipientKey, Failure> {
+    key_file::read(path, KEY_OWNER, |seed| {
+        let key = RecipientKey::from_seed(seed);
+        let public = key.public().0;
+        (key, public)
+    })
+}
+
+/// Writes a key's public half to a file beside it, because it is too long for a terminal.
+pub(super) fn publish_key(path: &Path) -> Result<KeyReport, Failure> {
+    let public = hex::encode(read_key(path)?.public().0);
+    let beside = with_suffix(path, ".pub");
     std::fs::write(&beside, &public).map_err(|e| Failure::file("write", &beside, &e))?;
-    let value = serde_json::json!({"key": out, "public_file": beside, "public": public});
-    context.done(&value, || {
-        let (out, beside) = (out.display(), beside.display());
-        format!("Wrote {out}: the recipient's key, which nobody else may read\nWrote {beside}: its public half, for `order open --recipient`")
+    Ok(KeyReport {
+        json: serde_json::json!({"key": path, "public_file": beside, "public": public}),
+        result: beside.display().to_string(),
+        advice: "Keep it secret. Send this file with its public half to the order's submitter, \
+                 for `order open --recipient`:"
+            .into(),
     })
 }
 
@@ -398,11 +414,7 @@ fn trusted(context: &Context) -> Result<(Charter, Revisions), Failure> {
 /// Decrypts the homes' results with the recipient's key, all of them or nothing.
 pub(crate) fn open_result(args: &OpenResult, context: &Context) -> CommandResult {
     let context = &args.received.apply(context);
-    let key = key_file::read(&args.key, "recipient", |seed| {
-        let key = RecipientKey::from_seed(seed);
-        let public = key.public().0;
-        (key, public)
-    })?;
+    let key = read_key(&args.key)?;
     let ((charter, trust), first) = (trusted(context)?, &args.dirs[0]);
     let deployment = charter.deployment();
     let (id, order, public) =

@@ -462,7 +462,8 @@ pub fn custodian_leaves(w: &mut World) -> Option<()> {
 /// Gives the auditor a key, the descriptors, and the addresses of the public planes.
 pub fn set_up_auditor(w: &mut World) {
     w.at_home(HOMES[0], format!("login --name {AUDITOR}"));
-    let key = w.quorate("audit init-key --out auditor.key").field("public").unwrap();
+    let key =
+        w.quorate("audit init-key --no-passphrase --out auditor.key").field("public").unwrap();
     fs::write("auditor.pub", key).unwrap();
     empty_dir(&Path::new(AUDITOR_DIR).join("trust"));
     update_auditor(w);

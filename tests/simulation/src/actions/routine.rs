@@ -23,7 +23,7 @@ pub fn set_up(w: &mut World) -> Option<()> {
     charter::record_first(w);
     operators::set_up_auditor(w);
     std::fs::create_dir(DOCUMENTS).unwrap();
-    w.quorate("order recipient-key --out court.key");
+    w.quorate("order recipient-key --no-passphrase --out court.key");
     for (name, home) in ["anna", "bo", "cy"].into_iter().zip(w.homes().into_iter().cycle()) {
         users::sign_up_as(w, name, home)?;
     }

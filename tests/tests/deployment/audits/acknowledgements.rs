@@ -103,7 +103,8 @@ fn an_accepted_rollback_is_reported_once_and_closed_by_a_signed_acknowledgement(
         )
     };
     let stranger = kept.with_file_name("stranger.key");
-    let stranger_key = AuditorKey::create(&stranger).unwrap();
+    world.quorate_ok(&["audit", "init-key", "--no-passphrase", "--out", text(&stranger)]);
+    let stranger_key = AuditorKey::load(&stranger).unwrap();
     refused(acknowledge("log_rolled_back", &stranger), "only 0 of 3 custodians");
     let findings: Vec<Finding> = serde_json::from_value(found["findings"].clone()).unwrap();
     for finding in &findings {

@@ -24,7 +24,7 @@ pub(crate) fn value(ran: Ran, code: i32) -> Value {
 pub(crate) fn auditor(world: &World) -> PathBuf {
     let officers = Officers::new(world);
     let key = world.scratch().join("auditor.key");
-    let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
+    let made = officers.json(&["audit", "init-key", "--no-passphrase", "--out", text(&key)]);
     let named = format!("Treuhand={}", made["public"].as_str().unwrap());
     for custodian in world.d.layout.custodians().map(|cluster| cluster.name.as_str()) {
         let officers = Officers::of(world, custodian);

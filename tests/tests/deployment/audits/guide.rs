@@ -7,6 +7,7 @@ use crate::custody::officers::Officers;
 use crate::world::{HOME, Slot, World, eventually, node, topology};
 use quorate_audit::AuditorKey;
 use quorate_client::deployment::{ClientFile, Deployment};
+use quorate_deployment::pki::files::encrypted::Protection;
 use quorate_deployment::topology::DEFAULT_TOPOLOGY;
 use quorate_tests::deployment::binary;
 use serde_json::Value;
@@ -72,7 +73,7 @@ fn eventful_year(desk: &Path) -> World {
         ["served/ruling.pdf", "court.key", "order.json"].map(|f| desk.join(f));
     fs::create_dir(desk.join("served")).unwrap();
     fs::write(&ruling, "the ruling").unwrap();
-    world.quorate_ok(&["order", "recipient-key", "--out", text(&court)]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", text(&court)]);
     let recipient = format!("--recipient={}.pub", text(&court));
     let mut open = vec!["order", "open", "ch", "--key", officers.file("cy"), &recipient];
     open.extend(["--issuer=District Court", "--legal-basis=file 7", "--reason=served"]);
@@ -95,6 +96,7 @@ fn follow(desk: &Path, deployment: &Path, command: &str, (code, expected): (i32,
     shell.arg("-c").arg(script.replacen("quorate", "timeout 600 \"$PROGRAM\"", 1));
     shell.current_dir(desk).env("PROGRAM", binary("quorate").unwrap());
     shell.env("QUORATE_DEPLOYMENT", deployment).env("AUDITOR", public.unwrap_or_default());
+    shell.env("QUORATE_NO_PASSPHRASE", "true");
     // A busy machine can delay the inputs of the commands that download.
     let downloads = ["audit run", "audit export", "log show"].iter().any(|c| command.contains(c));
     let ran = eventually(if downloads { WAIT } else { Duration::ZERO }, || {
@@ -215,7 +217,8 @@ fn the_audit_guide_leads_from_the_credential_to_the_signed_report() {
 
     let [page, bundle] = ["report.html", "2026.bundle"].map(|name| desk.join(name));
     let verify = ["--json", "audit", "report", "verify", text(&page), "--bundle", text(&bundle)];
-    let other = AuditorKey::create(&desk.join("other.key")).unwrap().public().to_string();
+    AuditorKey::create(&desk.join("other.key"), &Protection::NONE).unwrap();
+    let other = AuditorKey::load(&desk.join("other.key")).unwrap().public().to_string();
     value(world.quorate(&[&verify[..], &["--auditor", &other]].concat()), 1);
     let id = format!("ed25519:{}", AuditorKey::load(&desk.join("auditor.key")).unwrap().id());
     let signed = desk.join("2026.signed");

@@ -49,7 +49,7 @@ async fn send(
 pub(crate) fn admitted_auditor(world: &World, dir: &std::path::Path) -> std::path::PathBuf {
     let officers = Officers::new(world);
     let key = dir.join("auditor.key");
-    let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
+    let made = officers.json(&["audit", "init-key", "--no-passphrase", "--out", text(&key)]);
     let named = format!("auditor={}", made["public"].as_str().unwrap());
     let by = ["--key", officers.file("anna"), "--also", officers.file("bo")];
     let act = ["--reason", "audit", "admit-auditor", &named];
@@ -186,7 +186,7 @@ fn auditors_whom_the_officers_admitted_read_entries() {
     world.send(&chat, &["a record".into()]);
     let officers = Officers::new(&world);
     let key = world.scratch().join("auditor.key");
-    let made = officers.json(&["audit", "init-key", "--out", text(&key)]);
+    let made = officers.json(&["audit", "init-key", "--no-passphrase", "--out", text(&key)]);
     let public = made["public"].as_str().unwrap();
     let show = |custodian: &'static str| {
         world.quorate(&["--json", "log", "show", custodian, "--key", text(&key), "--count", "1000"])

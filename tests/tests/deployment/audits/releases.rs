@@ -34,7 +34,10 @@ fn an_audit_names_every_party_whose_program_is_in_no_release() {
     let world = World::start(&topology(1, [1; 3], ""));
     auditor(&world);
     let [key, other, kept] = ["release.key", "other", "kept"].map(|n| world.scratch().join(n));
-    let made = value(world.quorate(&["--json", "release", "init-key", "--out", text(&key)]), 0);
+    let made = value(
+        world.quorate(&["--json", "release", "init-key", "--no-passphrase", "--out", text(&key)]),
+        0,
+    );
     let (public, wrong) =
         (made["public"].as_str().unwrap(), format!("ed25519:{}", "11".repeat(32)));
     std::fs::write(&other, "another program").unwrap();

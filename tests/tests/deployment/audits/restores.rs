@@ -133,7 +133,7 @@ fn an_order_at_a_home_with_old_disks_is_incomplete() {
         let line = format!("--json {}", line.replace('@', text(&scratch)));
         value(world.quorate(&Vec::from_iter(line.split_whitespace())), code)
     };
-    run(&world, "order recipient-key --out @/court.key", 0);
+    run(&world, "order recipient-key --no-passphrase --out @/court.key", 0);
     run(&world, "officer init-key --no-passphrase --out @/clerk.key", 0);
     std::fs::write(scratch.join("ruling"), "a ruling").unwrap();
     let open = format!(

@@ -365,7 +365,7 @@ fn an_audit_that_cannot_read_every_log_is_never_clean_and_blames_nobody() {
 
     // A key that nobody admitted still gets the public part, and is told what to do.
     let [stranger, public] = ["stranger.key", "public"].map(|name| kept.with_file_name(name));
-    world.quorate_ok(&["audit", "init-key", "--out", text(&stranger)]);
+    world.quorate_ok(&["audit", "init-key", "--no-passphrase", "--out", text(&stranger)]);
     let refused = world.quorate(&[
         "--json",
         "audit",

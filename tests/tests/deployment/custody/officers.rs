@@ -164,7 +164,7 @@ fn two_officers_end_a_freeze_and_approve_an_order_and_nobody_does_alone() {
     std::fs::write(&ruling, b"the ruling").unwrap();
     let recipient = world.scratch().join("court.key");
     let recipient = recipient.to_str().unwrap();
-    world.quorate_ok(&["order", "recipient-key", "--out", recipient]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", recipient]);
     let recipient = format!("{recipient}.pub");
     let mut order =
         vec!["order", "open", CH, "is", "--key", o.file("clerk"), "--issuer", "a court"];

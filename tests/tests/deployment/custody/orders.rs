@@ -99,7 +99,8 @@ fn only_file(dir: &Path) -> PathBuf {
 fn report_counts(world: &World, result: &Path) {
     let scratch = world.scratch();
     let (key, keep) = (scratch.join("auditor.key"), scratch.join("audit"));
-    let made = world.quorate_ok(&["--json", "audit", "init-key", "--out", text(&key)]);
+    let made =
+        world.quorate_ok(&["--json", "audit", "init-key", "--no-passphrase", "--out", text(&key)]);
     let made: Value = serde_json::from_str(&made).unwrap();
     let named = format!("Treuhand={}", made["public"].as_str().unwrap());
     for custodian in ["ch", "is"] {
@@ -144,7 +145,7 @@ fn an_approved_order_gives_its_recipient_what_it_names_and_nobody_anything_else(
 
     let key = scratch.join("court.key");
     let (signed_statement, dir) = (scratch.join("order.json"), scratch.join("result"));
-    world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", text(&key)]);
     let mode = std::fs::metadata(&key).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let ruling = ruling_of(&scratch);
@@ -304,7 +305,7 @@ fn an_order_gets_the_last_words_of_a_quiet_chat_and_nothing_that_follows() {
     let to = moment();
     let [key, order] = ["court.key", "order.json"].map(|name| world.scratch().join(name));
     let (ruling, recipient) = (ruling_of(world.scratch()), format!("{}.pub", text(&key)));
-    world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", text(&key)]);
     let id = {
         let mut o = Officers::new(&world);
         o.key("clerk");
@@ -356,7 +357,7 @@ fn a_result_without_the_file_of_a_message_is_incomplete() {
     let content = serde_json::json!({quorate_core::types::content::FILES: {"file": file}});
     done(run(&world, &format!("message send {chat} --content {content}")));
     let to = moment();
-    done(run(&world, "order recipient-key --out @/court.key"));
+    done(run(&world, "order recipient-key --no-passphrase --out @/court.key"));
     done(run(&world, "officer init-key --no-passphrase --out @/clerk.key"));
 
     let missing = serde_json::json!([{"kind": "missing_file", "chat": chat}]);
@@ -388,7 +389,7 @@ fn a_failed_execution_keeps_the_parts_that_audits_ask_for() {
         world.quorate(&Vec::from_iter(line.replace('@', text(&scratch)).split_whitespace()))
     };
     ruling_of(&scratch);
-    done(run(&world, "order recipient-key --out @/court.key"));
+    done(run(&world, "order recipient-key --no-passphrase --out @/court.key"));
     done(run(&world, "officer init-key --no-passphrase --out @/clerk.key"));
     let [first, frozen] = &chats;
     let open = format!(
@@ -427,7 +428,7 @@ fn an_order_for_the_old_dates_of_an_imported_chat_is_incomplete_among_many_order
     let chat = world.wait(world.client().create_chat(&new)).unwrap().id;
     world.send(&chat, &["of 2015".into()]);
     let account = world.person().account();
-    run(&world, "order recipient-key --out @/court.key", 0);
+    run(&world, "order recipient-key --no-passphrase --out @/court.key", 0);
     run(&world, "officer init-key --no-passphrase --out @/clerk.key", 0);
     ruling_of(&scratch);
     let open = |world: &World, more: &str| {
@@ -528,7 +529,7 @@ fn an_order_of_an_account_gives_what_it_wrote_and_nobody_elses_words() {
     let scratch = world.scratch().to_owned();
     let key = scratch.join("court.key");
     let (signed_statement, dir) = (scratch.join("order.json"), scratch.join("result"));
-    world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", text(&key)]);
     let ruling = ruling_of(&scratch);
     let id = {
         let mut o = Officers::new(&world);

@@ -18,7 +18,7 @@ const FIRST: &str = "typed on the new machine";
 const SET_UP: &str = r#"
 at() { quorate --deployment "$@"; }
 node() { quorate-node prepare 127.0.0.1:$2 --dir $1 "${@:3}" <<<"$FIRST"; }
-key() { quorate officer init-key --out $1.key | tail -1; }
+key() { quorate officer init-key --out $1.key; }
 answer() { at $1 setup join $INVITATION $1 --entity $1 --keys $2 --nodes $3 --officer a=$A --officer b=$B; }
 sign() { quorate --json officer accept charter --key $1.key --hash $HASH --custodian ch | jq -r .signature; }
 unlock() { at $2 $1 unlock $2 --node $3 --fingerprint "$(cat $2-$3/unlock.fingerprint)" --passphrase-stdin <<<"$FIRST"; }

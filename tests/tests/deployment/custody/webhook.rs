@@ -81,7 +81,7 @@ fn officers_are_told_that_an_order_waits_and_nothing_of_what_it_is_about() {
     let ruling = world.scratch().join("ruling.pdf");
     std::fs::write(&ruling, b"the ruling").unwrap();
     let recipient = world.scratch().join("court.key");
-    world.quorate_ok(&["order", "recipient-key", "--out", text(&recipient)]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", text(&recipient)]);
     let recipient = format!("{}.pub", text(&recipient));
     let mut o = Officers::new(&world);
     o.key("clerk");

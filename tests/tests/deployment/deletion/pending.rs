@@ -318,7 +318,7 @@ fn an_order_says_that_a_deletion_is_pending_and_a_timer_does_not_delay_a_clear()
     std::fs::write(world.scratch().join("ruling"), "a ruling").unwrap();
     tester.exits(0, "chat ttl CHAT 30d");
     assert!(tester.exits(0, "chat show CHAT").out.contains("timer:    30d"));
-    tester.exits(0, &format!("order recipient-key --out {scratch}/court.key"));
+    tester.exits(0, &format!("order recipient-key --no-passphrase --out {scratch}/court.key"));
     let id = tester.id("chat clear CHAT --yes");
     let opened = tester.json(&format!(
         "order open ch is sg --key {dir}/officers/ch/anna.key --issuer court --legal-basis law --reason theft \

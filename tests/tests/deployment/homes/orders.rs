@@ -36,7 +36,7 @@ fn the_recipient_learns_which_home_has_yet_to_deliver_and_the_other_home_does_no
     let (ruling, recipient) = (served.join("ruling.pdf"), format!("{}.pub", text(&key)));
     std::fs::create_dir(&served).unwrap();
     std::fs::write(&ruling, "the ruling").unwrap();
-    world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", text(&key)]);
     let id = {
         let mut o = Officers::new(&world);
         o.key("clerk");

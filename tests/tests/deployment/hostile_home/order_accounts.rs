@@ -101,7 +101,7 @@ fn submitted(world: &World, of: &Person) -> OrderId {
     let (ruling, court) = (scratch.join("ruling.pdf"), scratch.join("court.key"));
     std::fs::write(&ruling, b"the ruling").unwrap();
     let (ruling, court) = (ruling.to_str().unwrap(), court.to_str().unwrap());
-    world.quorate_ok(&["order", "recipient-key", "--out", court]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", court]);
     let mut o = Officers::new(world);
     o.key("clerk");
     let (account, recipient) = (of.account.to_string(), format!("{court}.pub"));

@@ -68,7 +68,7 @@ pub(super) fn execute_order(world: &mut World, chat: &str, other: &str, code: i3
     let (ruling, recipient) = (served.join("ruling.pdf"), format!("{}.pub", text(&key)));
     std::fs::create_dir(&served).unwrap();
     std::fs::write(&ruling, "the ruling").unwrap();
-    world.quorate_ok(&["order", "recipient-key", "--out", text(&key)]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", text(&key)]);
     let to = quorate_client::now_ms().to_string();
     fill(world, chat);
     let mut officers = Officers::new(world);

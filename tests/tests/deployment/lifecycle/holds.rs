@@ -57,7 +57,7 @@ fn order(world: &World, name: &str, scope: &str, approvers: &[&str]) {
 fn order_until(world: &World, name: &str, (scope, to_ms): (&str, u64), approvers: &[&str]) {
     let served = world.scratch().join("served");
     if std::fs::create_dir(&served).is_ok() {
-        ok(world, "order recipient-key --out @/court.key");
+        ok(world, "order recipient-key --no-passphrase --out @/court.key");
     }
     std::fs::write(served.join(name), name).unwrap();
     let key = world.officer_key("ch", "anna");

@@ -344,7 +344,7 @@ fn assert_files_are_documented(all: &[Company]) {
 const ON_ONE_MACHINE: &str = r#"
 at() { quorate --deployment "$1" setup "${@:2}"; }
 node() { quorate-node prepare 127.0.0.1:$1 --dir node-$1; }
-key() { quorate officer init-key --out $1.key | tail -1; }
+key() { quorate officer init-key --out $1.key; }
 answer() { at $1 join $INVITATION $2 --entity $2 --keys key-file --nodes $(node $3) --officer a=$(key a) --officer b=$(key b) "${@:4}"; }
 hash() { quorate --json setup show $1 | jq -r .hash; }
 sign() { quorate --json officer accept $2 --key $1.key --hash $(hash $2) --custodian ch "${@:3}" | jq -r .signature; }

@@ -202,7 +202,7 @@ fn a_viewer_gets_true_pages_in_a_real_browser_and_support_bundles_without_secret
     let anna = world.dir().join("officers/ch/anna.key");
     let [clerk, court] = ["clerk.key", "court.key"].map(|f| scratch.join(f));
     world.quorate_ok(&["officer", "init-key", "--no-passphrase", "--out", text(&clerk)]);
-    world.quorate_ok(&["order", "recipient-key", "--out", text(&court)]);
+    world.quorate_ok(&["order", "recipient-key", "--no-passphrase", "--out", text(&court)]);
     let public = scratch.join("court.key.pub");
     let order = [
         "order",
