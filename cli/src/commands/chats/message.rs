@@ -1,5 +1,6 @@
 //! `quorate message`: send, edit, read, watch and delete messages.
 
+use super::attachment::Attachment;
 use super::chat::with_key;
 use super::content;
 use super::deletion::messages::{self, DeleteMessagesArgs};
@@ -13,7 +14,7 @@ use crate::commands::names::{ChatArg, forget_title, remember_profile};
 use crate::commands::transfer::object;
 use quorate_authz::chain::ChainId;
 use quorate_client::exit::{CommandResult, Exit, Failure};
-use quorate_client::objects::{self, Source};
+use quorate_client::objects;
 use quorate_client::{Replacement, idempotency_key};
 use quorate_core::types::ChatId;
 use quorate_core::types::content::{REPLY_TO, profile, set_text};
@@ -65,9 +66,12 @@ pub enum MessageCommand {
         /// The message that it answers
         #[arg(long, value_name = "ID")]
         reply_to: Option<u64>,
-        /// Upload this file and send it with the message
+        /// Upload this file and send it with the message; a photo or video loses its place and time
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
+        /// Send the file unchanged and under its own name, even if that reveals a place and time
+        #[arg(long, requires = "file")]
+        original: bool,
     },
     /// Replace your message and delete its former content; editing message 0 renames the chat
     Edit {
@@ -128,9 +132,9 @@ pub enum MessageCommand {
 
 pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
     match command {
-        MessageCommand::Send { chat, body, reply_to, file } => {
+        MessageCommand::Send { chat, body, reply_to, file, original } => {
             let chat = context.chat_to_send(&chat).await?;
-            send(chat, body, reply_to, file, context).await
+            send(chat, body, reply_to, file, original, context).await
         }
         MessageCommand::Edit { chat, id, body, replaces, former, dates } => {
             let chat = context.verified_chat(&chat).await?;
@@ -166,6 +170,7 @@ async fn send(
     body: Body,
     reply_to: Option<u64>,
     file: Option<PathBuf>,
+    is_original: bool,
     context: &Context,
 ) -> CommandResult {
     let mut message = match &body.content {
@@ -176,7 +181,9 @@ async fn send(
     body.add_text_to(&mut message);
     let (key, mut uploaded) = (body.key.unwrap_or_else(idempotency_key), None);
     if let Some(file) = &file {
-        let source = Source::of(file, &context.deployment()?.secret()?)?.for_message(&key);
+        let secret = context.deployment()?.secret()?;
+        let attachment = Attachment::of(file, is_original, &secret).await?;
+        let source = attachment.source.clone().for_message(&key);
         let stored = object::put(chat, &source, None, false, context).await;
         let stored = stored.map_err(|e| with_key(e, &key))?;
         message.extend(objects::describe(&stored));

@@ -1,5 +1,6 @@
 //! Chats, their members and their messages.
 
+mod attachment;
 pub(crate) mod bans;
 pub(crate) mod bot;
 pub(crate) mod chat;
