@@ -6,13 +6,13 @@ import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";
 import { after, before, it } from "node:test";
 
-declare const parts: typeof import("../../../cli/web/src/lib/metadata.ts") &
+declare const parts: typeof import("../../../cli/web/src/lib/metadata/index.ts") &
   typeof import("../../../cli/typescript/src/browser/store.ts");
 
 let browser: Browser, page: Page;
 
 before(async () => {
-  const contents = `export * from "./web/src/lib/metadata.ts";
+  const contents = `export * from "./web/src/lib/metadata/index.ts";
     export * from "./typescript/src/browser/store.ts";`;
   const stdin = { contents, resolveDir: fileURLToPath(new URL("../../../cli", import.meta.url)) };
   const built = await build({ stdin, bundle: true, write: false, globalName: "parts" });

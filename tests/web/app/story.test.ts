@@ -129,6 +129,16 @@ describe("the chat app", () => {
     await bo.page.getByRole("alert").getByText("will be sent unchanged").waitFor();
     await bo.send("");
     assert(route.equals(readFileSync(await anna.download("Download route.gpx"))));
+    const scan = Buffer.from("II*\0 a TIFF file with a place");
+    await bo.sendFile("scan.tif", "image/tiff", scan);
+    await bo.press("Send original with place and time");
+    assert(scan.equals(readFileSync(await anna.download("Download scan.tif"))));
+    const dated = { name: "20260501.tif", mimeType: "image/tiff", buffer: scan };
+    await bo.page.locator("input[type=file]").setInputFiles(dated);
+    await bo.page.getByRole("alert").getByText("cannot clean TIFF").waitFor();
+    await bo.page.getByLabel("Send originals").check();
+    await bo.send("");
+    assert(scan.equals(readFileSync(await anna.download("Download 20260501.tif"))));
     await checkScreen(anna, "chat");
   });
 

@@ -4,7 +4,7 @@ import { batch, signal } from "@preact/signals";
 import { newKey } from "@quorate/sdk";
 import { retryDelayMs, sleep } from "../lib/errors.ts";
 import { measurePhoto } from "../lib/files.ts";
-import { withoutMetadata } from "../lib/metadata.ts";
+import { withoutMetadata } from "../lib/metadata/index.ts";
 import { apply } from "./changes.ts";
 import { chats } from "./inbox.ts";
 import { me } from "./session.ts";
@@ -15,6 +15,8 @@ export interface Outgoing {
   text: string;
   replyTo: number | undefined;
   file: File | undefined;
+  /** The file is sent unchanged, even if it tells a place and time. */
+  isOriginal: boolean;
   stop: AbortController;
   /** The chat's last id before the first attempt. */
   afterId?: number;
@@ -34,13 +36,20 @@ function update(key: string, change: Partial<Outgoing>): void {
 }
 
 /** Queues a text, or one message for each file. The first one has the text. */
-export function send(chat: string, text: string, replyTo: number | undefined, files: File[]): void {
+export function send(
+  chat: string,
+  text: string,
+  replyTo: number | undefined,
+  files: File[],
+  isOriginal: boolean,
+): void {
   const items = (files.length ? files : [undefined]).map((file, index) => ({
     key: newKey(),
     chat,
     text: index ? "" : text,
     replyTo: index ? undefined : replyTo,
     file,
+    isOriginal,
     stop: new AbortController(),
   }));
   outbox.value = [...outbox.value, ...items];
@@ -50,6 +59,12 @@ export function send(chat: string, text: string, replyTo: number | undefined, fi
 export function retry({ key, chat }: Outgoing): void {
   update(key, { failed: false, error: undefined });
   void drain(chat);
+}
+
+/** Sends a file that could not be cleaned. Its upload has not begun, so the key is still unused. */
+export function sendOriginal(item: Outgoing): void {
+  update(item.key, { isOriginal: true });
+  retry(item);
 }
 
 export function discard({ key, stop }: Outgoing): void {
@@ -77,7 +92,7 @@ async function attempt(item: Outgoing): Promise<void> {
   update(key, {
     afterId: item.afterId ?? Math.max(sending.get(chat)!, chats.peek()?.get(chat)?.last ?? 0),
   });
-  const file = item.file && (await withoutMetadata(item.file));
+  const file = item.file && !item.isOriginal ? await withoutMetadata(item.file) : item.file;
   const message = await me()
     .chat(chat)
     .send(

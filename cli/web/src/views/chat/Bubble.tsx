@@ -2,11 +2,12 @@ import { findImported, type DeleteOptions, type Message } from "@quorate/sdk";
 import { useMemo, useState } from "preact/hooks";
 import { explain } from "../../lib/errors.ts";
 import { date, dateTime, day, time } from "../../lib/format.ts";
+import { Refusal } from "../../lib/metadata/index.ts";
 import { dateOf, forwardedAccount, gist, readingOf, senderIdOf } from "../../lib/reading.ts";
 import { clean, fileName } from "../../lib/text.ts";
 import { deleteMessage } from "../../state/deletions.ts";
 import type { History } from "../../state/history.ts";
-import { discard, retry, type Outgoing } from "../../state/outbox.ts";
+import { discard, retry, sendOriginal, type Outgoing } from "../../state/outbox.ts";
 import { nameOf } from "../../state/people.ts";
 import { Avatar, colour } from "../../ui/Avatar.tsx";
 import { Dialog, openDialog } from "../../ui/Dialog.tsx";
@@ -303,6 +304,7 @@ function askToDelete(message: Message, history: History, forEveryone: boolean): 
 
 export function OutgoingBubble({ item, history }: { item: Outgoing; history: History }) {
   const { text, file, replyTo, error, failed } = item;
+  const isRefused = error instanceof Refusal;
   return (
     <div class="message mine unsent">
       <div class="bubble">
@@ -323,8 +325,8 @@ export function OutgoingBubble({ item, history }: { item: Outgoing; history: His
         <p class="unsent-actions">
           {failed && <span role="alert">{explain(error)}</span>}
           {failed && (
-            <button class="link" onClick={() => retry(item)}>
-              Retry
+            <button class="link" onClick={() => (isRefused ? sendOriginal : retry)(item)}>
+              {isRefused ? "Send original with place and time" : "Retry"}
             </button>
           )}
           <button class="link" onClick={() => discard(item)}>

@@ -1,16 +1,16 @@
 import type { Message } from "@quorate/sdk";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { size } from "../../lib/format.ts";
-import { keepsMetadata } from "../../lib/metadata.ts";
 import { gist, readingOf } from "../../lib/reading.ts";
 import { fileName } from "../../lib/text.ts";
 import { apply } from "../../state/changes.ts";
 import { draftOf, saveDrafts, setDraft } from "../../state/drafts.ts";
 import type { History } from "../../state/history.ts";
 import { send } from "../../state/outbox.ts";
-import { Problem, useAction, useLoad } from "../../ui/hooks.tsx";
+import { Problem, useAction } from "../../ui/hooks.tsx";
 import { Icon, IconButton } from "../../ui/Icon.tsx";
 import { withAnnouncement } from "../account/Logins.tsx";
+import { MetadataChoice } from "./MetadataChoice.tsx";
 import { withDates } from "./OldDates.tsx";
 import { AdminsCanRead } from "./Rules.tsx";
 import { Who } from "./Names.tsx";
@@ -30,28 +30,11 @@ interface Props {
 
 const hasKeyboard = () => matchMedia("(hover: hover)").matches || !navigator.maxTouchPoints;
 
-/** Warns of the files from which the app cannot remove place and time. */
-function MetadataWarning({ files }: { files: File[] }) {
-  const { value: kept = [] } = useLoad(async () => {
-    const keeps = await Promise.all(files.map((file) => keepsMetadata(file).catch(() => true)));
-    return files.filter((_, index) => keeps[index]);
-  }, [files]);
-  const [first] = kept;
-  if (!first) return null;
-  return (
-    <small class="rule" role="alert">
-      <bdi>{fileName(first.name)}</bdi>
-      {kept.length > 1
-        ? ` and ${kept.length - 1} more will be sent unchanged, and can reveal where and when they were made.`
-        : " will be sent unchanged, and can reveal where and when it was made."}
-    </small>
-  );
-}
-
 export function Composer({ chat, history, reference, refer }: Props) {
   const input = useRef<HTMLTextAreaElement>(null);
   const picker = useRef<HTMLInputElement>(null);
   const [files, setFiles] = useState<File[]>([]);
+  const [isOriginal, setOriginal] = useState(false);
   const [edited, setEdited] = useState("");
   const saving = useAction();
   const editing = reference?.kind === "edit" ? reference.message : undefined;
@@ -66,6 +49,8 @@ export function Composer({ chat, history, reference, refer }: Props) {
     const copied = [...(added ?? [])];
     if (!copied.length) return;
     setFiles((before) => [...before, ...copied]);
+    // The choice was made for the earlier files.
+    setOriginal(false);
     input.current!.focus();
   }
   useEffect(() => {
@@ -92,7 +77,7 @@ export function Composer({ chat, history, reference, refer }: Props) {
         ),
       );
     } else if (final || files.length) {
-      send(chat, final, reference?.message.id, files);
+      send(chat, final, reference?.message.id, files, isOriginal);
       input.current!.value = "";
       setDraft(chat, "");
       saveDrafts(chat);
@@ -169,7 +154,9 @@ export function Composer({ chat, history, reference, refer }: Props) {
           ))}
         </ul>
       )}
-      {files.length > 0 && !editing && <MetadataWarning files={files} />}
+      {files.length > 0 && !editing && (
+        <MetadataChoice files={files} isOriginal={isOriginal} choose={setOriginal} />
+      )}
       <div class="composer-row">
         <input
           ref={picker}
