@@ -295,6 +295,48 @@ fn a_second_export_of_a_chat_adds_only_its_new_messages() {
 }
 
 #[test]
+fn a_chats_own_export_adds_nothing_to_it() {
+    let b = Bench::new();
+    let (summary, _) = b.import(&dialogue(&b, 1, &[1, 2]), &[]);
+    let archive = summary["archive"].as_str().unwrap();
+    let chat = {
+        let mut store = b.home.shared.store.lock().unwrap();
+        let (chat, room) = store.rooms.iter_mut().find(|(id, _)| *id != archive).unwrap();
+        for (id, text) in [(3, "mine"), (4, "mine"), (5, "theirs")] {
+            let mut written = room.messages[1].clone();
+            (written.id, written.content) = (id, quorate_client::content::text_message(text));
+            written.account.0[0] ^= u8::from(text == "theirs");
+            room.messages.push(written);
+        }
+        chat.clone()
+    };
+    let mut exported = value(&b.export(&chat, "own/result.json", &[]));
+    for _ in 0..2 {
+        assert_eq!(added(&b, &b.path("own/result.json"), &[]), (0, 0, 1));
+    }
+    // The export of a copy of the chat has messages that only look as if they were written here.
+    exported["messages"][3]["text"] = "only in the copy".into();
+    exported["messages"][4]["text"] = "also only in the copy".into();
+    assert_eq!(added(&b, &b.file("copy.json", exported.to_string()), &[]), (0, 2, 1));
+}
+
+#[test]
+fn an_import_reads_all_levels_that_a_home_stores() {
+    let b = Bench::new();
+    let nested = |levels: usize, inner: &str| "[".repeat(levels) + inner + &"]".repeat(levels);
+    let deepest = nested(111, "1");
+    let text = format!(r#"{{"a":{deepest},"messages":[{{"a":{deepest}}},{deepest}]}}"#);
+    assert_eq!(value(&b.around(&b.file("deep.json", &text))), value(text.as_bytes()));
+
+    // Each of these would need one level more in its record, which the home refuses.
+    let (deeper, long) = (nested(112, ""), nested(111, &"9".repeat(30)));
+    let messages = format!(r#"[{{"a":{deeper}}},{deeper},{{"a":{long}}},{{"id":1}}]"#);
+    let text = format!(r#"{{"a":{deeper},"b":{},"b":1,"messages":{messages}}}"#, nested(110, ""));
+    let (summary, code) = b.import(&b.file("deeper.json", text), &[]);
+    assert_eq!((code, &summary["unread_total"], &summary["messages"]), (6, &5.into(), &4.into()));
+}
+
+#[test]
 fn an_export_opens_dates_only_in_the_chats_of_its_archive() {
     let b = Bench::new();
     // Imports a chat, and returns the archive and the chat.

@@ -67,6 +67,11 @@ pub(super) fn imported_id(message: &Value) -> Option<i64> {
     Reading::new(content, 0).imported?.id
 }
 
+/// Returns the record that a message's id names, if the export of an imported chat gave that id.
+pub(super) fn record_of(id: &Value) -> Option<u64> {
+    id.as_u64()?.checked_sub(ID_SHIFT).filter(|record| *record < ID_SHIFT)
+}
+
 /// Gives ids to a chat's messages. Only those that the exporting account imported keep their own.
 pub(super) struct Numbering<'a> {
     client: &'a Client,
@@ -91,7 +96,7 @@ impl<'a> Numbering<'a> {
 
     /// Whether a message that the exporting account imported keeps this id.
     pub(super) fn keeps(&self, id: &Value) -> bool {
-        self.is_lossless || id.as_u64().is_none_or(|id| !(ID_SHIFT..2 * ID_SHIFT).contains(&id))
+        self.is_lossless || record_of(id).is_none()
     }
 
     fn id_of(&self, record: u64) -> u64 {

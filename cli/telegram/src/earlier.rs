@@ -14,6 +14,7 @@ use quorate_core::types::Secret;
 use quorate_deployment::pki::files::{self, Access};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// A chat at the home that another import made from a chat with the same Telegram id.
@@ -24,6 +25,8 @@ pub struct Candidate {
     pub last: Option<Receipt>,
     /// Whether the fingerprints of all its imports are known.
     pub is_finished: bool,
+    /// The ids of the records that imports stored in it.
+    pub imported: Vec<Range<u64>>,
 }
 
 /// How a message relates to those of earlier exports.
@@ -79,11 +82,13 @@ impl EarlierImports {
                     Some(found) => {
                         found.last = found.last.max(chat.last);
                         found.is_finished &= is_finished;
+                        found.imported.extend(chat.stored_ids());
                     }
                     None => list.push(Candidate {
                         chat: chat.chat.clone(),
                         last: chat.last,
                         is_finished,
+                        imported: chat.stored_ids(),
                     }),
                 }
             }
@@ -123,8 +128,10 @@ impl EarlierImports {
     }
 
     /// Starts to compare messages, in the file's order, with those in `chat`.
-    pub fn compare<'a>(&'a self, chat: &'a str) -> Comparison<'a> {
-        Comparison { earlier: self, chat, previous: 0, new: Vec::new() }
+    ///
+    /// The messages at the sorted positions `written_here` are known without a fingerprint.
+    pub fn compare<'a>(&'a self, chat: &'a str, written_here: Vec<Range<u64>>) -> Comparison<'a> {
+        Comparison { earlier: self, chat, written_here, position: 0, previous: 0, new: Vec::new() }
     }
 
     /// Writes the fingerprints that [`Comparison::keep`] has collected.
@@ -137,6 +144,9 @@ impl EarlierImports {
 pub struct Comparison<'a> {
     earlier: &'a EarlierImports,
     chat: &'a str,
+    written_here: Vec<Range<u64>>,
+    /// The position of the next message among those of the chat in the file.
+    position: u64,
     previous: u64,
     new: Vec<u64>,
 }
@@ -147,7 +157,10 @@ impl Comparison<'_> {
         let times = |name: &str| {
             [message.get(format!("{name}_unixtime")), message.get(name)].into_iter().flatten()
         };
-        let Self { earlier, chat, previous, new } = self;
+        let Self { earlier, chat, written_here, position, previous, new } = self;
+        let run = written_here.get(written_here.partition_point(|run| run.end <= *position));
+        let is_written_here = run.is_some_and(|run| run.contains(&*position));
+        *position += 1;
         let print =
             |date| Some(earlier.hash(&format!("message {chat} {} {date}", message.get("id")?)));
         let mut prints = Vec::from_iter(times("date").filter_map(print));
@@ -157,6 +170,9 @@ impl Comparison<'_> {
         let is_known = |print: &u64| earlier.known.binary_search(print).is_ok();
         let known = prints.iter().copied().find(is_known);
         *previous = known.unwrap_or(prints[0]);
+        if is_written_here {
+            return Novelty::Known;
+        }
         let edits = times("edited").map(|at| earlier.hash(&format!("edit {previous} {at}")));
         let edits = Vec::from_iter(edits);
         if known.is_none() {

@@ -409,7 +409,11 @@ type FetchedPage = (Vec<Message>, Vec<Skipped>);
 type Pages<'a> = LocalBoxStream<'a, Result<FetchedPage, Failure>>;
 
 /// Streams a chat's messages from number `from` on, in order.
-async fn pages<'a>(client: &'a Client, chat: &'a str, from: u64) -> Result<Pages<'a>, Failure> {
+pub(super) async fn pages<'a>(
+    client: &'a Client,
+    chat: &'a str,
+    from: u64,
+) -> Result<Pages<'a>, Failure> {
     let about = client.chat(chat, false).await?;
     let hidden = about.pending_until_ms.map(|_| {
         let why = "a pending deletion hides content, which returns if an admin cancels it";

@@ -7,11 +7,12 @@
 //! The journal lets a run skip records only after the home has shown that it still has them.
 
 use super::batch::{Batch, Batcher};
-use super::earlier::{EarlierImports, Novelty};
+use super::earlier::{Candidate, Comparison, EarlierImports, Novelty};
 use super::files::upload::{MediaMode, MediaSummary, MediaUploader};
 use super::files::{self, FILES, Skipped};
 use super::identify::survey_file;
 use super::journal::{self, ChatProgress, ImportJournal, Receipt};
+use super::own_export::ExportedMessages;
 use super::records::{self, Messages, records};
 use super::survey::{Ending, Item, NAMED_MAX, SourceChat, Survey, Unread};
 use super::value::Notes;
@@ -94,7 +95,7 @@ pub struct ImportSummary {
     pub messages: u64,
     /// Messages that an earlier run had stored.
     pub already: u64,
-    /// Messages that the import of another export had stored. `already` includes them.
+    /// Messages that the chat had from another export, or that were written in it. `already` includes them.
     pub from_other_exports: u64,
     /// Those of them that were edited in Telegram since. They keep their former text.
     pub edits_ignored: u64,
@@ -470,22 +471,26 @@ impl Importer {
         for candidate in self.earlier.take_candidates(&self.survey.chats[index]) {
             let chat = candidate.chat.clone();
             let overlaps = self.blocking(move |this| {
-                let (mut comparison, mut overlaps) = (this.earlier.compare(&chat), false);
+                let (mut comparison, mut overlaps) =
+                    (this.earlier.compare(&chat, Vec::new()), false);
                 this.each_message(index, |item| {
                     overlaps = comparison.classify(&item.message) != Novelty::New;
                     Ok(!overlaps)
                 })?;
                 Ok(overlaps)
             });
-            let (overlaps, chat) = (overlaps.await?, candidate.chat);
+            let (overlaps, chat) = (overlaps.await?, candidate.chat.clone());
             let why = match (candidate.is_finished, overlaps) {
                 (false, _) => "has an unfinished import",
                 (true, false) if candidate.last.is_none() => continue,
                 (true, false) => "has none of these messages",
                 (true, true) => match self.find(&chat, candidate.last).await? {
                     Some(found) => {
-                        let last = candidate.last;
-                        return Ok(Some(ChatProgress::continuing(chat, found.messages, last)));
+                        let mut continued =
+                            ChatProgress::continuing(chat, found.messages, candidate.last);
+                        continued.written_here =
+                            self.find_written(index, &candidate, found.messages).await?;
+                        return Ok(Some(continued));
                     }
                     None => LOST,
                 },
@@ -495,6 +500,39 @@ impl Importer {
         }
         self.summary.lock().warnings.extend(warning);
         Ok(None)
+    }
+
+    /// Finds the messages of the chat at `index` that were written in `candidate`, up to `last`.
+    ///
+    /// The journal keeps the result, because records must keep their numbers in later runs.
+    async fn find_written(
+        self: &Arc<Self>,
+        index: usize,
+        candidate: &Candidate,
+        last: u64,
+    ) -> Result<Vec<Range<u64>>, Failure> {
+        let chat = candidate.chat.clone();
+        let exported = self.blocking(move |this| {
+            let mut comparison = this.earlier.compare(&chat, Vec::new());
+            let (mut exported, mut position) = (ExportedMessages::default(), 0);
+            this.each_message(index, |item| {
+                if comparison.classify(&item.message) == Novelty::New {
+                    exported.note(position, item.message);
+                }
+                position += 1;
+                Ok(true)
+            })?;
+            Ok(exported)
+        });
+        let reader = with_old(&self.client, &candidate.chat, self.plan.old);
+        let found = exported.await?.find_in(&reader, &candidate.chat, &candidate.imported, last);
+        Box::pin(found).await.map_err(|e| self.stopped(e))
+    }
+
+    /// Starts to compare the messages of the chat at `index` with those that `chat` has already.
+    fn compare<'a>(&'a self, index: usize, chat: &'a str) -> Comparison<'a> {
+        let written_here = self.journal.lock().state.chats[index].written_here.clone();
+        self.earlier.compare(chat, written_here)
     }
 
     /// Creates a chat, unless this import or an earlier one has done that.
@@ -649,7 +687,7 @@ impl Importer {
         pieces: &[String],
         to: &mpsc::Sender<Batch>,
     ) -> Result<(bool, u64), Failure> {
-        let (mut comparison, mut known) = (self.earlier.compare(chat), 0);
+        let (mut comparison, mut known) = (self.compare(index, chat), 0);
         let send = |batch| to.blocking_send(batch).map_err(Failure::internal);
         let (mut batcher, mut has_files) = (self.batcher(Some(index)), false);
         pieces.iter().filter_map(|piece| batcher.push(piece)).try_for_each(send)?;
@@ -706,7 +744,7 @@ impl Importer {
         if earlier.is_empty() {
             return Ok(());
         }
-        let (mut next, mut comparison) = (earlier.start, self.earlier.compare(chat));
+        let (mut next, mut comparison) = (earlier.start, self.compare(index, chat));
         let update = |item: Item| {
             if comparison.classify(&item.message) != Novelty::New {
                 return Ok(true);

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufReader, Read};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 const WRITE_EVERY_MS: u64 = 500;
@@ -39,6 +40,9 @@ pub struct ChatProgress {
     pub source: Option<u64>,
     /// The import of another export created the chat.
     pub is_continued: bool,
+    /// The sorted positions in the file of the messages that were written in the continued chat.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub written_here: Vec<Range<u64>>,
 }
 
 impl ChatProgress {
@@ -50,6 +54,15 @@ impl ChatProgress {
     pub fn continuing(chat: String, messages: u64, last: Option<Receipt>) -> Self {
         let jumps = BTreeMap::from([(0, messages.saturating_add(1))]);
         Self { jumps, last, is_continued: true, ..Self::new(chat) }
+    }
+
+    /// Returns the message ids of all acknowledged records.
+    pub fn stored_ids(&self) -> Vec<Range<u64>> {
+        let mut bounds = BTreeSet::from([0, self.records]);
+        bounds.extend(self.jumps.range(..self.records).map(|(record, _)| *record));
+        let runs = bounds.iter().zip(bounds.iter().skip(1));
+        runs.map(|(first, end)| self.message_id(*first)..self.message_id(end - 1).saturating_add(1))
+            .collect()
     }
 
     /// The message id of a record. Records are numbered from 0.

@@ -20,6 +20,7 @@ mod identify;
 pub mod import;
 pub mod journal;
 pub mod number;
+mod own_export;
 pub mod records;
 pub mod scan;
 pub mod senders;

@@ -128,7 +128,8 @@ impl Messages {
     pub fn next_item(&mut self) -> Result<Option<Item>, ScanError> {
         let Some(index) = self.indices.next() else { return Ok(None) };
         self.scan.more(b']')?;
-        read_item(&mut self.scan, &mut self.notes, || format!("{}[{index}]", self.path)).map(Some)
+        read_item(&mut self.scan, &mut self.notes, 0, || format!("{}[{index}]", self.path))
+            .map(Some)
     }
 }
 

@@ -165,10 +165,13 @@ pub struct Item {
     pub bytes: u64,
 }
 
-/// Reads the next value. One that is invalid or too long is reported under `path`.
+/// Reads the next value. One that is invalid, too long or too deep is reported under `path`.
+///
+/// `above` counts the objects that its record has around it.
 pub(super) fn read_item(
     scan: &mut Scanner<impl Read>,
     notes: &mut Notes,
+    above: usize,
     path: impl FnOnce() -> String,
 ) -> Result<Item, ScanError> {
     scan.peek()?;
@@ -176,7 +179,14 @@ pub(super) fn read_item(
     let (raw, length) = scan.element(ELEMENT_BYTES_MAX)?;
     let (bytes, kept) = (scan.offset - offset, raw.len() as u64 == length);
     let reason = match kept.then(|| value::parse(&raw, notes)) {
-        Some(Ok(message)) => return Ok(Item { message, unread: None, bytes }),
+        Some(Ok(message)) => {
+            // A record is always an object, so any other message gets one around it.
+            let levels_max = value::DEPTH_MAX - above.max(usize::from(!message.is_object()));
+            if value::levels(&message) <= levels_max {
+                return Ok(Item { message, unread: None, bytes });
+            }
+            value::too_deep(levels_max)
+        }
         Some(Err(e)) => e.to_string(),
         None => format!("one value of {bytes} bytes; the limit is {} MiB", ELEMENT_BYTES_MAX >> 20),
     };
@@ -213,7 +223,7 @@ impl<R: Read> Surveyor<R> {
                     result?;
                 }
                 (_, Some(b'[')) if key == "messages" => self.messages(root.len(), span)?,
-                _ => self.field(root, key)?,
+                _ => self.field(root, key, 1)?,
             }
         }
         if self.scan.peek()?.is_none() {
@@ -245,9 +255,23 @@ impl<R: Read> Surveyor<R> {
         Ok(Some(key))
     }
 
-    /// Reads a value outside of messages into `fields`.
-    fn field(&mut self, fields: &mut Content, key: String) -> Result<(), SurveyError> {
-        let item = read_item(&mut self.scan, &mut self.out.notes, || self.path.clone())?;
+    /// Reads a value outside of messages into `fields`, which is the level `above` of its record.
+    fn field(
+        &mut self,
+        fields: &mut Content,
+        key: String,
+        above: usize,
+    ) -> Result<(), SurveyError> {
+        // The earlier value of a repeated key moves further down.
+        let levels_max = value::DEPTH_MAX - above - value::DUPLICATE_LEVELS;
+        if let Some(earlier) = fields.get_mut(&key).filter(|v| value::levels(v) > levels_max) {
+            let (offset, reason) = (self.scan.offset, value::too_deep(levels_max));
+            let mut writer = value::JsonWriter::default();
+            writer.value(earlier);
+            *earlier = value::unreadable(&writer.text, &reason, offset);
+            self.out.unread.push(Unread { path: self.path.clone(), offset, reason, kept: true });
+        }
+        let item = read_item(&mut self.scan, &mut self.out.notes, above, || self.path.clone())?;
         self.outside_bytes += item.bytes.min(ELEMENT_BYTES_MAX as u64);
         if self.outside_bytes > OUTSIDE_BYTES_MAX {
             let what = format!("more than {} MiB outside of messages", OUTSIDE_BYTES_MAX >> 20);
@@ -269,7 +293,7 @@ impl<R: Read> Surveyor<R> {
                     fields.insert(key, json!({CHATS: list}));
                     self.chats(list)?;
                 }
-                _ => self.field(fields, key)?,
+                _ => self.field(fields, key, 2)?,
             }
         }
         Ok(())
@@ -294,13 +318,13 @@ impl<R: Read> Surveyor<R> {
     fn chat(&mut self, path: &str, chat: &mut SourceChat) -> Result<(), SurveyError> {
         path.clone_into(&mut self.path);
         if self.scan.peek()? != Some(b'{') {
-            return self.field(&mut chat.fields, value::VALUE.into());
+            return self.field(&mut chat.fields, value::VALUE.into(), 1);
         }
         self.scan.expect(b'{', "'{'")?;
         while let Some(key) = self.next_key(path)? {
             match (key.as_str(), self.scan.peek()?) {
                 ("messages", Some(b'[')) => self.messages(chat.fields.len(), &mut chat.messages)?,
-                _ => self.field(&mut chat.fields, key)?,
+                _ => self.field(&mut chat.fields, key, 1)?,
             }
         }
         Ok(())

@@ -33,8 +33,10 @@ pub const VALUE: &str = "quorate:value";
 pub(super) const ORIGINAL: &str = "quorate:original";
 const RESERVED: &str = "quorate:";
 pub(super) const ESCAPED_KEY: &str = "quorate:key:";
-/// Deepest nesting: the home accepts 112 levels, and reserved keys add some.
-pub const DEPTH_MAX: usize = 96;
+/// The most levels of objects and arrays that a home accepts in a record.
+pub const DEPTH_MAX: usize = 112;
+/// The levels that [`insert`] puts around the earlier value of a key.
+pub const DUPLICATE_LEVELS: usize = 2;
 /// Deeper values stay on one line, or each of their bytes could take a hundred. Telegram needs 10.
 const INDENT_MAX: usize = 10;
 /// The most earlier values for which a key is written again. Any member can name a long one.
@@ -207,7 +209,7 @@ impl<'de> Visitor<'de> for MemberVisitor {
 /// Converts `raw`, and moves everything that [`Value`] cannot hold under reserved keys.
 fn keep(raw: &RawValue, depth: usize, notes: &mut Notes) -> Result<Value, serde_json::Error> {
     if depth > DEPTH_MAX {
-        return Err(Error::custom(format!("nested deeper than {DEPTH_MAX}")));
+        return Err(Error::custom(too_deep(DEPTH_MAX)));
     }
     let text = raw.get();
     match text.as_bytes()[0] {
@@ -231,6 +233,20 @@ fn keep(raw: &RawValue, depth: usize, notes: &mut Notes) -> Result<Value, serde_
         }
         _ => serde_json::from_str(text),
     }
+}
+
+/// Counts the levels of objects and arrays in a parsed value, with those of reserved keys.
+pub fn levels(value: &Value) -> usize {
+    match value {
+        Value::Object(map) => 1 + map.values().map(levels).max().unwrap_or(0),
+        Value::Array(list) => 1 + list.iter().map(levels).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+/// Says why a value with more than `levels_max` levels cannot be stored.
+pub fn too_deep(levels_max: usize) -> String {
+    format!("nested deeper than the {levels_max} levels that a home stores here")
 }
 
 /// Makes the placeholder for a value that could not be parsed.

@@ -116,7 +116,7 @@ fn text(s: &ImportSummary, next_copy: u32) -> String {
     let mut out = format!("Imported {messages} messages of {chats} chats as archive {archive}");
     for (count, what) in [
         (s.already - s.from_other_exports, "of them were stored by an earlier run"),
-        (s.from_other_exports, "of them were imported from another export"),
+        (s.from_other_exports, "of them were imported from another export, or written in the chat"),
         (s.edits_ignored, "messages were edited in Telegram since, and keep their former text"),
         (s.notes.control_bytes, "control bytes, written as \\xNN or bare, were read as characters"),
         (s.notes.long_numbers, "numbers are too long for 64 bits and were kept digit for digit"),

@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Fields that hold a path, or a notice such as "(File not included.)".
-const PATH_FIELDS: [&str; 4] = ["photo", "file", "thumbnail", "contact_vcard"];
+pub(super) const PATH_FIELDS: [&str; 4] = ["photo", "file", "thumbnail", "contact_vcard"];
 /// Fields of stories and custom emoji, which can hold an id instead of a path.
 const PATH_OR_ID_FIELDS: [&str; 2] = ["media", "document_id"];
 /// Longest field that is searched for paths. Each found path repeats all keys above it.
