@@ -19,13 +19,17 @@ use quorate_client::accounts::{Keystore, VerifiedChain, location};
 use quorate_client::exit::{Exit, Failure};
 use quorate_client::forward::{FILES_LEFT_OUT, OMITTED};
 use quorate_client::names::{
-    NameBook, clean, find_short_id, fold, forget_chat, remember_title, short_id,
+    NameBook, TITLE_UNCONFIRMED, clean, find_short_id, fold, forget_chat, remember_title, short_id,
 };
 use quorate_client::signin::SignInRecord;
 use quorate_core::types::content::{COMMAND, ContentView, REPORT, Reading, Reply};
 use quorate_core::types::{AccountId, ChatId, DeviceId};
 use quorate_protocol::api::{Content, Message};
+use quorate_protocol::code::ErrorCode;
 use quorate_terminal::output::{remark, time};
+
+/// The next step after a title was refused, in a command that signs something about the chat.
+const GIVE_VERIFIED_ID: &str = "give 20 or more digits of the chat's id; the home can forge the titles in `quorate chat list`, so compare the id with your invite link, or ask whoever named the chat";
 
 /// A chat on the command line: its id, a prefix of it, its title, a contact's name, or `@username`.
 #[derive(Clone, Debug)]
@@ -111,7 +115,7 @@ impl Context {
         let Some(partner) = self.find_username(name).await? else {
             return Ok((book.find_chat(name).await?, book));
         };
-        let mut chats = book.dialogues(partner);
+        let mut chats = Box::pin(book.dialogues(partner)).await;
         // The name still stands for an only dialogue, so that its deletion can be cancelled.
         for chat in chats.clone() {
             if chats.len() > 1 && self.client_of(chat).await?.is_being_deleted(chat).await? {
@@ -205,7 +209,12 @@ impl Context {
     }
 
     async fn find_verified_chat(&self, name: &str) -> Result<ChatId, Failure> {
-        let (chat, book) = Box::pin(self.find_chat(name)).await?;
+        let found = Box::pin(self.find_chat(name)).await;
+        let (chat, book) =
+            found.map_err(|e| match e.code == ErrorCode::from(TITLE_UNCONFIRMED) {
+                true => name_unsigned(name, GIVE_VERIFIED_ID),
+                false => e,
+            })?;
         // The chat's id is the hash of a genesis that names this partner.
         let partner = book.row(&chat).and_then(|row| row.partner);
         let person = AccountArg(name.to_owned());
@@ -225,8 +234,7 @@ impl Context {
             let what = format!("cannot check who signed the title: {}", e.what);
             Failure { what, next: format!("give the chat's id; {}", e.next), ..e }
         })?;
-        let next = "give 20 or more digits of the chat's id; the home can forge the titles in `quorate chat list`, so compare the id with your invite link, or ask whoever named the chat";
-        Box::pin(self.require_own_name(name, signed, next)).await
+        Box::pin(self.require_own_name(name, signed, GIVE_VERIFIED_ID)).await
     }
 
     /// Like [`Self::verified_chat`], with the client of the chat's home.
@@ -277,11 +285,7 @@ impl Context {
         {
             return Ok(());
         }
-        let what = format!(
-            "none of your present devices signed the name \"{}\", so the home could choose what it stands for",
-            clean(name)
-        );
-        Err(Failure::new(Exit::Conflict, "name_unsigned", what, next))
+        Err(name_unsigned(name, next))
     }
 
     async fn is_own_device(&self, device: DeviceId) -> Result<bool, Failure> {
@@ -328,6 +332,14 @@ impl Context {
     }
 }
 
+fn name_unsigned(name: &str, next: &'static str) -> Failure {
+    let what = format!(
+        "none of your present devices signed the name \"{}\", so the home could choose what it stands for",
+        clean(name)
+    );
+    Failure::new(Exit::Conflict, "name_unsigned", what, next)
+}
+
 /// Formats people, chats and messages for one line of text.
 #[derive(Default)]
 pub(crate) struct Names {
@@ -364,8 +376,12 @@ impl Names {
     }
 
     /// Tells the user if `new` is not their only dialogue with `partner`.
-    pub(crate) fn warn_of_other_dialogue(&self, partner: AccountId, new: ChatId) {
-        let mut rows = self.book.iter().flat_map(|book| book.chats());
+    ///
+    /// Dialogues without a title do not compete for the partner's name, so they need no warning.
+    pub(crate) fn warn_of_other_dialogue(&self, partner: AccountId, new: ChatId, has_title: bool) {
+        let Some(book) = &self.book else { return };
+        let mut rows =
+            book.chats().into_iter().filter(|r| has_title || book.title(&r.chat).is_some());
         let other = rows.find(|r| r.partner == Some(partner) && !r.partner_left && r.chat != new);
         if let Some(other) = other {
             let (person, id) = (self.person(&partner), short_id(&other.chat));

@@ -84,6 +84,11 @@ impl UsedNames {
         self.names.iter().rfind(|used| used.has_name_of(new))
     }
 
+    /// Returns the chat for which the user last gave this name.
+    pub(super) fn chat_of(&self, name: &str) -> Option<ChatId> {
+        self.former(&UsedName::new(name, ChatId([0; 32]), None)).map(|used| used.chat)
+    }
+
     pub(super) fn insert(&mut self, new: UsedName) {
         if self.former(&new) != Some(&new) {
             self.names.retain(|used| !used.has_name_of(&new));
@@ -193,11 +198,12 @@ pub fn pin_username(
 }
 
 /// Removes a chat from the name cache of `signer`'s keystore. It makes no request.
+///
+/// The digests of its used names stay, so that no other chat takes one of them unnoticed.
 pub fn forget_chat(signer: &Signer, chat: &ChatId) {
     let mut cache = NameCache::load(signer);
     let before = cache.clone();
     cache.titles.remove(chat);
-    cache.used.names.retain(|used| used.chat != *chat);
     cache.used.redact(|other| other != chat);
     if cache != before {
         cache.save(signer);

@@ -16,6 +16,9 @@ const UNACCEPTED_PREFIX_CHARS_MIN: usize = 8;
 /// Most matches that an error lists.
 pub(super) const LISTED_MAX: usize = 20;
 
+/// The error's code for a title that another member has changed, and the user has not confirmed.
+pub const TITLE_UNCONFIRMED: &str = "title_unconfirmed";
+
 /// The chats, titles and contacts that a device knows.
 #[derive(Default)]
 pub(super) struct KnownNames {
@@ -27,6 +30,8 @@ pub(super) struct KnownNames {
     /// Why the rows of some home are missing.
     pub(super) outage: Option<Failure>,
     pub(super) cache: NameCache,
+    /// The untitled dialogues in place of which both people use an earlier one.
+    pub(super) superseded: BTreeSet<ChatId>,
 }
 
 /// Returns `name` in lower case, if it can be the start of an id.
@@ -49,7 +54,7 @@ pub fn find_short_id<T: ToString>(name: &str, ids: impl IntoIterator<Item = T>) 
 }
 
 /// Returns the text to compare with titles and contacts. An empty one matches none.
-fn fold_unless_short_id(name: &str) -> String {
+pub(super) fn fold_unless_short_id(name: &str) -> String {
     if is_short_id(name) { String::new() } else { fold(name) }
 }
 
@@ -127,7 +132,12 @@ impl KnownNames {
         accepted.filter(|chat| self.title(chat).is_some_and(fits)).collect()
     }
 
-    fn contacts_named(&self, folded: &str) -> Vec<AccountId> {
+    /// Whether another member has changed the profile, possibly after the user accepted the chat.
+    fn is_renamed(&self, chat: &ChatId) -> bool {
+        self.cache.titles.get(chat).is_some_and(|title| title.revision > 0 && !title.is_own)
+    }
+
+    pub(super) fn contacts_named(&self, folded: &str) -> Vec<AccountId> {
         let named = self.cache.contacts.iter().filter(|(_, name)| fold(name) == folded);
         named.filter(|_| !folded.is_empty()).map(|(account, _)| *account).collect()
     }
@@ -137,7 +147,8 @@ impl KnownNames {
     /// Dialogues that they have left, and those for reports or commands, count only
     /// if there is no other.
     fn dialogues(&self, account: AccountId) -> Vec<ChatId> {
-        let all = Vec::from_iter(self.chats().filter(|row| row.partner == Some(account)));
+        let all = self.chats().filter(|row| row.partner == Some(account));
+        let all = Vec::from_iter(all.filter(|row| !self.superseded.contains(&row.chat)));
         let rank = |row: &InboxRow| {
             let is_automatic =
                 matches!(self.title(&row.chat), Some(REPORTS_TITLE | COMMANDS_TITLE));
@@ -164,7 +175,13 @@ impl KnownNames {
             found.extend(dialogues);
         }
         let is_by_title = found.is_empty();
-        found.extend(self.chats_with_title(&folded));
+        let titled = self.chats_with_title(&folded);
+        found.extend(titled.iter().copied());
+        // Nobody can make a name that the user relies on ambiguous by renaming their chat.
+        if let Some(used) = self.cache.used.chat_of(name).filter(|chat| titled.contains(chat)) {
+            let is_copy = |chat: &ChatId| is_by_title && *chat != used && self.is_renamed(chat);
+            found.retain(|chat| !is_copy(chat));
+        }
 
         let chat = match (&Vec::from_iter(found)[..], &without_dialogue[..]) {
             ([chat], []) => *chat,
@@ -198,6 +215,7 @@ impl KnownNames {
     fn settle(&mut self, chat: ChatId) {
         // A look at a chat that copies a title must not hand that title to it.
         let title = self.title(&chat).filter(|title| self.chats_with_title(&fold(title)) == [chat]);
+        let title = title.filter(|_| !self.is_renamed(&chat));
         let title = title.map(|title| UsedName::new(title, chat, self.rows[&chat].partner));
         let used = &mut self.cache.used;
         let unused = title.filter(|title| used.former(title).is_none());
@@ -230,6 +248,20 @@ impl KnownNames {
                 );
                 self.cache.used.moved = Some(new);
                 Err(Failure::new(Exit::Conflict, "name_moved", what, next + " once"))
+            }
+            // The user may mean a chat that had this title before this device saw it.
+            (None, _)
+                if is_title
+                    && self.is_renamed(&chat)
+                    && self.title(&chat).map(fold) == Some(fold(name)) =>
+            {
+                self.cache.used.moved = Some(new);
+                let what = format!(
+                    "another member has edited the chat that now has the title \"{}\", so it may not be the chat that you mean",
+                    clean(name)
+                );
+                let next = "find the chat in `quorate chat list`, and name it by its id once";
+                Err(Failure::new(Exit::Conflict, TITLE_UNCONFIRMED, what, next))
             }
             (None, Some(e)) if is_title && !self.cache.titles[&chat].is_own => {
                 let what = format!("found {found}, but cannot read all other names: {}", e.what);
@@ -441,6 +473,24 @@ mod tests {
         known.put(0x11, "Family 2027", true, None);
         let found = ["Family", "Family", "2222", "Family"].map(|name| known.find(name));
         assert_eq!(found, ["name_moved", "name_moved", "22", "22"]);
+    }
+
+    #[test]
+    fn an_admin_catches_no_name_by_renaming_their_chat() {
+        let mut known = KnownNames::default();
+        let rename = |known: &mut KnownNames, title: &str| {
+            known.put(0x22, title, true, None);
+            known.cache.titles.get_mut(&ChatId([0x22; 32])).unwrap().revision = 1;
+        };
+        known.put(0x11, "Family", true, None);
+        assert_eq!(known.find("Family"), "11");
+        rename(&mut known, "Family");
+        assert_eq!(known.find("Family"), "11");
+
+        // A look at the chat does not confirm its title, unless the title was just refused.
+        rename(&mut known, "Work");
+        let found = ["2222", "Work", "Work", "2222", "Work"].map(|name| known.find(name));
+        assert_eq!(found, ["22", TITLE_UNCONFIRMED, TITLE_UNCONFIRMED, "22", "22"]);
     }
 
     #[test]

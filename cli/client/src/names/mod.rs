@@ -1,15 +1,17 @@
 //! Finds chats and accounts by title, by a contact's name, or by the start of an id.
 //!
-//! Other people choose titles. So only chats with a read mark count, and a name with several
-//! matches is an error. `quorate chat --help` has the rules.
+//! Other people choose titles. So only chats with a read mark count, a title that somebody else
+//! has changed counts only once the user has confirmed it, and a name with several matches is an
+//! error. `quorate chat --help` has the rules.
 
 mod cache;
+mod dialogues;
 mod matching;
 mod text;
 mod usernames;
 
 pub use cache::{forget_all, forget_chat, pin_username, remember_title};
-pub use matching::find_short_id;
+pub use matching::{TITLE_UNCONFIRMED, find_short_id};
 pub use text::{SHORT_ID_CHARS, clean, fold, short_id};
 
 use crate::accounts::Signer;
@@ -19,7 +21,7 @@ use crate::homes::{Homes, Inboxes, MissingHomes};
 use crate::signin::SignIn;
 use cache::{NameCache, Title};
 use futures::future::join_all;
-use matching::{KnownNames, LISTED_MAX, as_prefix, is_short_id};
+use matching::{KnownNames, LISTED_MAX, as_prefix, fold_unless_short_id, is_short_id};
 use quorate_core::types::content::ContentView;
 use quorate_core::types::{AccountId, ChatId, HomeId};
 use quorate_core::words::{Query, normalize};
@@ -102,7 +104,8 @@ impl NameBook {
     /// Takes newer rows, for a program that follows the inboxes.
     pub async fn update(&mut self, inboxes: &Inboxes) {
         (self.has_more, self.missing) = (inboxes.has_more(), inboxes.missing.clone());
-        let KnownNames { rows, homes, own, outage, cache } = &mut self.known;
+        let KnownNames { rows, homes, own, outage, cache, superseded } = &mut self.known;
+        superseded.clear();
         *outage = self.missing.iter().next().map(|(home, e)| Failure {
             what: format!("the chats of home {home} are missing: {}", e.what),
             ..e.clone()
@@ -333,26 +336,12 @@ impl NameBook {
             let accepted = self.accepted(|_| true);
             self.load_titles(&accepted).await.err().or(self.contacts_failure.clone())
         };
+        for contact in self.known.contacts_named(&fold_unless_short_id(name)) {
+            Box::pin(self.settle_dialogues(contact)).await;
+        }
         let chat = self.known.choose_chat(name, unchecked.as_ref());
         self.save_all();
         chat
-    }
-
-    /// Finds the dialogues with `partner` that have no title, and that they have not left.
-    ///
-    /// The accepted ones come first.
-    pub async fn untitled_dialogues(&mut self, partner: AccountId) -> Result<Vec<ChatId>, Failure> {
-        let rows = self.chats().into_iter();
-        let rows = rows.filter(|row| row.partner == Some(partner) && !row.partner_left);
-        let mut chats = Vec::from_iter(rows.map(|row| row.chat));
-        self.load_titles(&chats).await?;
-        chats.retain(|chat| self.known.cache.titles.get(chat).is_some_and(|t| t.text.is_empty()));
-        Ok(chats)
-    }
-
-    /// Returns the accepted dialogues with `partner` that they have not left.
-    pub fn dialogues(&self, partner: AccountId) -> Vec<ChatId> {
-        self.accepted(|row| row.partner == Some(partner) && !row.partner_left)
     }
 
     /// Fails if `chat` is a dialogue that the partner has left.

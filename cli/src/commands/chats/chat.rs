@@ -28,6 +28,7 @@ pub enum ChatCommand {
     /// Create a chat
     ///
     /// Without a title or --key, --with returns the untitled dialogue that either of you has begun, and accepts it.
+    /// If you have both begun one at the same time, you both get the earlier one, and the other stays in your inboxes.
     /// While one of several homes is down, it creates no untitled dialogue, because one may exist there.
     Create {
         /// Title
@@ -153,22 +154,17 @@ async fn chat_kind(
     }
 }
 
-/// Finds and accepts an untitled dialogue at any home.
-///
-/// A second one would make the partner's name ambiguous.
+/// Finds and accepts the untitled dialogue that both people use, at any home.
 async fn find_dialogue(
     with: AccountId,
     context: &Context,
 ) -> Result<Option<AtHome<Chat>>, Failure> {
     let mut book = NameBook::open(&context.homes()?).await?;
-    for id in book.untitled_dialogues(with).await? {
+    if let Some(id) = book.accept_dialogue(with).await? {
         let client = context.client_of(id).await?;
         let chat = client.chat(&id.to_string(), false).await?;
-        if chat.pending_until_ms.is_none() || !client.is_being_deleted(id).await? {
-            client.mark_read(id, 0).await?;
-            client.use_home();
-            return at_home(Chat { id: id.to_string(), ..chat }, &client).map(Some);
-        }
+        client.use_home();
+        return at_home(Chat { id: id.to_string(), ..chat }, &client).map(Some);
     }
     let next = "try again later, or give a title to begin another dialogue";
     require_all(book.missing(), "cannot check whether this dialogue exists already", next)?;
@@ -186,11 +182,9 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
             let partner = if let ChatKind::Dialogue { with } = &kind { Some(*with) } else { None };
             let mut profile = profile.map_or_else(|| Ok(Content::new()), |p| content(&p))?;
             profile.extend(title.map(|title| (TITLE.to_owned(), title.into())));
-            if let ChatKind::Dialogue { with } = &kind
-                && profile.is_empty()
-                && key.is_none()
-                && !public
-                && let Some(chat) = Box::pin(find_dialogue(*with, context)).await?
+            let common_with = partner.filter(|_| profile.is_empty() && key.is_none() && !public);
+            if let Some(with) = common_with
+                && let Some(chat) = Box::pin(find_dialogue(with, context)).await?
             {
                 return context.done(&chat, || chat.value.id.clone());
             }
@@ -200,8 +194,16 @@ pub async fn run(command: ChatCommand, context: &Context) -> CommandResult {
             let (home, value) = homes.create_chat(&new).await.map_err(|e| with_key(e, &key))?;
             let id: ChatId = value.id.parse().map_err(Failure::bad_answer)?;
             remember_profile(&homes.at(&home)?, id, &new.profile);
+            // The partner may have begun one meanwhile. If this look fails, the next use settles that.
+            if let Some(with) = common_with
+                && let Ok(Some(chat)) = Box::pin(find_dialogue(with, context)).await
+                && chat.value.id != value.id
+            {
+                return context.done(&chat, || chat.value.id.clone());
+            }
             if let Some(partner) = partner {
-                context.names().await.warn_of_other_dialogue(partner, id);
+                let has_title = new.profile.contains_key(TITLE);
+                context.names().await.warn_of_other_dialogue(partner, id, has_title);
             }
             context.done(&AtHome { value, home }, || id.to_string())
         }

@@ -188,6 +188,8 @@ fn cached_titles_need_no_key_and_go_with_their_chat_a_restore_or_the_device() {
     ok(w, TESTER, "chat show Club");
     ok(w, "anna", "message edit Club 0 Choir");
     run(w, TESTER, 5, "chat show Club");
+    run(w, TESTER, 5, "chat show Choir");
+    ok(w, TESTER, &format!("chat show {club:.20}"));
     ok(w, TESTER, "chat show Choir");
     ok(w, "anna", "message send Choir deleted");
     ok(w, "anna", "message delete Choir 2");
