@@ -193,11 +193,12 @@ impl Settings {
 
     /// Sends a draft and deletes it, so that its text does not outlive the message.
     ///
-    /// `to` is the client of the chat's home. After a failure, call it again on the same device:
-    /// the message is sent only once.
+    /// `to` is the client of the chat's home. The message is stored only once, also if you call it
+    /// again after a failure, or if another device sends the draft, too.
     pub async fn send_draft(&mut self, draft: &Draft, to: &Client) -> Result<Written, ClientError> {
         let Draft { stored: (chat, id), saved_ms, .. } = draft;
-        let idempotency_key = format!("draft-{saved_ms}-{id}-{:.8}", chat.to_string());
+        // For a key with this prefix, the home treats all devices of the account as one.
+        let idempotency_key = format!("quorate:draft-{saved_ms}-{id}-{:.8}", chat.to_string());
         let message = NewMessage { idempotency_key, content: draft.content.clone().into() };
         let written = to.append_one(draft.chat, message).await?;
         self.delete(draft.stored).await?;

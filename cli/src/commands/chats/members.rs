@@ -76,7 +76,8 @@ pub enum MembersCommand {
     /// Add all accounts in a file as members; needs the creator or an admin
     ///
     /// Members keep their role and history, so you can repeat the command. It leaves out accounts that have blocked
-    /// you, and then exits with 6. One admin can add 400,000 members at once, and then 1,500 an hour.
+    /// you and ids that belong to no account, and then exits with 6. One admin can add 400,000 members at once, and
+    /// then 1,500 an hour.
     AddMany {
         /// The chat
         chat: ChatArg,
@@ -610,6 +611,7 @@ impl<'a> MemberEditor<'a> {
         let (total, mut batches) = (accounts.len(), MemberBatches::new(accounts));
         let progress = Progress::of("adding", "accounts", total as u64, total <= ADD_MANY_MAX);
         let (mut done, mut last) = (0, None);
+        let mut unknown: Vec<AccountId> = Vec::new();
         while let Some(batch) = batches.pop() {
             let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch, history };
             match self.confirm(chat, &change, None).await {
@@ -618,6 +620,16 @@ impl<'a> MemberEditor<'a> {
                     progress.advance(batch.len() as u64, 0);
                 }
                 Err(failure) if failure.code == ErrorCode::Blocked => batches.split(batch),
+                // A chat that is gone has the same code as an account that does not exist.
+                Err(failure)
+                    if failure.code == ErrorCode::NotFound
+                        && self.client.chat(&chat.to_string(), false).await.is_ok() =>
+                {
+                    match batch {
+                        [account] => unknown.push(*account),
+                        _ => batches.split(batch),
+                    }
+                }
                 Err(mut failure) => {
                     failure.what +=
                         &format!("\n  {done} of {total} accounts were added before that");
@@ -627,7 +639,15 @@ impl<'a> MemberEditor<'a> {
             }
         }
         progress.end();
+        let blockers = batches.blockers;
+        let left_out = list("Left out, because they have blocked you", blockers.iter())
+            + &list("Left out, because no account has this id", unknown.iter());
         let Some((change, confirmed)) = last else {
+            if !unknown.is_empty() {
+                let what = format!("added none of the listed accounts{left_out}");
+                let next = "correct the ids; `quorate login` shows each person their own";
+                return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
+            }
             let what = "all listed accounts have blocked this account";
             return Err(Failure::new(
                 Exit::Denied,
@@ -636,13 +656,11 @@ impl<'a> MemberEditor<'a> {
                 "send them an invite",
             ));
         };
-        let blockers = batches.blockers;
-        let text = format!("Added the listed accounts to the chat, {done} in all")
-            + &list("Left out, because they have blocked you", blockers.iter());
-        let value = json!({"accounts": done, "blockers": blockers});
+        let text = format!("Added the listed accounts to the chat, {done} in all{left_out}");
+        let value = json!({"accounts": done, "blockers": blockers, "unknown": unknown});
         self.show(chat, &change, confirmed, &text, value).await?;
         self.warn_of_bans(chat, accounts).await;
-        Ok(if blockers.is_empty() { Exit::Ok } else { Exit::Partial })
+        Ok(if blockers.is_empty() && unknown.is_empty() { Exit::Ok } else { Exit::Partial })
     }
 
     /// Submits a change. Once it is confirmed, prints `text`, or `value` with the common fields added.
