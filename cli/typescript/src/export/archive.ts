@@ -7,17 +7,18 @@ import type { Context } from "../chats/context.ts";
 import * as s from "../core/shape.ts";
 import { EXPORT, signedBytes, statementShape, verify } from "../core/statement.ts";
 import { linesOf } from "./source.ts";
-import { ZipWriter, readZip } from "./zip.ts";
+import { type ZipEntry, ZipWriter, readZip } from "./zip.ts";
 
 const HASHES = "BLAKE3SUMS";
 const SIGNATURE = "signature.json";
 /** The path of each file that a later export may copy, by its version. */
 const VERSIONS = "resume.json";
-const PIECE_BYTES = 4 << 20;
 
 export interface ArchiveFile {
   path: string;
   parts: AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
+  /** The length, if it is known beforehand. */
+  size?: number;
 }
 
 export const jsonFile = (path: string, value: unknown): ArchiveFile => ({
@@ -39,7 +40,7 @@ export class ArchiveWriter {
   }
 
   /** Adds a file. If its source fails, it has what came before. */
-  async add({ path, parts }: ArchiveFile, onPart?: (bytes: number) => void): Promise<void> {
+  async add({ path, parts, size }: ArchiveFile, onPart?: (bytes: number) => void): Promise<void> {
     const hash = blake3.create();
     async function* hashed() {
       for await (const part of parts) {
@@ -49,7 +50,7 @@ export class ArchiveWriter {
       }
     }
     await this.#zip
-      .add(path, hashed())
+      .add(path, hashed(), size)
       .finally(() => this.#hashes.push(`${hex(hash.digest())}  ${path}\n`));
   }
 
@@ -69,18 +70,26 @@ export class ArchiveWriter {
   }
 }
 
-async function* piecesOf(file: Blob) {
-  for (let at = 0; at < file.size; at += PIECE_BYTES)
-    yield new Uint8Array(await file.slice(at, at + PIECE_BYTES).arrayBuffer());
-}
-
-async function hashOf(file: Blob, signal: AbortSignal): Promise<string> {
+/** Returns undefined if the file cannot be read. */
+async function hashOf(file: ZipEntry, signal: AbortSignal): Promise<string | undefined> {
   const hash = blake3.create();
-  for await (const piece of piecesOf(file)) {
+  try {
+    for await (const part of file.parts()) {
+      signal.throwIfAborted();
+      hash.update(part);
+    }
+  } catch {
     signal.throwIfAborted();
-    hash.update(piece);
+    return undefined;
   }
   return hex(hash.digest());
+}
+
+async function textOf(file: ZipEntry): Promise<string> {
+  const decoder = new TextDecoder();
+  let text = "";
+  for await (const part of file.parts()) text += decoder.decode(part, { stream: true });
+  return text + decoder.decode();
 }
 
 /** Returns the undamaged file of this version, if an earlier archive has one. */
@@ -92,10 +101,10 @@ export async function openArchive(zip: Blob, cx: Context, signal: AbortSignal): 
     const files = await readZip(zip);
     const [signature, sums, index] = [SIGNATURE, HASHES, VERSIONS].map((path) =>
       files.get(path)!,
-    ) as [Blob, Blob, Blob];
-    const { payload, signatures } = s.parse(await signature.text(), statementShape, SIGNATURE);
+    ) as [ZipEntry, ZipEntry, ZipEntry];
+    const { payload, signatures } = s.parse(await textOf(signature), statementShape, SIGNATURE);
     const signed = JSON.parse(payload);
-    const lines = (await sums.text()).split("\n");
+    const lines = (await textOf(sums)).split("\n");
     const hashes = new Map(lines.map((line) => [line.slice(66), line.slice(0, 64)]));
     const bytes = signedBytes(EXPORT, cx.trust.deployment, payload);
     const isOwn =
@@ -104,12 +113,13 @@ export async function openArchive(zip: Blob, cx: Context, signal: AbortSignal): 
       signed.hashes === (await hashOf(sums, signal)) &&
       hashes.get(VERSIONS) === (await hashOf(index, signal));
     if (!isOwn) throw new Error("the signature does not fit");
-    const versions: Record<string, string> = JSON.parse(await index.text());
+    const versions: Record<string, string> = JSON.parse(await textOf(index));
     return async (version, signal) => {
       const path = versions[version] ?? "";
       const file = files.get(path);
-      const isIntact = file && hashes.get(path) === (await hashOf(file, signal));
-      return isIntact ? { path, parts: piecesOf(file) } : undefined;
+      const hash = file && (await hashOf(file, signal));
+      const isIntact = file && hash !== undefined && hash === hashes.get(path);
+      return isIntact ? { path, parts: file.parts(), size: file.size } : undefined;
     };
   } catch (cause) {
     signal.throwIfAborted();

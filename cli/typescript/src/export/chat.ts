@@ -181,7 +181,7 @@ export class ChatItems {
         });
       if (!found) return undefined;
       const path = `chats/${file.chat}/telegram/${filePath(file.id, found.name)}`;
-      return { path, parts: await begun(ranges(found.length)) };
+      return { path, parts: await begun(ranges(found.length)), size: found.length };
     };
     return {
       what: `file ${file.id} of chat ${file.chat}`,
