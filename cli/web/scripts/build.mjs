@@ -37,8 +37,8 @@ export async function build() {
     bundle: true,
     minify: true,
     format: "esm",
-    // The first versions with Ed25519 in WebCrypto.
-    target: ["chrome137", "firefox129", "safari17.5"],
+    // The first versions with both Ed25519 in WebCrypto and `JSON.rawJSON`.
+    target: ["chrome137", "firefox135", "safari18.4"],
   });
   const files = new Map(
     outputFiles.map(({ path, contents }) => [path.split(/[/\\]/).at(-1), contents]),

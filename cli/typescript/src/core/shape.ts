@@ -23,7 +23,7 @@ const shape =
   };
 
 export const isRecord = (value: unknown): value is Record<string, unknown> =>
-  typeof value === "object" && value !== null && !Array.isArray(value);
+  typeof value === "object" && value !== null && !Array.isArray(value) && !JSON.isRawJSON(value);
 export const isCount = (value: unknown): value is number =>
   Number.isSafeInteger(value) && (value as number) >= 0;
 
@@ -69,10 +69,15 @@ export function object<S extends Record<string, Shape<unknown>>>(
   };
 }
 
-export function parse<T>(json: string, expected: Shape<T>, path: string): T {
+export function parse<T>(
+  json: string,
+  expected: Shape<T>,
+  path: string,
+  reviver?: (key: string, value: unknown) => unknown,
+): T {
   let value: unknown;
   try {
-    value = JSON.parse(json);
+    value = JSON.parse(json, reviver);
   } catch {
     throw malformed(`${path} is not JSON`);
   }

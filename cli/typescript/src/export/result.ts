@@ -4,6 +4,7 @@ import { QuorateError } from "../api/errors.ts";
 import { utf8 } from "../core/bytes.ts";
 import { importedOf } from "../core/content.ts";
 import { trustedFields } from "../core/profile.ts";
+import { parseExactly } from "../core/json.ts";
 import * as s from "../core/shape.ts";
 import { hasCode, hasKind } from "../core/tasks.ts";
 import { Numbering, keepsId } from "./numbering.ts";
@@ -104,7 +105,7 @@ export class ResultFile {
         if (joined === undefined) continue;
         let content: unknown;
         try {
-          content = structuredClone(joined);
+          content = parseExactly(JSON.stringify(joined), s.anything, "message");
         } catch {
           // The home cannot limit the nesting in the parts of a long message.
           skip(stored.id);

@@ -5,7 +5,8 @@ import { QuorateError } from "../api/errors.ts";
 import { allBlocks } from "../chats/blocks.ts";
 import type { Context } from "../chats/context.ts";
 import { genesisText, readGenesis } from "../chats/genesis.ts";
-import { type Bytes, hex, random, utf8 } from "../core/bytes.ts";
+import { type Bytes, utf8 } from "../core/bytes.ts";
+import { parseExactly } from "../core/json.ts";
 import * as s from "../core/shape.ts";
 import { TIMER_MS_MAX, abortable, hasKind, onAbort, sleep } from "../core/tasks.ts";
 import { type Call, NO_CHAT } from "../net/home.ts";
@@ -21,33 +22,11 @@ const BYTES_PER_PAGE = 4096;
 const WAITS_MAX = 14;
 const WAIT_MS_MAX = 20 * 60_000;
 
-/** Begins the text that stands for a long number. No home can guess it. */
-const NUMBER_MARK = hex(random(16));
-const MARKED_NUMBER = new RegExp(`"${NUMBER_MARK}([^"]*)"`, "g");
-
-/** Turns the numbers that JavaScript could round into texts, which {@link withNumbers} turns back. */
-function markNumbers(json: string): string {
-  if (!/\d{16}/.test(json)) return json;
-  let isInText = false;
-  return json.replace(/\\.|"|-?\d+(\.\d+)?([eE][+-]?\d+)?/g, (token) => {
-    if (token === '"') isInText = !isInText;
-    return isInText || token.length < 16 ? token : `"${NUMBER_MARK}${token}"`;
-  });
-}
-
-/** Parses JSON, and keeps its long numbers for {@link withNumbers}. */
-export const parseExactly = <T>(json: string, shape: s.Shape<T>) =>
-  s.parse(markNumbers(json), shape, "reply");
-export const withNumbers = (json: string) => json.replace(MARKED_NUMBER, "$1");
-/** Whether a value of {@link parseExactly} was a text in the JSON, too. */
-export const isText = (value: unknown): value is string =>
-  typeof value === "string" && !value.startsWith(NUMBER_MARK);
-
 /** Writes each value that a home has sent on a line, with its numbers as they were. */
 export function linesOf(values: readonly unknown[], indent = 0): Uint8Array {
   try {
     const lines = values.map((value) => `${JSON.stringify(value, null, indent)}\n`);
-    return utf8(withNumbers(lines.join("")));
+    return utf8(lines.join(""));
   } catch {
     throw s.malformed("it is nested too deeply");
   }
@@ -145,7 +124,11 @@ export class Source {
 
   get<T>(call: Call, shape: s.Shape<T>): Promise<T> {
     const read = async (response: Response) =>
-      parseExactly(new TextDecoder().decode(this.received(await readBytes(response))), shape);
+      parseExactly(
+        new TextDecoder().decode(this.received(await readBytes(response))),
+        shape,
+        "reply",
+      );
     return this.patiently(() => this.cx.home.send({ ...call, signal: this.signal }, read));
   }
 

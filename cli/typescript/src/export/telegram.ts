@@ -3,8 +3,8 @@
 // `cli/telegram` has the same rules, and a test compares the results.
 
 import { utf8 } from "../core/bytes.ts";
+import { parseExactly } from "../core/json.ts";
 import * as s from "../core/shape.ts";
-import { isText, parseExactly, withNumbers } from "./source.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -39,6 +39,7 @@ export const recordShape = s.object({
 });
 export type Stored = s.Of<typeof recordShape>;
 
+const isText = (value: unknown): value is string => typeof value === "string";
 const keeping = (fields: Fields, keeps: (key: string) => boolean): Fields =>
   Object.fromEntries(Object.entries(fields).filter(([key]) => keeps(key)));
 const hasOnly = (fields: Fields, key: string) =>
@@ -61,8 +62,8 @@ export function linkFiles(message: unknown, ids: Fields, paths: Map<unknown, str
       parent = typeof parent === "object" && parent && Object.hasOwn(parent, key) && parent[key];
       key = step.replaceAll("~1", "/").replaceAll("~0", "~");
     }
-    if (typeof parent === "object" && isText(parent?.[key]))
-      parent[key] = paths.get(id) ?? NOT_INCLUDED;
+    if ((s.isRecord(parent) || Array.isArray(parent)) && isText(Reflect.get(parent, key)))
+      Reflect.set(parent, key, paths.get(id) ?? NOT_INCLUDED);
   }
 }
 
@@ -133,7 +134,7 @@ export class Joiner {
       return this.#onInvalid(id);
     if (open.next < parts) return void (this.#open = open);
     try {
-      return unwrap(parseExactly(open.text, s.record));
+      return unwrap(parseExactly(open.text, s.record, "message"));
     } catch {
       return this.#onInvalid(id);
     }
@@ -142,7 +143,7 @@ export class Joiner {
 
 /** Writes a value as Telegram Desktop does, and undoes the importer's reserved keys. */
 function write(value: unknown, depth: number): string {
-  if (typeof value !== "object" || value === null) return JSON.stringify(value);
+  if (!s.isRecord(value) && !Array.isArray(value)) return JSON.stringify(value);
   if (depth > DEPTH_MAX) throw s.malformed("it is nested too deeply");
   const end = depth < INDENT_MAX ? `\n${" ".repeat(depth)}` : "";
   const indent = end && `${end} `;
@@ -173,4 +174,4 @@ function write(value: unknown, depth: number): string {
 }
 
 /** Returns the JSON of a value that stands inside `depth` others. */
-export const jsonOf = (value: unknown, depth = 0) => withNumbers(write(value, depth));
+export const jsonOf = (value: unknown, depth = 0) => write(value, depth);

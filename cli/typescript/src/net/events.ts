@@ -1,4 +1,5 @@
-import { malformed, parse, record } from "../core/shape.ts";
+import { parseExactly } from "../core/json.ts";
+import { malformed, record } from "../core/shape.ts";
 import { onAbort } from "../core/tasks.ts";
 
 /** One slice can have all rows of an inbox. */
@@ -30,7 +31,7 @@ export async function* readEvents(
         if (signal.aborted) return;
         if (line.startsWith("data:")) data += line.slice(5);
         else if (data && !line.trim()) {
-          yield parse(data, record, "event");
+          yield parseExactly(data, record, "event");
           data = "";
         }
       }

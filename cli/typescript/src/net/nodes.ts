@@ -2,7 +2,8 @@
 
 import { QuorateError } from "../api/errors.ts";
 import { type Bytes, concat } from "../core/bytes.ts";
-import { type Shape, invalid, malformed, parse } from "../core/shape.ts";
+import { parseExactly } from "../core/json.ts";
+import { type Shape, invalid, malformed } from "../core/shape.ts";
 import { backoffMs, onAbort, sleep } from "../core/tasks.ts";
 import type { Clock } from "./clock.ts";
 import { ProblemError, problemShape } from "./problem.ts";
@@ -50,7 +51,11 @@ export async function readBytes(response: Response, max = REPLY_BYTES_MAX): Prom
 }
 
 export async function readJson<T>(response: Response, shape: Shape<T>): Promise<T> {
-  return parse(new TextDecoder().decode(await readBytes(response)) || "null", shape, "reply");
+  return parseExactly(
+    new TextDecoder().decode(await readBytes(response)) || "null",
+    shape,
+    "reply",
+  );
 }
 
 /** Refuses an address at which grants or logins would travel unencrypted. */

@@ -142,18 +142,6 @@ test("a deletion names only what the user chose", async () => {
   assert.equal(deletion.statement, payload);
 });
 
-test("an edit does not round a 64-bit number", async () => {
-  const json = JSON.stringify(stored({ content: { document_id: 0 } })).replace(
-    ":0}",
-    ":9007199254740993}",
-  );
-  const { me, asked } = await sessionAt(() => new Response(json));
-  await assert.rejects((await me.chat(CHAT).message(1))!.edit({ text: "y" }), {
-    code: "unsafe_number",
-  });
-  assert.equal(asked.length, 1);
-});
-
 test("a chat of a later version is listed, and nothing is signed for it", async () => {
   const later = [
     row({ ...chatAt("ae", "forum"), kind: "forum" }),

@@ -30,9 +30,20 @@ test("another member's number does not block a rename", async () => {
   me.close();
 });
 
-test("`json` does not return a rounded number", async () => {
-  const text = JSON.stringify(stored({ content: { n: 0 } })).replace(":0}", ":9007199254740993}");
+test("a number beyond 2^53 keeps its digits, unless a home would round it", async () => {
+  const content = '{"n":[9007199254740993,1e+20,9007199254740991],"text":":9007199254740993"}';
+  const text = JSON.stringify(stored({ content: 0 })).replace(
+    '"content":0',
+    `"content":${content}`,
+  );
   const { me } = await sessionAt(() => new Response(text));
   const message = (await me.chat(CHAT).message(1))!;
-  assert.throws(() => message.json(), { code: "unsafe_number" });
+  assert.deepEqual(
+    [JSON.stringify(message.content), JSON.stringify(message.json())],
+    [content, content],
+  );
+  await assert.rejects(message.edit({ n: JSON.rawJSON(String(2n ** 64n)) }), {
+    code: "unsafe_number",
+  });
+  me.close();
 });
