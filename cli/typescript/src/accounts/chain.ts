@@ -70,6 +70,27 @@ const viewShape = s.object({
     STATEMENTS_MAX,
   ),
   recovery: s.optional(s.object({ statement: s.id, public: s.key, begun_ms: s.count })),
+  fork: s.optional(
+    s.list(
+      s.object({
+        number: s.count,
+        change: s.text(64),
+        device: s.optional(s.id),
+        status: s.text(64),
+      }),
+      STATEMENTS_MAX,
+    ),
+  ),
+  devices: s.optional(
+    s.list(
+      s.object({ id: s.id, by: s.optional(s.id), added_ms: s.count, expires_ms: s.count }),
+      STATEMENTS_MAX,
+    ),
+  ),
+  authorities: s.optional(names),
+  code_only: s.optional(s.flag),
+  inactivity_months: s.optional(s.count),
+  restricted: s.optional(s.flag),
 });
 /** The account at one custodian. Only its tip and `items`, its restrictions, are signed. */
 type View = s.Of<typeof viewShape> & Omit<Ack, "restrictions"> & { items: Set<string> };
@@ -148,6 +169,8 @@ export interface Link extends Tip, ChangeFields {
   atMs: number;
   change: string;
 }
+
+type Addition = Pick<Device, "addedBy" | "approver" | "addedMs" | "expiresMs" | "fromFork">;
 
 export type Wait = Intent & Pick<Waiting, "id" | "device" | "readyMs">;
 
@@ -281,32 +304,96 @@ export class AccountChain {
     return isBlocking(this.#d.trust, this.#holders(...items));
   }
 
-  /** In the order of their addition. */
+  /**
+   * Returns what the custodians say that know a fork, because the links are only one of its branches.
+   *
+   * This is the home's word. Two custodians must name each item, so that none can invent one.
+   */
+  #afterFork<T>(itemsOf: (view: View) => T[]): T[] {
+    const namedBy = new Map<string, { item: T; custodians: Set<string> }>();
+    for (const [name, view] of this.#views) {
+      for (const item of view.fork?.length ? itemsOf(view) : []) {
+        const key = JSON.stringify(item);
+        if (!namedBy.has(key)) namedBy.set(key, { item, custodians: new Set() });
+        namedBy.get(key)!.custodians.add(name);
+      }
+    }
+    const agreed = [...namedBy.values()].filter(({ custodians }) => custodians.size > 1);
+    return agreed.sort((a, b) => b.custodians.size - a.custodians.size).map(({ item }) => item);
+  }
+
+  /** Returns the settings that most custodians have after a fork, or else the `signed` ones. */
+  #settings<T extends object>(signed: T, of: (view: View) => T): T & { fromFork?: true } {
+    const [merged = signed] = this.#afterFork((view) => [of(view)]);
+    const isSame = JSON.stringify(merged) === JSON.stringify(signed);
+    return { ...merged, ...(!isSame && { fromFork: true }) };
+  }
+
+  #signedAdditions(): Map<string, Addition> {
+    const all = new Map<string, Addition>();
+    for (const { change, device: id, by: approver, atMs, expires_ms: expiresMs } of this.links) {
+      if (!id || expiresMs === undefined) continue;
+      const addedBy = ADDITIONS.get(change);
+      const added = all.get(id) ?? (addedBy && { addedBy, approver, addedMs: atMs });
+      if (added) all.set(id, { ...added, expiresMs, fromFork: false });
+    }
+    return all;
+  }
+
+  /** Lists the devices that the verified statements have added, in that order. */
+  signedDevices(): Device[] {
+    return this.#describe(this.#signedAdditions(), new Set());
+  }
+
+  /** Lists the devices of all branches. Those of other branches come last. */
   devices(): Device[] {
+    const all = this.#signedAdditions();
+    const reported = this.#afterFork((view) => view.devices ?? []);
+    for (const { id, by, added_ms, expires_ms } of reported.sort(
+      (a, b) => a.added_ms - b.added_ms,
+    )) {
+      const known = all.get(id);
+      const added = { approver: by, addedMs: added_ms, fromFork: true };
+      const expiresMs = Math.max(known?.expiresMs ?? 0, expires_ms);
+      all.set(id, { addedBy: by ? "approval" : "recovery", ...added, ...known, expiresMs });
+    }
+    const disputed = new Set<string>();
+    for (const { number, change, device, status } of this.#afterFork((view) => view.fork!)) {
+      const addedBy = ADDITIONS.get(change);
+      if (status !== "disputed" || !device || !addedBy) continue;
+      disputed.add(device);
+      if (all.has(device)) continue;
+      const addedMs = this.links.findLast((link) => link.number < number)?.atMs ?? 0;
+      all.set(device, {
+        addedBy,
+        approver: undefined,
+        addedMs,
+        expiresMs: Infinity,
+        fromFork: true,
+      });
+    }
+    return this.#describe(all, disputed);
+  }
+
+  #describe(additions: Map<string, Addition>, disputed: Set<string>): Device[] {
     const own = deviceId(this.#signer.key.publicKey);
     const cut = this.links.filter((link) => link.revoke_others).at(-1)?.number ?? 0;
     const earlier = this.links.slice(0, cut).filter(({ change }) => ADDITIONS.has(change));
     const recovered = new Set(earlier.map(({ device }) => device));
-    const devices = new Map<string, Device>();
-    for (const { change, device: id, by: approver, atMs, expires_ms: expiresMs } of this.links) {
-      if (!id || expiresMs === undefined) continue;
-      const addedBy = ADDITIONS.get(change);
-      const added =
-        devices.get(id) ??
-        (addedBy && { id, current: id === own, addedBy, approver, addedMs: atMs });
+    return [...additions].map(([id, added]) => {
       const revokedAt = this.#holders(REVOKED + id, VETO_ENDED + id);
       const mayVeto = !recovered.has(id) && !this.#isInForce(VETO_ENDED + id);
       const isRevoked = !mayVeto || isBlocking(this.#d.trust, revokedAt);
-      const state = isRevoked ? "revoked" : expiresMs <= this.#d.clock.now() ? "expired" : "live";
+      const unrevoked = added.expiresMs <= this.#d.clock.now() ? "expired" : "live";
+      const state = isRevoked ? "revoked" : disputed.has(id) ? "disputed" : unrevoked;
       // A custodian with another tip may know a kept device that these statements do not show.
       const finishedAt = revokedAt.filter((name) => {
         const { items, number, hash } = this.#views.get(name)!;
         return !items.has(KEEPS_UNKNOWN + id) && this.links[number]?.hash === hash;
       });
       const keepsUnknown = isRevoked && !isBlocking(this.#d.trust, finishedAt);
-      if (added) devices.set(id, { ...added, state, revokedAt, mayVeto, keepsUnknown, expiresMs });
-    }
-    return [...devices.values()];
+      return { id, current: id === own, ...added, state, revokedAt, mayVeto, keepsUnknown };
+    });
   }
 
   recoverySettings() {
@@ -315,7 +402,10 @@ export class AccountChain {
       authorities = (link.authorities ?? authorities).filter((name) => !link.drop?.includes(name));
       codeOnly = link.code_only ?? codeOnly;
     }
-    return { authorities: [...new Set(authorities)], codeOnly };
+    return this.#settings({ authorities: [...new Set(authorities)].sort(), codeOnly }, (view) => ({
+      authorities: [...new Set(view.authorities ?? authorities)].sort(),
+      codeOnly: view.code_only ?? codeOnly,
+    }));
   }
 
   dataSettings() {
@@ -324,7 +414,10 @@ export class AccountChain {
       inactivityMonths = link.months ?? inactivityMonths;
       restricted = link.restricted ?? restricted;
     }
-    return { inactivityMonths, restricted };
+    return this.#settings({ inactivityMonths, restricted }, (view) => ({
+      inactivityMonths: view.inactivity_months ?? inactivityMonths,
+      restricted: view.restricted ?? restricted,
+    }));
   }
 
   /** Lists the recoveries and announcements that a veto can stop. */

@@ -87,7 +87,7 @@ export function manageAccount(
     let statement = (await store.get(name)) as Statement | undefined;
     try {
       await chain.refresh();
-      if (chain.devices().some(({ current, state }) => current && state !== "live")) return;
+      if (chain.signedDevices().some(({ current, state }) => current && state !== "live")) return;
       statement = await signRevocation(d, signer, chain, own);
       // A full disk must not stop a revocation.
       await store.set(name, statement).catch(() => {});

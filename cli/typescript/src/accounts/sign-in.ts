@@ -122,7 +122,7 @@ async function readOwnDevice(
 ) {
   const chain = new AccountChain(d, connectHomes(d, signer, signer.home), signer);
   await chain.refresh(signal);
-  const devices = chain.devices();
+  const devices = chain.signedDevices();
   // Revocations have no position, so a new device notes those that came before it.
   const revoked = devices.flatMap(({ id, state }) => (state === "revoked" ? id : []));
   if (!signer.home) await addIds(d.store, signer.account, "dismissed", revoked);

@@ -118,7 +118,15 @@ export interface Device {
   id: string;
   /** Whether it is this device. */
   current: boolean;
-  state: "live" | "expired" | "revoked";
+  /** A `disputed` device has no access until the account's fork is settled, or it is revoked. */
+  state: "live" | "expired" | "revoked" | "disputed";
+  /**
+   * Whether it was added on another branch of a fork. The home relays that without a signature.
+   *
+   * Custodians describe no such device while it is disputed: it then has no `approver`, `addedMs`
+   * is the earliest possible time, and `expiresMs` is `Infinity`.
+   */
+  fromFork: boolean;
   /** The custodians that report it as revoked. If they are too few for `state`, warn the user. */
   revokedAt: string[];
   /** Whether it can stop what waits. It still can after one authority has revoked it. */
@@ -338,7 +346,7 @@ export interface Session {
    *
    * It looks at all homes first. If one does not answer and no other has the dialogue, it fails with
    * the code `home_missing`, unless `evenIfMissing` is set. A new one goes to `home`, by default the
-   * account's.
+   * account's. If both people have begun one, both get the earlier one; see `Chat.continuedIn`.
    *
    * @throws NameChangedError if the name belonged to another account before.
    */
@@ -447,12 +455,16 @@ export interface Session {
    * Call it only for the user's own wish, never because a home asks: see `isUnannounced`.
    */
   announce(intent: Intent, options?: AnnounceOptions): Promise<void>;
-  /** Gets the account's authorities, and whether each recovery needs the code. */
-  recoverySettings(): Promise<{ authorities: string[]; codeOnly: boolean }>;
+  /**
+   * Gets the account's authorities, and whether each recovery needs the code.
+   *
+   * `fromFork` is set if a fork has changed them. The home relays that without a signature.
+   */
+  recoverySettings(): Promise<{ authorities: string[]; codeOnly: boolean; fromFork?: true }>;
   /** Switches recoveries without the code off, or on again, after a fresh login. */
   setCodeOnly(codeOnly: boolean, recoveryCode: string, options?: LoginOptions): Promise<void>;
   /** Gets after how long an absence the account closes, and whether its searches are refused. */
-  dataSettings(): Promise<{ inactivityMonths: number; restricted: boolean }>;
+  dataSettings(): Promise<{ inactivityMonths: number; restricted: boolean; fromFork?: true }>;
   /** Sets after how many months of absence the account closes, after a fresh login. */
   setInactivity(months: 6 | 12 | 18, options?: LoginOptions): Promise<void>;
   /** Has custodians refuse the account's searches, or allow them again, after a fresh login. */

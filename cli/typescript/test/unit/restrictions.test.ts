@@ -127,6 +127,34 @@ test("one custodian neither ends a wait nor invents one on another branch", asyn
   assert.deepEqual(await kinds(), ["close"]);
 });
 
+test("devices and settings include the other branches of a fork", async () => {
+  const { me, home, signed } = await setUp();
+  const added = { id: idOf(5), by: idOf(0), added_ms: 7, expires_ms: 2 ** 50 };
+  const fork = [
+    { number: 1, change: "add_device", device: idOf(5), status: "merged" },
+    { number: 1, change: "add_device", device: idOf(6), status: "disputed" },
+  ];
+  const merged = { fork, devices: [added], authorities: [], code_only: true };
+  const others = async () =>
+    (await me.devices()).slice(2).map(({ id, state, fromFork }) => [id, state, fromFork]);
+  home.edit = ({ custodians }) => Object.assign(custodians.ch, merged);
+  assert.deepEqual(await others(), [], "one custodian invents nothing");
+  assert.deepEqual(await me.recoverySettings(), { authorities: [], codeOnly: false });
+
+  home.edit = ({ custodians: { ch, is } }) => [ch, is].map((view) => Object.assign(view, merged));
+  assert.deepEqual(await others(), [
+    [idOf(5), "live", true],
+    [idOf(6), "disputed", true],
+  ]);
+  assert.deepEqual(await me.recoverySettings(), {
+    authorities: [],
+    codeOnly: true,
+    fromFork: true,
+  });
+  await me.revokeDevice(idOf(0));
+  assert.deepEqual(signed().revoke.keeps, [me.device, idOf(5)].sort());
+});
+
 test("changes and fields of a later version leave the chain readable", async () => {
   const { me, append } = await setUp();
   const intents = ["close", { unlink: { linked_ms: 2 ** 53 - 1 } }, { later: { field: 1 } }];

@@ -41,6 +41,9 @@ export function Devices() {
                 </b>{" "}
                 {current && <span class="tag">This device</span>}
                 {state === "expired" && <span class="tag">Expired</span>}
+                {state === "disputed" && (
+                  <span class="tag">No access: added during a conflict</span>
+                )}
                 <small>Device {shortId(id)}</small>
                 <small>
                   {ADDED_BY[addedBy]} {approver && `by device ${describeDevice(approver)}`} on{" "}

@@ -221,6 +221,12 @@ export function Logins() {
     <section>
       <h3>Logins and recovery</h3>
       <Problem error={logins.error ?? settings.error} />
+      {settings.value?.fromFork && (
+        <p class="banner warning">
+          Your account was changed in two places at once. The recovery settings below are the
+          result, as the service reports it. This device cannot verify them.
+        </p>
+      )}
       <ul class="rows" aria-label="Logins">
         {logins.value?.map(({ id, provider, linkedMs }, _, all) => (
           <li key={id}>
