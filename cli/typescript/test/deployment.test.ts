@@ -5,6 +5,7 @@ import { WAIT_MS } from "@quorate/harness";
 import { accounts } from "./deployment/accounts.ts";
 import { attacks } from "./deployment/attacks.ts";
 import { chats, faults } from "./deployment/chats.ts";
+import { names } from "./deployment/names.ts";
 import { programs } from "./deployment/programs.ts";
 import { type Device, World } from "./deployment/world.ts";
 
@@ -17,5 +18,5 @@ describe("a deployment", { timeout: 10 * WAIT_MS }, () => {
   afterEach(() => void (shared.ana.wire.intercept = undefined));
   after(() => shared.world.stop());
 
-  for (const tests of [chats, accounts, attacks, programs, faults]) tests(() => shared);
+  for (const tests of [chats, accounts, attacks, programs, names, faults]) tests(() => shared);
 });

@@ -192,9 +192,12 @@ export interface Message {
   readonly text: string;
   readonly replyTo: number | undefined;
   readonly files: readonly Attachment[];
-  /** As stored, but JavaScript rounds numbers above 2^53, which other languages can write. */
+  /**
+   * As stored. A number beyond 2^53, which JavaScript would round, is a `JSON.rawJSON` object: its
+   * field `rawJSON` has the digits, and `JSON.stringify` writes it as that number.
+   */
   readonly content: Content;
-  /** Returns a copy of `content`. Fails with `unsafe_number` instead of returning such a number. */
+  /** Returns a deep copy of `content`. */
   json(): Content;
   /**
    * Sets these top-level fields, and keeps the others. Otherwise it is like `replace`.
@@ -457,6 +460,19 @@ export interface Chat {
   draft(): Promise<string>;
   /** Saves a draft; an empty text deletes it. Call it when the user leaves, not at each letter. */
   saveDraft(text: string): Promise<void>;
+  /**
+   * Gets the `key` for sending the saved draft, unless that has another text than `text`.
+   *
+   * With it, devices that send the same draft store one message. Get it when you show the draft,
+   * because the first device to send deletes that. Use it once, and without files or a reply.
+   */
+  draftKey(text: string): Promise<string | undefined>;
+  /**
+   * Gets the dialogue that both people use in place of this one, if they have begun two.
+   *
+   * It accepts both, once the user has accepted either. Write new messages into the returned one.
+   */
+  continuedIn(): Promise<string | undefined>;
   /** Sets the title. If another account wrote the profile, its reserved keys and lists of messages go. */
   rename(title: string): Promise<void>;
   /** Sets after how many seconds new messages and files are deleted, as an admin. `undefined` ends that. */

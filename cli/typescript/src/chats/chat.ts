@@ -23,6 +23,7 @@ import {
   pendingDeletions,
   retryDeletions,
 } from "./deletions.ts";
+import { continuedIn } from "./dialogues.ts";
 import { upload } from "./files.ts";
 import { isHidden } from "./genesis.ts";
 import { keyHolders } from "./holders.ts";
@@ -35,7 +36,15 @@ import {
   firstEpoch,
   listMembers,
 } from "./members.ts";
-import { append, messageOf, readPage, readStored, replace, textFields } from "./messages.ts";
+import {
+  append,
+  messageOf,
+  readPage,
+  readStored,
+  replace,
+  setMark,
+  textFields,
+} from "./messages.ts";
 import type { Settings } from "./settings.ts";
 import { listStatements, setTimer } from "./statements.ts";
 import type { Titles } from "./titles.ts";
@@ -153,11 +162,6 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
     if (!row || isHidden(row.kind)) throw missing();
     return row;
   };
-  const mark = async (cx: Context, last: number) => {
-    const call = { method: "PUT", path: pathOf(id, "/mark"), json: { id: last }, access: read(id) };
-    await cx.home.call(call, s.anything);
-    cx.inbox.expect(id, (row) => (row?.mark ?? -1) >= last);
-  };
   return {
     id,
     async info({ previews, signal } = {}) {
@@ -184,15 +188,17 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
     },
     async markRead(last) {
       const cx = await focused();
-      await mark(cx, s.givenCount(last ?? (await rowOf(cx)).last, "a message's id"));
+      await setMark(cx, id, s.givenCount(last ?? (await rowOf(cx)).last, "a message's id"));
     },
     async accept() {
       const cx = await home();
-      await mark(cx, 0);
+      await setMark(cx, id, 0);
       await homes.noteUsed(cx);
     },
     draft: async () => (await settings.drafts()).get(id) ?? "",
     saveDraft: (text) => settings.saveDraft(id, text),
+    draftKey: (text) => settings.draftKey(id, text),
+    continuedIn: async () => continuedIn(homes, await rowOf(await home())),
     async rename(name) {
       const cx = await verified();
       const profile = await readStored(cx, id, 0);

@@ -108,6 +108,13 @@ export async function append(
   };
 }
 
+/** Raises the read mark, which also accepts a request. */
+export async function setMark(cx: Context, chat: string, id: number): Promise<void> {
+  const call = { method: "PUT", path: pathOf(chat, "/mark"), json: { id }, access: read(chat) };
+  await cx.home.call(call, s.anything);
+  cx.inbox.expect(chat, (row) => (row?.mark ?? -1) >= id);
+}
+
 /** Replaces the content of a message or profile, and deletes the former one. */
 export async function replace(
   cx: Context,

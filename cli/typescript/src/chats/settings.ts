@@ -91,6 +91,15 @@ export class Settings {
     return new Map(all.flatMap(({ draft }) => (draft ? [[draft.chat, draft.text]] : [])));
   }
 
+  /** Returns the same key as `Settings::send_draft` in Rust. */
+  async draftKey(chat: string, text: string): Promise<string | undefined> {
+    const all = await this.#queue.run("", () => this.#current());
+    const saved = all.findLast(({ draft }) => draft?.chat === chat);
+    if (saved?.draft?.text !== text) return undefined;
+    // For a key with this prefix, the home treats all devices of the account as one.
+    return `quorate:draft-${saved.savedMs}-${saved.id}-${saved.chat.slice(0, 8)}`;
+  }
+
   /** Returns all drafts as an export has them, the oldest first. */
   async storedDrafts() {
     const all = await this.#queue.run("", () => this.#current());

@@ -427,7 +427,8 @@ test("an account whose home was removed chooses where a dialogue is stored", asy
   const { me, at } = await session(t, { ae: honest(), us: honest() }, ACCOUNT, removed);
   await assert.rejects(me.dialogue(OTHER), { code: "unknown_home" });
   await me.dialogue(OTHER, { home: "us" });
-  assert.equal(JSON.parse(at("us").at(-1)!.body.genesis.payload).genesis.home, "us");
+  const created = at("us").findLast(({ body }) => body.genesis)!;
+  assert.equal(JSON.parse(created.body.genesis.payload).genesis.home, "us");
 });
 
 const FILE = "f1".repeat(16);

@@ -4,9 +4,9 @@ import { isKind } from "../../lib/errors.ts";
 import { gist } from "../../lib/reading.ts";
 import { clean } from "../../lib/text.ts";
 import { onChange } from "../../state/changes.ts";
-import { saveDrafts } from "../../state/drafts.ts";
+import { draftOf, saveDrafts } from "../../state/drafts.ts";
 import { History } from "../../state/history.ts";
-import { loadChats, titleOf, useSummary } from "../../state/inbox.ts";
+import { chats, loadChats, titleOf, useSummary } from "../../state/inbox.ts";
 import { outbox } from "../../state/outbox.ts";
 import { personOf, reloadPeople } from "../../state/people.ts";
 import { hitDates, openChat, route } from "../../state/route.ts";
@@ -14,7 +14,7 @@ import { me } from "../../state/session.ts";
 import { rememberFirstTitle } from "../../state/titles.ts";
 import { Avatar } from "../../ui/Avatar.tsx";
 import { ActionButton } from "../../ui/forms.tsx";
-import { Explained } from "../../ui/hooks.tsx";
+import { Explained, useLoad } from "../../ui/hooks.tsx";
 import { Icon, IconButton } from "../../ui/Icon.tsx";
 import { announce } from "../../ui/Toasts.tsx";
 import { BlockedBar, useIsBlocked } from "../account/Blocked.tsx";
@@ -29,6 +29,8 @@ import { OpenDatesBar } from "./OldDates.tsx";
 import { RulesBar } from "./Rules.tsx";
 import { PendingDeletions } from "./WholeChat.tsx";
 
+/** The earlier of two dialogues stops counting when its deletion begins, which no row shows. */
+const CONTINUATION_CHECK_MS = 30_000;
 const KINDS = { own: "Only you", dialogue: "", group: "Group", channel: "Channel" };
 
 export function ChatView({ chat }: { chat: ChatState }) {
@@ -87,6 +89,7 @@ export function ChatView({ chat }: { chat: ChatState }) {
       history.show(firstUnread && !history.page.peek() ? { id: firstUnread, align: "start" } : {});
   }, [route.value]);
 
+  const continuedIn = useContinuation(chat);
   const error = history.error.value;
   const locked = isKind(error, "quorum") && error;
   const blocked = outbox.value.find((item) => item.chat === id && isKind(item.error, "quorum"));
@@ -170,11 +173,27 @@ export function ChatView({ chat }: { chat: ChatState }) {
       <RulesBar chat={chat} />
       {whyReadOnly(chat) ? (
         <p class="banner read-only">{whyReadOnly(chat)}</p>
+      ) : continuedIn && !draftOf(id) && reference?.kind !== "edit" ? (
+        <div class="banner">
+          <p class="grow">You both started a chat. New messages go into the earlier one.</p>
+          <button class="button primary" onClick={() => openChat(continuedIn)}>
+            Continue there
+          </button>
+        </div>
       ) : (
         <Composer chat={id} history={history} reference={reference} refer={setReference} />
       )}
     </div>
   );
+}
+
+/** Returns the dialogue that both people use in place of this one, if they have begun two. */
+function useContinuation({ id, partner }: ChatState): string | undefined {
+  const all = partner ? [...(chats.value?.values() ?? [])] : [];
+  const open = all.filter((other) => other.partner === partner && !other.partnerLeft);
+  const state = open.map((other) => `${other.id} ${other.request}`).sort();
+  const load = async () => (open.length > 1 ? me().chat(id).continuedIn() : undefined);
+  return useLoad(load, [state.join()], open.length > 1 ? CONTINUATION_CHECK_MS : undefined).value;
 }
 
 const speak = (message: Message) => announce(`${handleOf(message.account)}: ${gist(message)}`);
