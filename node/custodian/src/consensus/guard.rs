@@ -82,7 +82,7 @@ impl PeerGuard {
         client: &PeerClient,
         server: &PeerServer,
     ) -> Result<Arc<Self>, OpenProblem> {
-        files::make_dir(&config.data_dir)?;
+        files::make_private_dir(&config.data_dir)?;
         let key = NodeKey::of(&load_transfer_key(&config.data_dir, &config.credentials)?);
         let path = config.data_dir.join(PEERS_FILE);
         let known = match path.exists() {

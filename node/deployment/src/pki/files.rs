@@ -47,21 +47,33 @@ pub enum Access {
 }
 
 /// Makes a directory for keys, mode 0700, parents included.
+///
+/// An existing directory keeps its mode, because others may share it. It is refused if every user
+/// may write there, because they could replace the keys.
 pub fn make_dir(path: &Path) -> Result<(), FileError> {
+    if path.is_dir() { refuse_public_dir(path) } else { make_private_dir(path) }
+}
+
+fn refuse_public_dir(path: &Path) -> Result<(), FileError> {
+    match path.metadata().map_err(io_at(path))?.mode() & 0o002 {
+        0 => Ok(()),
+        _ => Err(content(path, "every user may write here; name a new directory below it")),
+    }
+}
+
+/// Makes a node's own directory, and sets it to mode 0700 even if it exists.
+pub fn make_private_dir(path: &Path) -> Result<(), FileError> {
     fs::create_dir_all(path).map_err(io_at(path))?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o700)).map_err(io_at(path))
 }
 
-/// Like [`make_dir`], but also takes the root of a volume that belongs to root and a group.
+/// Like [`make_private_dir`], but also takes the root of a volume that belongs to root and a group.
 pub(super) fn make_node_dir(path: &Path) -> Result<(), FileError> {
-    let made = make_dir(path);
+    let made = make_private_dir(path);
     let is_denied = matches!(&made, Err(FileError::Io { source, .. })
         if source.kind() == io::ErrorKind::PermissionDenied);
-    match path.metadata().ok().filter(|dir| is_denied && dir.uid() == 0) {
-        None => made,
-        Some(dir) if dir.mode() & 0o002 == 0 => Ok(()),
-        Some(_) => Err(content(path, "every user may write here; name a new directory below it")),
-    }
+    let is_volume = is_denied && path.metadata().is_ok_and(|dir| dir.uid() == 0);
+    if is_volume { refuse_public_dir(path) } else { made }
 }
 
 /// Takes back what Kubernetes gives to a pod's `fsGroup` at each start: `g+rw` on every file.
@@ -262,6 +274,19 @@ pub fn read_signing_key(path: &Path) -> Result<SigningKey, FileError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_new_directory_for_keys_gets_a_private_mode() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("keys");
+        let mode = || dir.metadata().unwrap().mode() & 0o7777;
+        make_dir(&dir).unwrap();
+        assert_eq!(mode(), 0o700);
+        for (shared, is_accepted) in [(0o755, true), (0o770, true), (0o1777, false)] {
+            fs::set_permissions(&dir, fs::Permissions::from_mode(shared)).unwrap();
+            assert_eq!((make_dir(&dir).is_ok(), mode()), (is_accepted, shared));
+        }
+    }
 
     #[test]
     fn a_socket_is_not_replaced() {

@@ -7,8 +7,7 @@
 //! derivation. The sign-in service uses these files instead of key slots, because all its keys can
 //! be replaced, and it has no operator plane through which to unlock it.
 //!
-//! Not every key has a passphrase by default: timers run audits, and a freeze must not wait for a
-//! forgotten passphrase.
+//! Not every key has a passphrase by default: a freeze must not wait for a forgotten passphrase.
 
 use super::{Access, FileError, content};
 use parking_lot::Mutex;
