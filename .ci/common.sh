@@ -27,7 +27,7 @@ install_tools() {
         [gcc]=build-essential [strace]=strace [nft]=nftables [ip]=iproute2 [softhsm2-util]=softhsm2
         [mkfs.ext4]=e2fsprogs [openssl]=openssl [git]=git [mount]=mount [losetup]=util-linux
         [chromium]=chromium [go]=golang-go [faketime]=faketime [curl]=curl [systemd-analyze]=systemd [jq]=jq [script]=bsdutils
-        [sshd]=openssh-server [ssh]=openssh-client [python3]=python3-venv
+        [sshd]=openssh-server [ssh]=openssh-client [python3]=python3-venv [bsdtar]=libarchive-tools [unzip]=unzip
     )
     local missing=() tool
     for tool in "$@"; do packages[$tool]=$tool; done

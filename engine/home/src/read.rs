@@ -24,6 +24,7 @@ use quorate_core::types::{
     AccountId, BlobId, ChatId, CustodianId, DeviceId, EpochNo, KeyId, MessageId, PROFILE_EPOCH,
     PolicyId, PublicKey, ServiceId, SessionId, WallMs,
 };
+use quorate_protocol::api::DRAFT_KEY_PREFIX;
 use quorate_protocol::api::objects::FILES_OF_MESSAGE_MAX;
 use quorate_protocol::peer::{KeyRef, Receipt, SealSession, SealedItem, Vouched};
 use std::collections::BTreeMap;
@@ -371,6 +372,16 @@ pub fn epoch_of(kv: &dyn KvRead, key: &KeyRef) -> KvResult<Option<(EpochNo, Epoc
         }
         _ => Ok(None),
     }
+}
+
+/// Returns under whose id an idempotency key is stored. All devices of an account share a draft's.
+pub fn key_owner(
+    kv: &dyn KvRead,
+    (account, device): (AccountId, DeviceId),
+    idempotency: &str,
+) -> KvResult<DeviceId> {
+    let is_shared = idempotency.starts_with(DRAFT_KEY_PREFIX) && has_level_4(kv)?;
+    Ok(if is_shared { DeviceId(account.0) } else { device })
 }
 
 /// Returns the original result for an idempotency key, even if it has expired.

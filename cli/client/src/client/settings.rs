@@ -11,7 +11,9 @@ use quorate_authz::deletion::DeletionScope;
 use quorate_authz::membership::ChatKind;
 use quorate_authz::names::{self, NameSubject, SignedName};
 use quorate_core::types::{AccountId, ChatId, DeviceId};
-use quorate_protocol::api::{Content, DeletionTarget, Message, NewMessage, Written};
+use quorate_protocol::api::{
+    Content, DRAFT_KEY_PREFIX, DeletionTarget, Message, NewMessage, Written,
+};
 use quorate_protocol::code::ErrorCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -198,7 +200,7 @@ impl Settings {
     pub async fn send_draft(&mut self, draft: &Draft, to: &Client) -> Result<Written, ClientError> {
         let Draft { stored: (chat, id), saved_ms, .. } = draft;
         // For a key with this prefix, the home treats all devices of the account as one.
-        let idempotency_key = format!("quorate:draft-{saved_ms}-{id}-{:.8}", chat.to_string());
+        let idempotency_key = format!("{DRAFT_KEY_PREFIX}{saved_ms}-{id}-{:.8}", chat.to_string());
         let message = NewMessage { idempotency_key, content: draft.content.clone().into() };
         let written = to.append_one(draft.chat, message).await?;
         self.delete(draft.stored).await?;

@@ -42,9 +42,11 @@ pub(super) fn write(
     let Some(mut chat) = cx.chat(&c.key.chat)? else {
         return Ok(Reply::NotFound);
     };
-    let key_of =
-        |r: &NewRecord| table::IDEMPOTENCY.key((r.idempotency.as_str(), c.key.chat, r.device));
-    let keys: Vec<_> = c.records.iter().map(key_of).collect();
+    let key_of = |r: &NewRecord| {
+        let owner = read::key_owner(cx.kv, (r.account, r.device), &r.idempotency)?;
+        Ok(table::IDEMPOTENCY.key((r.idempotency.as_str(), c.key.chat, owner)))
+    };
+    let keys = c.records.iter().map(key_of).collect::<KvResult<Vec<_>>>()?;
     let mut found = Vec::new();
     for (key, record) in keys.iter().zip(&c.records) {
         found.extend(repeat(cx, key, record, &c.key.key_id)?);

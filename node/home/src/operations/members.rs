@@ -5,9 +5,11 @@ use crate::access::require_right;
 use crate::error::{OperationError, Result, invalid, no_chat};
 use crate::operations::leader::{Leader, LeaderOperation, Outcome, ShardRef};
 use crate::relay::require_account;
+use futures::{StreamExt, TryStreamExt, stream};
 use quorate_authz::grant::{GrantAction, GrantRefusal};
 use quorate_authz::membership::{
-    self, ChatAction, ChatChange, ChatRefusal, ChatStatement, Invite, MembershipRefusal,
+    self, ADD_MANY_MAX, ChatAction, ChatChange, ChatRefusal, ChatStatement, Invite,
+    MembershipRefusal,
 };
 use quorate_authz::standing::Role;
 use quorate_core::types::AccountId;
@@ -20,6 +22,9 @@ use quorate_protocol::api::{
 };
 use quorate_protocol::peer::StatementRefused;
 use std::collections::BTreeSet;
+
+/// Accounts of one statement that the custodians are asked about at a time.
+const CHECKS_AT_ONCE: usize = 16;
 
 impl LeaderOperation for ListMembers {
     type Reply = Members;
@@ -114,6 +119,15 @@ pub async fn check_next(leader: &Leader, s: &ChatStatement) -> Result<()> {
     match s.change {
         ChatChange::Add { account, .. } | ChatChange::AddBot { account, .. } => {
             require_account(cx, account).await?;
+        }
+        ChatChange::AddMany { ref accounts, .. } => {
+            quorate_net::failpoint!("home::check_added_accounts", |_| Ok(()));
+            let checks =
+                accounts.iter().take(ADD_MANY_MAX).map(|account| require_account(cx, *account));
+            stream::iter(Vec::from_iter(checks))
+                .buffer_unordered(CHECKS_AT_ONCE)
+                .try_collect::<()>()
+                .await?;
         }
         // Custodians go by the statement's date, which the joining device chooses.
         ChatChange::Join { invite: Some(key), .. } => {

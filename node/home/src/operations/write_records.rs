@@ -31,7 +31,8 @@ use quorate_home::{Command, IDEMPOTENCY_MS_MAX, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::objects::FILES_OF_REQUEST_MAX;
 use quorate_protocol::api::{
-    self, ANNOTATION_BYTES_MAX, CONTENT_BYTES_MAX, ContentText, MESSAGES_PER_CALL_MAX, Written,
+    self, ANNOTATION_BYTES_MAX, CONTENT_BYTES_MAX, ContentText, DRAFT_KEY_PREFIX,
+    MESSAGES_PER_CALL_MAX, Written,
 };
 use quorate_protocol::peer::KeyRef;
 use std::collections::btree_map::Entry;
@@ -406,10 +407,10 @@ async fn answer_repeats(
         let Some(row) = read::chat(kv, chat)? else { return Ok((None, Vec::new())) };
         let mut found: Vec<Vec<Option<IdempotencyRow>>> = Vec::with_capacity(group.len());
         for job in group.iter().map(|j| &j.append) {
-            let device = job.who.device();
+            let writer = (job.who.account(), job.who.device());
             let mut rows = Vec::with_capacity(job.messages.len());
             for (key, _) in &job.messages {
-                rows.push(read::first_result(kv, chat, &device, key)?);
+                rows.push(read::first_result(kv, chat, &read::key_owner(kv, writer, key)?, key)?);
             }
             found.push(rows);
             permitted &= rights::refusal_in(kv, &row, &job.who.account(), job.action())?.is_none();
@@ -456,8 +457,10 @@ async fn answer_repeats(
             continue;
         }
         for (m, ((key, _), known)) in job.append.messages.iter().zip(&rows).enumerate() {
-            if known.is_none() && (is_alone || seen.insert((job.append.who.device(), key.clone())))
-            {
+            let writer = (job.append.who.account(), job.append.who.device());
+            // A second device's copy of a draft waits for the next turn, which finds the first.
+            let owner = if key.starts_with(DRAFT_KEY_PREFIX) { writer.0.0 } else { writer.1.0 };
+            if known.is_none() && (is_alone || seen.insert((owner, key.clone()))) {
                 fresh.push((j, m));
             }
         }
@@ -521,7 +524,9 @@ async fn compare(
     let (IdempotencyRow { id, revision, at_ms, .. }, deleted) = (row.clone(), record.is_none());
     let first = Written { id, revision, at_ms, repeated: true, deleted };
     // A comparison would let the writer's device confirm guesses of deleted content.
-    let Some((epoch, _)) = epoch.filter(|_| !deleted) else { return Ok(first) };
+    // Two devices may spell one draft differently.
+    let is_compared = !deleted && !idempotency.starts_with(DRAFT_KEY_PREFIX);
+    let Some((epoch, _)) = epoch.filter(|_| is_compared) else { return Ok(first) };
     let is_same =
         |keys: &Subkeys| digest(keys, who.device(), idempotency, content).ct_eq(&row.digest);
     match data_keys.key_to_write(key, epoch, who).await {

@@ -36,6 +36,9 @@ impl From<Vec<NewMessage>> for Append {
     }
 }
 
+/// Begins an idempotency key that all devices of an account share. Its first content counts.
+pub const DRAFT_KEY_PREFIX: &str = "quorate:draft-";
+
 /// Limit for the content of an annotation, as JSON.
 pub const ANNOTATION_BYTES_MAX: usize = 2_000;
 
@@ -67,6 +70,7 @@ impl From<Annotation> for RecordKind {
 #[serde(deny_unknown_fields)]
 pub struct NewMessage {
     /// 1 to 64 printable characters, unique per device and chat for seven days.
+    /// A key that begins with `quorate:draft-` is unique per account, and its first content counts.
     #[schema(value_type = schema::IdempotencyKey)]
     pub idempotency_key: String,
     #[schema(value_type = schema::JsonObject)]
