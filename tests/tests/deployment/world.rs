@@ -152,6 +152,15 @@ fn print_what_hangs(parent: u32) {
     eprintln!("a command hangs:\n{}", String::from_utf8_lossy(&found.stdout));
 }
 
+/// The failpoint with which a home adds many accounts without asking whether they exist.
+pub const CHECK_ADDED_ACCOUNTS: &str = "home::check_added_accounts";
+
+/// Lets a simulated home accept invented accounts in `add_many`.
+pub fn allow_invented_members() {
+    assert!(simulated::is_active(), "a real home needs the failpoint in FAILPOINTS");
+    quorate_net::failpoints::fail::cfg(CHECK_ADDED_ACCOUNTS, "return").unwrap();
+}
+
 /// Returns the path of libfaketime, or `None` after skipping `test` because it is missing.
 pub fn libfaketime(test: &str) -> Option<String> {
     let path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);

@@ -87,7 +87,8 @@ fn who_is_added_reads_and_who_is_removed_reads_nothing_even_under_a_lease() {
     let stranger = history(&world, "boris", chat);
     assert_eq!(stranger.code, DENIED, "{stranger:?}");
 
-    let added = json(&world.quorate_as("anna", &["--json", "chat", "add", chat, &boris]));
+    let added =
+        json(&world.quorate_as("anna", &["--json", "chat", "add", chat, &boris, "--history"]));
     assert_eq!(added["done"], true, "{added}");
     assert!(added["custodians"].as_array().unwrap().len() >= 2);
     let members = json(&world.quorate_as("boris", &["--json", "chat", "members", chat]));
@@ -157,7 +158,7 @@ fn a_link_lets_as_many_in_as_it_says() {
     let chat = json(&world.quorate_as("anna", &["--json", "chat", "create", "tea"]));
     let chat = chat["id"].as_str().unwrap();
     world.quorate_as("anna", &["message", "send", chat, "welcome"]);
-    let made = json(&world.quorate_as("anna", &["--json", "chat", "invite", chat]));
+    let made = json(&world.quorate_as("anna", &["--json", "chat", "invite", chat, "--history"]));
     let link = made["link"].as_str().unwrap();
     // The membership changes before the link is used.
     let member = |what: &str| {
@@ -188,7 +189,7 @@ fn a_removal_is_done_at_every_node_and_never_without_a_blocking_set() {
     let chat = chat["id"].as_str().unwrap().to_owned();
     world.quorate_as("anna", &["message", "send", &chat, "green or black?"]);
     world.quorate_ok(&["--json", "status"]);
-    let added = world.quorate_as("anna", &["--json", "chat", "add", &chat, "boris"]);
+    let added = world.quorate_as("anna", &["--json", "chat", "add", &chat, "boris", "--history"]);
     assert_eq!(json(&added)["done"], true);
     let read = history(&world, "boris", &chat);
     assert!(read.out.contains("green or black?"), "{read:?}");

@@ -228,7 +228,7 @@ fn an_account_is_exported_and_closed_by_its_owner_but_not_by_a_thief() {
         [["--kind", "own"], ["--with", "bo"], ["--with", "cem"], ["--kind", "group"]]
             .map(|options| create(&world, "anna", &options));
     for name in ["cem", "bo"] {
-        act(&world, "anna", &["chat", "add", &group, name, "--from-epoch", "0"]);
+        act(&world, "anna", &["chat", "add", &group, name, "--history"]);
     }
     check_export(&mut world, [&own, &with_bo, &with_cem, &group], &own, &bo);
     let world = &world;

@@ -235,8 +235,13 @@ fn the_home_chooses_neither_the_person_nor_the_chat_of_a_signature() {
     let target = DeletionTarget::new(DeletionScope::Former, &[0]);
     let former = (&w.wait(client.sign_deletion(board, &target)).unwrap()).into();
     let content = signed_name(&laptop, ChainId::Chat(tea), "Club");
-    let body =
-        Edit { idempotency_key: "forged".into(), content: content.into(), former, now: false };
+    let body = Edit {
+        idempotency_key: "forged".into(),
+        content: content.into(),
+        former,
+        now: false,
+        keep_files: false,
+    };
     w.wait(client.call(&EditMessage { chat: board, id: 0, revision: 0, body })).unwrap();
     let list = w.scratch().join("accounts");
     fs::write(&list, bo.account().to_string()).unwrap();

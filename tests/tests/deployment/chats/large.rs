@@ -2,7 +2,10 @@
 
 use super::rights::person::{OK, Person, outcome};
 use crate::simulated;
-use crate::world::{CUSTODIANS, World, all, content, message, node, sleep, topology};
+use crate::world::{
+    CHECK_ADDED_ACCOUNTS, CUSTODIANS, World, all, allow_invented_members, content, message, node,
+    sleep, topology,
+};
 use futures::future::join_all;
 use quorate_authz::membership::{ChatChange, ChatKind};
 use quorate_client::{NewChat, idempotency_key};
@@ -122,6 +125,7 @@ fn racing_joins_and_bulk_additions_are_fast_with_distant_custodians() {
     // Packets take 75 to 100 % of this time.
     CUSTODIANS.iter().for_each(|name| simulated::delay(name, ONE_WAY * 8 / 7));
     let (chat, id) = race_to_join(&world, &people);
+    allow_invented_members();
     fill_private_group(&world, 1_025, &people[..3]);
 
     let (readers, other) = (&people[..4], &people[4]);
@@ -179,6 +183,7 @@ fn a_private_group_of_200_000_is_filled_and_read_and_refuses_a_removed_member() 
         std::fs::write(&place.config, config).unwrap();
         world.rt.spawn(serve_distant(world.wait(TcpListener::bind(place.peer)).unwrap(), behind));
     }
+    world.d.env.push(("FAILPOINTS".to_owned(), format!("{CHECK_ADDED_ACCOUNTS}=return")));
     world.d.start_all().unwrap();
     world.wait_ready();
     let people = log_in(&world, RACERS);
@@ -261,9 +266,12 @@ fn subscribers_only_read_until_they_join_or_the_chat_becomes_private() {
     let others = (0..130).map(|_| AccountId(rand::random()));
     let listed = others.chain([bo.account, cy.account, cy.account]);
     let path = world.scratch().join("accounts");
-    let add_many = ["chat", "add-many", group, path.to_str().unwrap(), "--from-epoch", "0"];
+    let add_many = ["chat", "add-many", group, path.to_str().unwrap(), "--history"];
     std::fs::write(&path, format!("{}\nbo\n", cy.account)).unwrap();
     assert!(world.quorate(&add_many).err.contains("line 2 is not an account id"));
+    std::fs::write(&path, AccountId([7; 32]).to_string()).unwrap();
+    assert!(world.quorate(&add_many).err.contains("no account has this id"));
+    allow_invented_members();
     std::fs::write(&path, String::from_iter(listed.map(|id| format!("{id}\n")))).unwrap();
     assert!(world.quorate_ok(&add_many).contains("132 in all"));
     assert_eq!(read(&world, &cy, group), OK);

@@ -6,6 +6,7 @@ mod closing;
 pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod files;
+mod given;
 mod inbox;
 mod large;
 mod moderation;

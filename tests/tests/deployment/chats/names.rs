@@ -137,7 +137,7 @@ fn results_and_errors_say_what_happened_and_what_to_do_next() {
     says("anna", 0, "chat unban Tea eve", "was not banned");
     ok(w, "anna", "chat ban Tea eve");
     let added = run(w, "anna", 0, "chat add Tea eve");
-    assert_has(&(added.out + &added.err), &["sent up to a week", "Still banned"]);
+    assert_has(&(added.out + &added.err), &["nothing that was sent before", "Still banned"]);
 
     ok(w, "anna", &format!("contact add {boris} Rex"));
     let dialogue = ok(w, "anna", "chat create --with Rex");

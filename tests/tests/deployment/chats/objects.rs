@@ -74,6 +74,7 @@ fn an_object_outlives_a_killed_node_flipped_bytes_and_a_replaced_node() {
         name: Some("film.mp4".into()),
         media_type: Some("video/mp4".into()),
         seen_ttl_s: None,
+        is_for_message: false,
     };
 
     // Begin an upload, then kill the node that seals it.
@@ -84,6 +85,7 @@ fn an_object_outlives_a_killed_node_flipped_bytes_and_a_replaced_node() {
         name: source.name.clone(),
         media_type: source.media_type.clone(),
         seen_ttl_s: None,
+        for_message: false,
     };
     let upload = world.wait(client.begin_upload(&chat, &begin)).unwrap();
     let second = bytes::Bytes::copy_from_slice(&film[CHUNK..2 * CHUNK]);

@@ -128,14 +128,14 @@ fn check_reads(w: &World, chat: &str) {
     assert_eq!(shown(&ok(w, &format!("{search} --since 2000-01-01"))), [true; 3]);
 }
 
-/// A home that reports epoch 0 as the present one has the effect of `--from-epoch 0`.
+/// An early first epoch alone gives no history.
 fn check_members(w: &World, chat: &str) {
     for (name, option, gets_history) in [("bo", "--from-epoch=0", false), ("cy", "--history", true)]
     {
         w.wait(w.d.log_in(name)).unwrap();
         ok(w, &format!("chat add {chat} {name} {option}"));
         let read = run(w, name, 0, &format!("message history {chat} --since 2000-01-01"));
-        assert_eq!(shown(&read.out), [gets_history, gets_history, true]);
+        assert_eq!(shown(&read.out), [gets_history; 3]);
     }
 }
 
@@ -182,7 +182,7 @@ fn an_import_writes_in_a_shared_chat_only_if_the_user_confirms_it() {
     w.wait(w.d.log_in("bo")).unwrap();
     let added: Value = serde_json::from_str(&ok(w, "--json chat add old bo")).unwrap();
     let chat = added["chat"].as_str().unwrap();
-    assert!(ok(w, "chat invite old").contains("or none if the chat was imported"));
+    assert!(ok(w, "chat invite old").contains("nothing that was sent before"));
     let read = || run(w, "bo", 0, &format!("message history {chat}")).out;
 
     std::fs::write(dir.join("a.jpg"), "photo").unwrap();
@@ -196,5 +196,5 @@ fn an_import_writes_in_a_shared_chat_only_if_the_user_confirms_it() {
     }
     assert!(!read().contains("appended"));
     import(0, &messages, " --into-shared");
-    assert!(read().contains("appended"));
+    assert!(read().contains("appended") && !read().contains("repaired"));
 }

@@ -15,16 +15,16 @@ const UNREADABLE: &str = "--now --wait unreadable";
 
 /// One person's view of a chat.
 #[derive(Clone, Copy)]
-pub(super) struct User<'a> {
-    pub(super) world: &'a World,
-    pub(super) name: &'a str,
-    pub(super) chat: &'a str,
+pub(crate) struct User<'a> {
+    pub(crate) world: &'a World,
+    pub(crate) name: &'a str,
+    pub(crate) chat: &'a str,
 }
 
 impl User<'_> {
     /// Runs a command line in which `CHAT` stands for the chat, and checks its exit code.
     #[track_caller]
-    pub(super) fn exits(&self, code: i32, line: &str) -> Ran {
+    pub(crate) fn exits(&self, code: i32, line: &str) -> Ran {
         let line = line.replace("CHAT", self.chat);
         let ran = self.world.quorate_as(self.name, &Vec::from_iter(line.split(' ')));
         assert_eq!(ran.code, Some(code), "{line}: {ran:?}");
@@ -33,29 +33,29 @@ impl User<'_> {
 
     /// Returns the last JSON value that the command prints.
     #[track_caller]
-    pub(super) fn json(&self, line: &str) -> Value {
+    pub(crate) fn json(&self, line: &str) -> Value {
         let out = self.exits(0, &format!("--json {line}")).out;
         serde_json::from_str(out.lines().last().unwrap()).unwrap()
     }
 
     #[track_caller]
-    pub(super) fn id(&self, line: &str) -> String {
+    pub(crate) fn id(&self, line: &str) -> String {
         self.json(line)["id"].as_str().unwrap().to_owned()
     }
 
     #[track_caller]
-    fn destroy(&self, line: &str) {
+    pub(crate) fn destroy(&self, line: &str) {
         assert_eq!(self.json(&format!("{line} {UNREADABLE}"))["level"], "unreadable", "{line}");
     }
 
-    pub(super) fn send(&self, texts: &str) {
+    pub(crate) fn send(&self, texts: &str) {
         for text in texts.split(' ') {
             self.exits(0, &format!("message send CHAT {text} --key {text}"));
         }
     }
 
     /// Sends a file that holds its own name. Returns the id of its object.
-    fn send_file(&self, name: &str) -> String {
+    pub(crate) fn send_file(&self, name: &str) -> String {
         let file = self.world.scratch().join(name);
         if !file.exists() {
             std::fs::write(&file, name).unwrap();
@@ -70,7 +70,7 @@ impl User<'_> {
     }
 
     #[track_caller]
-    fn assert_files(&self, expected: &[String]) {
+    pub(crate) fn assert_files(&self, expected: &[String]) {
         let list = self.json("object list CHAT");
         let ids = list["objects"].as_array().unwrap().iter().map(|o| o["id"].as_str().unwrap());
         let mut expected = expected.to_vec();
@@ -79,7 +79,7 @@ impl User<'_> {
     }
 
     /// Returns the texts of the newest messages.
-    pub(super) fn history(&self, limit: usize) -> String {
+    pub(crate) fn history(&self, limit: usize) -> String {
         let out = self.exits(0, &format!("--json message history CHAT --limit {limit}")).out;
         let messages = out.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
         Vec::from_iter(messages.map(|m| m["content"]["text"].as_str().unwrap().to_owned()))
@@ -122,14 +122,19 @@ fn in_a_dialogue(anna: User<'_>, boris: User<'_>) {
     let kept = anna.exits(3, &format!("message delete CHAT 1-2 --for-me {UNREADABLE}"));
     assert!(kept.err.contains("their copy") && kept.err.contains("without --for-me"), "{kept:?}");
     assert_eq!([anna.history(9), boris.history(9)], ["c", "a b c"]);
-    boris.destroy("message delete CHAT 1 --for-me");
+    // The status does not tell Boris that Anna has hidden it, too, but the message is gone.
+    assert_eq!(boris.json("message delete CHAT 1 --for-me")["kept_by_others"], true);
+    anna.exits(5, "message delete CHAT 1 --keep-files");
     anna.destroy("message edit CHAT 3 new --key edit --revision 0");
     anna.destroy("message edit CHAT 3 new --key edit --revision 0");
     assert_eq!([anna.history(9), boris.history(9)], ["new", "b new"]);
-    assert_eq!(boris.json("deletion list CHAT")["deletions"].as_array().unwrap().len(), 2);
+    let listed = boris.json("deletion list CHAT");
+    let kinds = listed["deletions"].as_array().unwrap().iter().map(|d| &d["target"]["what"]);
+    assert!(kinds.eq(["anyone", "me", "rekey"]), "{listed}");
 
     let [first, second, third] = ["x", "y", "z"].map(|name| anna.send_file(name));
-    anna.exits(5, "message delete CHAT 2");
+    anna.exits(0, "message delete CHAT 2");
+    boris.exits(5, "message get CHAT 2");
     boris.destroy(&format!("object delete CHAT {first}"));
     anna.destroy("message delete CHAT 7 8");
     anna.exits(0, "message delete CHAT 9-10 --keep-files");
@@ -151,6 +156,7 @@ fn in_a_dialogue(anna: User<'_>, boris: User<'_>) {
 
 fn in_a_group(admin: User<'_>, member: User<'_>) {
     admin.exits(0, "chat add CHAT boris");
+    admin.exits(0, "chat keep-removed CHAT on");
     admin.send("a");
     member.send("b c");
     member.exits(7, "message delete CHAT 1");
@@ -195,9 +201,12 @@ fn with_one_file_in_many_messages(anna: User<'_>, boris: User<'_>) {
     anna.assert_files(&files[3..]);
     boris.exits(0, "message delete CHAT 4-5 --for-me");
     anna.assert_files(&files[4..]);
-    // Boris cannot read the message any more, so he cannot know its file.
+    // Boris cannot read the message any more, so he cannot know whether it names this object.
+    let path = anna.world.scratch().join("x");
+    let loose = anna.id(&format!("object put CHAT {} --quiet", path.display()));
     assert!(boris.exits(5, "message delete CHAT 5").err.contains("--keep-files"));
-    anna.exits(0, "message delete CHAT 5");
+    anna.exits(0, &format!("object delete CHAT {loose}"));
+    boris.exits(0, "message delete CHAT 5");
     anna.assert_files(&files[5..]);
 
     anna.exits(0, "message delete CHAT 6 --keep-files");
@@ -205,7 +214,8 @@ fn with_one_file_in_many_messages(anna: User<'_>, boris: User<'_>) {
 
     anna.exits(0, "chat ttl CHAT 1m");
     anna.send_file("x");
-    let is_gone = || anna.json("chat show CHAT")["deleted"] == 6;
+    // The count leaves out message 4, because it would tell that both have hidden it.
+    let is_gone = || anna.json("chat show CHAT")["deleted"] == 5;
     eventually(WAIT, || is_gone().then_some(()).ok_or(anyhow::anyhow!("it has not expired")))
         .unwrap();
     anna.assert_files(&files[5..]);

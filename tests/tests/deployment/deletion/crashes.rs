@@ -30,7 +30,7 @@ fn a_deletion_completes_without_its_client_although_the_home_crashes_at_every_st
     let (client, chat) = (world.client(), name.parse().unwrap());
     let target = DeletionTarget::new(DeletionScope::Anyone, &[1]);
     let statement = world.wait(client.sign_deletion(chat, &target)).unwrap();
-    let body = PostDeletion { statement: (&statement).into(), now: true };
+    let body = PostDeletion { statement: (&statement).into(), now: true, keep_files: false };
     world.d.stop(&home).unwrap();
     let request = world.rt.spawn(async move {
         while client.call(&SubmitDeletion { chat, body: body.clone() }).await.is_err() {

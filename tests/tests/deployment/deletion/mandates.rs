@@ -1,4 +1,4 @@
-//! A deletion finishes under its own statement, or under an admin's. Nobody has to read the chat.
+//! A deletion finishes under its own statement, or under a member's. Nobody has to read the chat.
 
 use super::pending::{group, users};
 use crate::simulated::{self, skip, sleep};
@@ -62,7 +62,7 @@ fn a_deletion_outlasts_the_closing_of_its_signers_account() {
 
 #[test]
 #[ignore = "slow"]
-fn an_admin_retries_the_deletion_of_a_removed_member() {
+fn any_member_retries_the_deletion_of_a_removed_member() {
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
     let [tester, anna, boris] = users(&world, &chat);
@@ -75,9 +75,9 @@ fn an_admin_retries_the_deletion_of_a_removed_member() {
     // Opening the chat lends the deletion no grant.
     boris.exits(0, "chat show CHAT");
     sleep(A_WHILE);
-    assert!(anna.exits(0, &show).out.contains("an admin can retry"));
-    boris.exits(7, "deletion retry CHAT --yes");
-    tester.exits(0, "deletion retry CHAT --yes --wait unreadable --timeout 10");
+    assert!(anna.exits(0, &show).out.contains("can retry the deletion"));
+    anna.exits(7, "deletion retry CHAT --yes");
+    boris.exits(0, "deletion retry CHAT --yes --wait unreadable --timeout 10");
     anna.exits(0, &format!("{show} --wait unreadable"));
     assert_eq!(boris.history(9), "b");
 }

@@ -1,6 +1,6 @@
 //! Deleting messages, objects and chats.
 
-mod commands;
+pub(crate) mod commands;
 mod crashes;
 mod mandates;
 mod old_images;

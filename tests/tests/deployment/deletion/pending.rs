@@ -210,6 +210,7 @@ fn a_pending_deletion_ends_although_its_epoch_got_a_new_key_after_the_revocation
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let chat = group(&world);
     let [tester, _, boris] = users(&world, &chat);
+    tester.exits(0, "chat keep-removed CHAT on");
     let earlier = format!("deletion show CHAT {}", boris.id("message delete CHAT 1"));
     let id = as_thief(tester, "chat clear CHAT --yes --wait unreadable");
     assert_eq!(boris.json(&earlier)["keys"][0]["stage"], "collecting");
@@ -223,6 +224,7 @@ fn a_pending_deletion_that_a_restore_postponed_destroys_the_keys_of_that_time() 
     let Some(world) = World::simulated(&topology(1, [1; 3], "")) else { return };
     let (chat, backup) = (group(&world), world.scratch().join("backup").display().to_string());
     let [tester, _, boris] = users(&world, &chat);
+    tester.exits(0, "chat keep-removed CHAT on");
     world.quorate_ok(&["home", "backup", &backup]);
     let id = tester.id("chat clear CHAT --yes");
     sleep(A_WHILE);

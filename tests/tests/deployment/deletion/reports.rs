@@ -45,7 +45,7 @@ fn a_member_finishes_a_confirmed_deletion_once_and_without_the_user() {
         Ok(())
     };
     eventually(A_WHILE, is_destroyed).unwrap();
-    assert_eq!(world.texts(&name), ["stays"]);
+    assert_eq!(users(&world, &name)[0].history(9), "stays");
 }
 
 #[test]

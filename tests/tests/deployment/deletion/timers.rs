@@ -75,6 +75,7 @@ fn removed(world: &World, hours: i64, chat: &str) -> Vec<Value> {
 fn check_admin_list(world: &World) -> (String, String) {
     let chat = &world.chat("group");
     act(world, TESTER, &["chat", "add", chat, "bo"]);
+    act(world, TESTER, &["chat", "keep-removed", chat, "on"]);
     for text in ["tpyo", "regret", "spam"] {
         act(world, "bo", &["message", "send", chat, text]);
     }
@@ -93,6 +94,7 @@ fn check_admin_list(world: &World) -> (String, String) {
 
 fn check_clearing_ends_the_admin_list(world: &World) {
     let chat = &world.chat("cleared");
+    act(world, TESTER, &["chat", "keep-removed", chat, "on"]);
     world.send(chat, &["old".into(), "other".into()]);
     act(world, TESTER, &["message", "edit", chat, "1", "new"]);
     act(world, TESTER, &["message", "delete", chat, "2", "--now", "--wait", "unreadable"]);

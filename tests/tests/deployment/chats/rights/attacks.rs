@@ -2,7 +2,7 @@
 
 use super::person::{OK, Person};
 use crate::custody::orders::fill;
-use crate::world::{TESTER, World, sleep, topology};
+use crate::world::{TESTER, World, allow_invented_members, sleep, topology};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::{ChatChange, ChatPayload, Invite, NO_EPOCH};
 use quorate_client::accounts::now_ms;
@@ -38,6 +38,7 @@ impl Scene {
         scene.world.send(&chat, &["secret".into()]);
         fill(&scene.world, &chat);
         scene.json(ANNA, "chat add CHAT mallory --admin");
+        scene.world.send(&chat, &["welcome".into()]);
         Some(scene)
     }
 
@@ -67,16 +68,16 @@ impl Scene {
         let join = eve.signer.chat_statement(*chat, world.wait(eve.tip(*chat)), join, None);
         assert_eq!(world.wait(eve.submit(*chat, &join)), "statement_epoch_not_held");
 
-        // A newcomer gets the title and the present epoch.
+        // A newcomer gets the title, and what Mallory can read.
         self.json(EVE, "chat join CHAT");
         assert_eq!(self.json(EVE, "chat show CHAT")["profile"]["text"], "title");
         let history = self.run(EVE, "message history CHAT --from 1 --limit 256").unwrap();
-        assert!(history.contains("later") && !history.contains("secret"), "{history}");
+        assert!(history.contains("welcome") && history.lines().count() == 1, "{history}");
         self.json(EVE, "chat leave CHAT");
         self.json(ANNA, "chat make-private CHAT");
 
         // Control: Anna holds epoch 0, and can give it.
-        self.json(ANNA, "chat add CHAT eve --from-epoch 0");
+        self.json(ANNA, "chat add CHAT eve --history");
         assert_eq!(self.json(EVE, "message get CHAT 1")["content"]["text"], "secret");
         self.json(ANNA, "chat remove CHAT eve");
     }
@@ -156,6 +157,7 @@ impl Scene {
         let (key, deployment) = (mallory.keystore.key().unwrap(), mallory.signer.deployment());
         let dates =
             [(1, -61 * 60_000, "statement_bad_date"), (2, -59 * 60_000, OK), (3, 119_000, OK)];
+        allow_invented_members();
         for (n, shift_ms, expected) in dates {
             let accounts = vec![AccountId([n; 32])];
             let tip = world.wait(mallory.tip(*chat));

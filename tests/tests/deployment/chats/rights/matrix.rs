@@ -4,7 +4,7 @@
 //! from their enums. A new one fails the test until it has a rule here.
 
 use super::person::{OK, Person, outcome};
-use crate::world::{World, content, message, topology};
+use crate::world::{World, allow_invented_members, content, message, topology};
 use bytes::Bytes;
 use quorate_authz::deletion::{DeletionScope, Mandate};
 use quorate_authz::membership::{ChatChange, ChatKind, Invite};
@@ -16,7 +16,9 @@ use quorate_protocol::api::events::Event;
 use quorate_protocol::api::objects::{AbandonUpload, BeginUpload, GetUpload, ListObjects};
 use quorate_protocol::api::registry::Statement;
 use quorate_protocol::api::sync::DeleteMark;
-use quorate_protocol::api::timers::{GetChatTimer, ListRemovedTexts, MarkSeen};
+use quorate_protocol::api::timers::{
+    GetChatTimer, ListRemovedTexts, MarkSeen, RemovedSetting, SetRemovedSetting,
+};
 use quorate_protocol::api::{
     DeletionTarget, Edit, EditMessage, GetChatTip, GetDeletion, GetDeletionProof, ListInvites,
     ListUnfinishedDeletions, PlanDeletion, PostDeletion, PostStatement, RetryDeletion,
@@ -97,13 +99,13 @@ fn expected(case: &str, actor: &Actor, kind: &str) -> &'static str {
             only_if(is_admin || kind != "channel", "read_only")
         }
         "edit profile" | "invites" => only_if(is_admin, "not_admin"),
-        "ban" if is_admin => {
+        "ban" | "keep_removed" if is_admin => {
             only_if(matches!(kind, "group" | "channel"), "statement_fixed_members")
         }
         "ban" | "unban" | "bans" => only_if(is_admin, "not_admin"),
         "chat_events" | "chat_statements" | "ttl" | "epochs" => OK,
         "search" => OK,
-        "removed" => only_if(is_admin, "not_admin"),
+        "removed" | "keep_removed" => only_if(is_admin, "not_admin"),
         "seen" => "statement_no_timer",
         "edit another's" => "not_author",
         "delete another's" | "clear" => only_if(is_admin, "statement_role_missing"),
@@ -156,6 +158,7 @@ fn one_byte_upload() -> BeginUpload {
         name: None,
         media_type: None,
         seen_ttl_s: None,
+        for_message: false,
     }
 }
 
@@ -278,6 +281,10 @@ impl Scene {
             "removed" => {
                 outcome(client.call(&ListRemovedTexts { chat, query: Default::default() }).await)
             }
+            "keep_removed" => {
+                let body = RemovedSetting { keeps_removed: true };
+                outcome(client.call(&SetRemovedSetting { chat, body }).await)
+            }
             "seen" => {
                 let target = DeletionTarget::new(DeletionScope::Anyone, &[])
                     .with_objects(&[self.object.parse().unwrap()]);
@@ -376,6 +383,7 @@ impl Scene {
             content: content("new").into(),
             former,
             now: false,
+            keep_files: false,
         };
         let result = client
             .call(&EditMessage { chat: self.chat, id, revision: before.revision, body })
@@ -415,7 +423,11 @@ impl Scene {
 
     async fn delete(&self, actor: &Actor, what: DeletionScope, ids: &[u64]) -> String {
         let (chat, person) = (self.chat, &actor.person);
-        let body = PostDeletion { statement: self.sign(actor, what, ids).await, now: false };
+        let body = PostDeletion {
+            statement: self.sign(actor, what, ids).await,
+            now: false,
+            keep_files: false,
+        };
         outcome(person.client.call(&SubmitDeletion { chat, body }).await)
     }
 
@@ -483,6 +495,7 @@ impl Scene {
 #[ignore = "slow"]
 fn every_operation_follows_the_rule_for_each_role_and_chat_kind() {
     let Some(world) = World::simulated(&topology(1, [1, 1, 1], "")) else { return };
+    allow_invented_members();
     let people =
         ["creator", "admin", "member", "removed", "stranger"].map(|n| Person::log_in(&world, n));
     let credential = world.scratch().join("service.json");
