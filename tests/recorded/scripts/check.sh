@@ -9,6 +9,7 @@ anna object get "$(<group)" "$(<object)" --out - | cmp - file
 anna object get "$(<dialogue)" "$(<encrypted)" --decrypt file.key --out - | cmp - file
 says '«edited»' anna search edited
 says "$(<bo)" anna --json chat bans "$(<group)"
+lacks keep_files anna --json deletion list "$(<group)"
 says 'a draft' anna draft list
 says Bo anna contact list
 says "$(<gone)" anna --json account blocks
@@ -19,6 +20,13 @@ says 30d anna chat ttl "$(<dialogue)"
 says 'text kept' bo message history "$(<channel)"
 has_texts bots sunny
 says 'text imported' anna message history Imported
+
+if [[ -e listed ]]; then
+    says '"keeps_removed":true' anna --json chat show "$(<listed)"
+    says '"message":1' anna --json object list "$(<listed)"
+    says 'text later' carol message history "$(<listed)"
+    lacks 'text earlier' carol message history "$(<listed)"
+fi
 
 says 'will be destroyed' carol deletion pending "$(<pending)"
 has_texts cancelled special

@@ -15,5 +15,12 @@ says() {
     grep -qE -- "$1" <<<"$output" || { echo "'${*:2}' does not say '$1': $output" >&2 && return 1; }
 }
 
+# lacks PATTERN COMMAND...: fails unless the command succeeds without printing the pattern.
+lacks() {
+    local output
+    output=$("${@:2}") || return
+    [[ ! $output =~ $1 ]] || { echo "'${*:2}' says '$1': $output" >&2 && return 1; }
+}
+
 # has_texts CHAT WORD...: fails unless Anna reads exactly the messages "text WORD" in the chat.
 has_texts() { anna message history "$(<"$1")" | grep -oE 'text [a-z]+' | diff - <(printf 'text %s\n' "${@:2}"); }

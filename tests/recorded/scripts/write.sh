@@ -43,6 +43,13 @@ anna bot add "$(<bots)" "$(<weather)"
 quorate home service-credential issue --name weather --account "$(<weather)" --out bot.json
 quorate bot answer "$(<bots)" "text sunny" --service bot.json
 
+# A group with an admin list, a file in a message, and a member who came later
+anna --json chat create listed | keep listed id
+anna chat keep-removed "$(<listed)" on
+anna message send "$(<listed)" "text earlier" --file file
+anna chat add "$(<listed)" "$(<carol)"
+anna message send "$(<listed)" "text later"
+
 # An imported chat
 echo '{"name":"Imported","type":"private_group","id":7,"messages":[{"id":1,"type":"message","date":"2020-01-01T00:00:00",
   "date_unixtime":"1577836800","from":"Di","from_id":"user1","text":"text imported","text_entities":[]}]}' >result.json

@@ -255,6 +255,7 @@ pub(crate) fn body(path: &str) -> &'static str {
             r#"{"idempotency_key":"k","content":{},"former":{"payload":"{}","signatures":[]}}"#
         }
         Some("mark") => r#"{"id":0}"#,
+        Some("removed") => r#"{"keeps_removed":true}"#,
         Some("search") => r#"{"words":"kept"}"#,
         Some("plan") => r#"{"what":"chat"}"#,
         Some("statements" | "deletions" | "retry" | "cancel" | "seen") => STATEMENT,

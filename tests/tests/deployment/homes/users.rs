@@ -96,7 +96,7 @@ fn every_command_finds_the_home_of_its_chat() {
     assert_eq!(json(w, "anna", 0, "search tea --home us")["hits"], 1);
 
     // Links, ids, prefixes and public chats need no flag.
-    let invite = json(w, "anna", 0, "chat invite Family --from-epoch 0");
+    let invite = json(w, "anna", 0, "chat invite Family --history");
     let link = invite["link"].as_str().unwrap();
     assert!(link.starts_with(&format!("quorate-join:ae:{family}:")), "{link}");
     run(w, "bo", 5, &format!("chat join {}", link.replace(":ae:", ":us:")));

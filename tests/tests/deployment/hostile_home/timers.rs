@@ -95,7 +95,13 @@ fn an_edit_that_will_be_refused_opens_no_exempt_epoch() {
             .unwrap())
             .into();
         let idempotency_key = quorate_client::idempotency_key();
-        let body = Edit { idempotency_key, content: content("edited").into(), former, now: false };
+        let body = Edit {
+            idempotency_key,
+            content: content("edited").into(),
+            former,
+            now: false,
+            keep_files: false,
+        };
         world.wait(client.call(&EditMessage { chat, id: 1, revision, body })).is_ok()
     };
     assert_eq!((edit(7, 0), edit(0, 3), next_epoch()), (false, false, 2));

@@ -44,6 +44,7 @@ fn put_chunks(world: &World, chat: &str, count: u32) -> String {
         name: None,
         media_type: None,
         seen_ttl_s: None,
+        for_message: false,
     };
     let client = world.client();
     let id = world.wait(client.begin_upload(chat, &request)).unwrap().id;

@@ -58,6 +58,7 @@ impl Scene {
             name: None,
             media_type: None,
             seen_ttl_s: None,
+            for_message: false,
         };
         (self.world.wait(self.client.begin_upload(&self.chat, &request)).unwrap().id, content)
     }

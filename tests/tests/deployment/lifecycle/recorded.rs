@@ -3,10 +3,11 @@
 //! The nodes' clocks are set back to the time of the recording, so nothing in it expires.
 
 use super::guide::Shell;
-use crate::world::{HOME, eventually, node, topology};
+use crate::world::{CUSTODIANS, HOME, eventually, node, topology};
 use anyhow::{Context, ensure};
 use quorate_client::now_ms;
 use quorate_core::types::codec;
+use quorate_core::version::{NEWEST_LEVEL, OLDEST_LEVEL};
 use quorate_custodian_node::{ExchangeReply, ExchangeRequest, NodeReason, NodeReply, NodeRequest};
 use quorate_deployment::layout::Layout;
 use quorate_home_node::{ChunkReply, ChunkRequest, HomeRequest};
@@ -14,7 +15,7 @@ use quorate_net::peer::services;
 use quorate_protocol::PROTOCOL_VERSION;
 use quorate_protocol::peer::{CustodianReply, CustodianRequest};
 use quorate_raft::protocol::{Answer, Envelope, Message, WIRE_VERSION};
-use quorate_tests::deployment::{Deployment, READY_WAIT};
+use quorate_tests::deployment::{Deployment, Process, READY_WAIT, binary, tail};
 use quorate_tests::source::{files, read, root};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, value};
@@ -22,7 +23,8 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 /// Signed descriptors contain the ports, so they are fixed. They follow this one, which is a lock.
@@ -32,6 +34,9 @@ const EXCHANGE_CHARS_MAX: usize = 20_000;
 
 /// The time between the two halves of a recording, in which an order's cool-off ends.
 const PAUSE_S: i64 = 2 * 3_600;
+
+/// Fields of closed schemas that a reply has only if its request had them. `check.sh` tests that.
+const ECHOED_FIELDS: [(&str, &str); 1] = [("DeletionTarget", "keep_files")];
 
 /// Checks the backup while the recorded home still runs.
 const CHECK_BACKUP: &str = r#"
@@ -173,6 +178,16 @@ fn breaking_changes(old_api: &Value, new_api: &Value) -> Vec<String> {
     found
 }
 
+/// Removes the new [`ECHOED_FIELDS`] from a document, because no older client gets them.
+fn remove_echoed_fields(old_api: &Value, new_api: &mut Value) {
+    for (schema, field) in ECHOED_FIELDS {
+        if old_api["components"]["schemas"][schema]["properties"].get(field).is_none() {
+            let fields = new_api["components"]["schemas"][schema]["properties"].as_object_mut();
+            assert!(fields.unwrap().remove(field).is_some(), "{schema} has no {field}");
+        }
+    }
+}
+
 fn shell_in(dir: &Path, archive: &Path) -> Shell {
     let shell = Shell::new(dir);
     shell.set("QUORATE_DEPLOYMENT", dir.join("d").display()).set("ARCHIVE", archive.display());
@@ -252,13 +267,57 @@ fn open(archive: &Path, libfaketime: &str) {
     deployment.wait_ready(READY_WAIT).unwrap();
     eventually(READY_WAIT, || execute(&shell, &(script("check") + CHECK_BACKUP))).unwrap();
     // A node that replayed old commands must reach the state that the old version stored.
+    wait_equal_states(&deployment);
+    let mut api = api_document(&shell, &deployment);
+    remove_echoed_fields(&index["api"], &mut api);
+    assert_eq!(breaking_changes(&index["api"], &api), [""; 0]);
+    if feature_level(&shell, HOME).unwrap() == OLDEST_LEVEL {
+        upgrade_to_level_4(&shell, &deployment);
+    }
+}
+
+fn wait_equal_states(deployment: &Deployment) {
     for cluster in [HOME, "ch"] {
         let state =
             |id| crate::world::state_of(&deployment.node(&node(cluster, id)).health.to_string());
         let equal = || (state(1)? == state(2)?).then_some(()).context("the states differ");
         eventually(READY_WAIT, equal).unwrap();
     }
-    assert_eq!(breaking_changes(&index["api"], &api_document(&shell, &deployment)), [""; 0]);
+}
+
+fn feature_level(shell: &Shell, cluster: &str) -> anyhow::Result<u32> {
+    let view = execute(shell, &format!("quorate --json cluster show {cluster}"))?;
+    Ok(serde_json::from_value(serde_json::from_str::<Value>(&view)?["feature_level"].take())?)
+}
+
+/// Succeeds if all clusters have the newest level, and have migrated their rows.
+fn check_migrated(shell: &Shell) -> anyhow::Result<()> {
+    for cluster in CUSTODIANS.into_iter().chain([HOME]) {
+        let level = feature_level(shell, cluster)?;
+        let shown = execute(shell, &format!("quorate cluster show {cluster}"))?;
+        ensure!(level == NEWEST_LEVEL && !shown.contains("migrating"), "{shown}");
+    }
+    Ok(())
+}
+
+/// Finalizes the upgrade of a running recording of 0.2.0, which must change nothing that people have.
+fn upgrade_to_level_4(shell: &Shell, deployment: &Deployment) {
+    execute(shell, &script("level-3")).unwrap();
+    let before = execute(shell, "contents").unwrap();
+    for cluster in CUSTODIANS.into_iter().chain([HOME]) {
+        let finalize = format!("quorate cluster finalize-upgrade {cluster}");
+        eventually(READY_WAIT, || execute(shell, &finalize)).unwrap();
+    }
+    let migrated = eventually(READY_WAIT, || {
+        check_migrated(shell)?;
+        // The rows of deletions have a new version.
+        execute(shell, "says ', migrated ' quorate cluster show ae")
+    });
+    migrated.unwrap();
+    assert_eq!(execute(shell, "contents").unwrap(), before);
+    execute(shell, &script("level-4")).unwrap();
+    eventually(READY_WAIT, || execute(shell, &(script("check") + CHECK_BACKUP))).unwrap();
+    wait_equal_states(deployment);
 }
 
 /// Restores the recorded backup, in a copy of its own.
@@ -278,22 +337,48 @@ fn restore(archive: &Path, libfaketime: &str) {
     eventually(READY_WAIT, || execute(&shell, &script("check"))).unwrap();
 }
 
+fn lock_ports() -> TcpListener {
+    let lock = || Ok(TcpListener::bind(("127.0.0.1", LOCK_PORT))?);
+    eventually(Duration::from_secs(600), lock).unwrap()
+}
+
+fn archives() -> Vec<PathBuf> {
+    let archives = files("tests/recorded", &["gz"]);
+    assert!(!archives.is_empty(), "the recordings are missing");
+    archives.iter().map(|archive| root().join(archive)).collect()
+}
+
 #[test]
 fn recordings_of_released_versions_still_open() {
     let Some(library) = crate::world::libfaketime("recorded data") else { return };
-    let lock = || Ok(TcpListener::bind(("127.0.0.1", LOCK_PORT))?);
-    let _lock = eventually(Duration::from_secs(600), lock).unwrap();
+    let _lock = lock_ports();
     if std::env::var_os("QUORATE_RECORD").is_some() {
         record(
             &root().join(concat!("tests/recorded/", env!("CARGO_PKG_VERSION"), ".tar.gz")),
             &library,
         );
     }
-    let archives = files("tests/recorded", &["gz"]);
-    assert!(!archives.is_empty(), "the recordings are missing");
-    for archive in archives.iter().map(|archive| root().join(archive)) {
+    for archive in archives() {
         open(&archive, &library);
         restore(&archive, &library);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn dev_finalizes_the_deployment_of_an_earlier_version() {
+    let Some(library) = crate::world::libfaketime("recorded data") else { return };
+    let _lock = lock_ports();
+    for archive in archives() {
+        let dir = tempfile::tempdir().unwrap();
+        let (shell, deployment, _) = unpack(&archive, dir.path(), &library);
+        let mut command = Command::new(binary("quorate").unwrap());
+        command.arg("--deployment").arg(dir.path().join("d")).arg("dev");
+        command.envs(deployment.env.iter().cloned());
+        let dev = Process::spawn(&mut command, dir.path().join("dev.log")).unwrap();
+        let migrated = eventually(READY_WAIT, || check_migrated(&shell));
+        migrated.with_context(|| tail(&dev.log)).unwrap();
+        eventually(READY_WAIT, || execute(&shell, "has_texts group kept edited")).unwrap();
     }
 }
 

@@ -134,9 +134,9 @@ fn nodes_can_go_back_until_the_upgrade_is_finalized() {
     assert_eq!(shell.execute(SET_UP).code, Some(0));
     let (old, new, third) = (NEWEST_LEVEL, NEWEST_LEVEL + 1, node(HOME, 3));
     let finalize = ["cluster", "finalize-upgrade", HOME];
-    for cluster in ["ch", "is", "sg", HOME] {
-        shell.set("CLUSTER", cluster).run_until("upgrade#finalize", "feature level");
-    }
+    // New clusters need no finalizing.
+    shell.set("CLUSTER", HOME);
+    shell.run_until("upgrade#before-you-begin", &format!("ae {old}, ch {old}, is {old}, sg {old}"));
 
     // One custodian and the whole home run the next version, and write only old formats.
     for name in [node("ch", 1), node(HOME, 1), node(HOME, 2), third.clone()] {
@@ -212,34 +212,41 @@ fn nodes_can_go_back_until_the_upgrade_is_finalized() {
 
 #[test]
 #[ignore = "slow"]
-fn the_next_version_restores_backups_of_both_levels_once_it_is_finalized() {
+fn a_new_home_restores_the_level_before_and_a_later_one_only_once_it_is_finalized() {
     let world = &mut World::start(&topology(1, [1, 1, 1], ""));
     let (chat, home, shell) = (own_chat(world), node(HOME, 1), &Shell::of(world));
     let target = &world.scratch().join("backup").display().to_string();
-    let replace_home = |world: &mut World| {
+    let replace_home = |world: &mut World, release| {
         world.quorate_ok(&["home", "backup", target]);
         lose_home(world);
-        start(world, &home, 1);
+        start(world, &home, release);
         world.wait_ready();
     };
-    let finalize_and_restore = |world: &World| {
-        shell.set("CLUSTER", HOME).run_until("upgrade#finalize", "feature level");
+    let restart_with_next_version = |world: &mut World| {
+        world.d.stop(&home).unwrap();
+        let had_new_rows = has_new_rows(shell, &home);
+        start(world, &home, 1);
+        world.wait_ready();
+        had_new_rows
+    };
+    let assert_restores = |world: &World| {
         let ran = restore(world, target, &[]);
         assert_eq!(ran.code, Some(0), "{ran:?}");
         assert_eq!(texts(world, &chat), ["a", "b"]);
     };
 
-    replace_home(world);
-    finalize_and_restore(world);
-    world.d.stop(&home).unwrap();
-    assert!(has_new_rows(shell, &home));
-    start(world, &home, 1);
-    world.wait_ready();
+    // A new cluster begins at the level of its version, although its company has signed a lower one.
+    replace_home(world, 1);
+    assert_restores(world);
+    assert!(restart_with_next_version(world));
 
-    replace_home(world);
+    replace_home(world, 0);
     let needs = format!("the backup needs feature level {}", NEWEST_LEVEL + 1);
     assert_fails(&restore(world, target, &[]), &needs);
-    finalize_and_restore(world);
+    assert!(!restart_with_next_version(world));
+    assert_fails(&restore(world, target, &[]), &needs);
+    shell.set("CLUSTER", HOME).run_until("upgrade#finalize", "feature level");
+    assert_restores(world);
 }
 
 #[test]
