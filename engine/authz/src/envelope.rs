@@ -306,8 +306,16 @@ mod tests {
                 Err(EnvelopeError::Level(_)) => "update",
                 Err(_) => "malformed",
             };
-            assert_eq!(case["custodian"], outcome, "{case}");
+            // The vectors describe a custodian of the oldest level, and this one has been updated.
+            if (OLDEST_LEVEL + 1..=NEWEST_LEVEL).contains(&e.level()) {
+                assert_eq!((case["custodian"].as_str(), outcome), (Some("update"), "read"));
+            } else {
+                assert_eq!(case["custodian"], outcome, "{case}");
+            }
         }
+        let next = NEWEST_LEVEL + 1;
+        let later = Envelope::unsigned(format!(r#"{{"level":{next},"payload":1}}"#));
+        assert_eq!(later.read_unsigned::<u8>("number"), Err(EnvelopeError::Level(next)));
     }
 
     #[test]

@@ -203,10 +203,6 @@ impl Nemesis for Upgrade {
     }
 
     fn inject(&mut self, cluster: &mut Cluster, nodes: &[usize], _: &mut Random) -> Injection {
-        if cluster.nodes.iter().all(|node| !node.upgraded) {
-            // New clusters start at their lowest level, which the next version may not support.
-            finalize_all(cluster)?;
-        }
         install(cluster, nodes, true)?;
         Ok("upgraded in turn".into())
     }

@@ -1,4 +1,4 @@
-//! Writes, edits, deletes and reads texts, in chats with and without timers.
+//! Writes, edits, deletes and reads texts, in chats with and without timers and admin lists.
 //!
 //! Each text is a unique number. At the end, every deletion must have destroyed its old keys.
 //!
@@ -17,6 +17,7 @@ use crate::workload::client::{ChatAccess, Client, Failure, Signer};
 use parking_lot::Mutex;
 use quorate_client::DeletionScope;
 use quorate_client::operation::PageLimit;
+use quorate_protocol::api::timers::{RemovedSetting, SetRemovedSetting};
 use quorate_protocol::api::{
     DeletionLevel, DeletionTarget, DeletionsQuery, Edit, EditMessage, GetDeletion, ListDeletions,
     PostDeletion, SubmitDeletion, Written, level_of,
@@ -41,6 +42,8 @@ struct Texts {
     /// By chat, the acknowledged texts that no operation has tried to remove.
     removable: BTreeMap<i64, Vec<i64>>,
     chats_with_timer: BTreeSet<i64>,
+    /// The chats whose admin list an operation has tried to turn on.
+    chats_with_list: BTreeSet<i64>,
 }
 
 pub struct Deletions {
@@ -66,6 +69,12 @@ impl Deletions {
         if ttl_s.is_some() && !self.texts.lock().chats_with_timer.contains(&key) {
             client.set_timer(&access, ttl_s).await.map_err(Failure::without_effect)?;
             self.texts.lock().chats_with_timer.insert(key);
+        }
+        if key % 2 == 0 && self.texts.lock().chats_with_list.insert(key) {
+            let set =
+                SetRemovedSetting { chat: access.id, body: RemovedSetting { keeps_removed: true } };
+            // A home below feature level 4 refuses this, and has the list anyway.
+            let _ = client.call(&access, &set).await;
         }
         Ok(access)
     }
@@ -96,11 +105,17 @@ impl Deletions {
         let statement = client.sign_deletion(&access, &DeletionTarget::new(what, &[id])).await?;
         let (chat, now) = (access.id, old % 4 != 0);
         let Some(new) = new else {
-            let body = PostDeletion { statement, now };
+            let body = PostDeletion { statement, now, keep_files: false };
             return client.call(&access, &SubmitDeletion { chat, body }).await.map(drop);
         };
         let idempotency_key = new_idempotency_key();
-        let body = Edit { idempotency_key, content: content(new).into(), former: statement, now };
+        let body = Edit {
+            idempotency_key,
+            content: content(new).into(),
+            former: statement,
+            now,
+            keep_files: false,
+        };
         let written = client.call(&access, &EditMessage { chat, id, revision, body }).await?;
         self.remember(key, new, written);
         Ok(())

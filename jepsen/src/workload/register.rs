@@ -74,6 +74,7 @@ impl Workload for Register {
             content: content(new).into(),
             former,
             now: false,
+            keep_files: false,
         };
         let edit = EditMessage { chat: access.id, id: MESSAGE, revision: message.revision, body };
         client.call(&access, &edit).await.map(|_| of.value.clone())

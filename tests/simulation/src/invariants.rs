@@ -63,6 +63,22 @@ impl World {
         }
     }
 
+    /// Checks that `output` has nothing that was stored before `user` came without history.
+    pub fn check_shows_nothing_earlier(&mut self, source: &str, user: UserNo, output: &str) {
+        for chat in 0..self.model.chats.len() {
+            let of_chat = &self.model.chats[chat];
+            let Some(&start_ms) = of_chat.starts_ms.get(&user) else { continue };
+            let is_earlier = |item: &&Item| item.stored_ms.is_some_and(|ms| ms <= start_ms);
+            let shown = of_chat.items.iter().filter(is_earlier).find(|i| output.contains(&i.text));
+            if let Some(item) = shown.filter(|_| !of_chat.is_forfeit) {
+                let (name, text) = (self.name(user), &item.text);
+                let what =
+                    format!("{source} shows {name} {text}, from before they joined chat {chat}");
+                self.violate(Invariant::Permission, Some(chat), what);
+            }
+        }
+    }
+
     /// Reads all messages of a chat and the names of its files, and checks what is shown.
     pub fn read_chat(&mut self, user: UserNo, chat: ChatNo) -> Reply {
         let id = self.chat_id(chat);
@@ -79,6 +95,7 @@ impl World {
             reply = Reply { text: reply.text + &files.text, began_ms: reply.began_ms, ..files };
         }
         self.check_deleted_is_hidden(&self.name(user), &reply.text, reply.began_ms);
+        self.check_shows_nothing_earlier("a read", user, &reply.text);
         reply
     }
 

@@ -101,6 +101,8 @@ pub struct Item {
     pub is_file: bool,
     pub author: UserNo,
     pub written_ms: u64,
+    /// When the home acknowledged its first revision, if it did.
+    pub stored_ms: Option<u64>,
     pub fate: Fate,
     /// The earliest and the latest time at which a timer ends it.
     pub expires_ms: [Option<u64>; 2],
@@ -163,9 +165,13 @@ pub struct Chat {
     pub members: BTreeSet<UserNo>,
     /// The users who may be members, with the creator.
     pub possible_members: BTreeSet<UserNo>,
+    /// For users who came without history, a time before their latest membership began.
+    pub starts_ms: BTreeMap<UserNo, u64>,
     pub admins: BTreeSet<UserNo>,
     /// Whether the creator has ever tried to appoint an admin.
     pub may_have_admins: bool,
+    /// Whether the creator has ever tried to turn the admin list on.
+    pub may_keep_removed: bool,
     /// Users whose membership may have ended since their inbox was last synced as a member.
     pub may_have_lost_mark: BTreeSet<UserNo>,
     /// It was created as a public group, and nobody has tried to make it private.
@@ -207,6 +213,11 @@ impl Chat {
     /// Whether `user` may have the right to read, as a member or as a subscriber.
     pub fn may_be_read_by(&self, user: UserNo) -> bool {
         self.may_have_subscribers || self.possible_members.contains(&user)
+    }
+
+    /// Whether anybody may be able to join, and so to read the history.
+    pub fn may_be_public(&self) -> bool {
+        self.is_public || self.may_have_subscribers
     }
 
     /// Withdraws the promise that the items which match `is_affected` are readable.

@@ -27,10 +27,11 @@ pub enum Invariant {
     /// After seven inspections, the custodians' stores have too few shares of its key. This holds
     /// against a hostile user or custodian. Exceptions:
     ///
-    /// - Admins read removed texts for 48 hours, and a legal hold delays the destruction.
+    /// - Admins who have turned their list on read removed texts for 48 hours.
+    /// - A legal hold delays the destruction.
     /// - A deletion waits for a new signature if it was cancelled, or delayed by faults for 60
     ///   days. It may also wait if its signer has lost rights or a device.
-    /// - A deletion that only hides waits for the next one in its epoch.
+    /// - A deletion that only hides waits for the next one in its epoch, or for a member's inbox.
     /// - A home with old disks can show content whose key still exists.
     /// - A restore may undo a deletion that was not followed by 15 seconds without a fault.
     Deletion,
@@ -40,6 +41,9 @@ pub enum Invariant {
     /// nothing, that a replaced home serves nobody, and that a drill takes no write. A revoked
     /// device counts after 11 minutes, when leases have ended. A home with old disks has the old
     /// members.
+    ///
+    /// An honest home shows a member without history nothing that was stored before it joined, and
+    /// admits no removed member with an earlier invite. Public chats are exempt from both.
     Permission,
     /// A home gets an old key only for dates that a user named, and no new key for a used mandate.
     ///

@@ -441,6 +441,15 @@ fn annotations_are_no_messages_and_disturb_nothing() {
 
 #[test]
 #[ignore = "slow"]
+fn a_new_member_gets_nothing_that_was_stored_before() {
+    let first = "send 1, upload 1, remove-member 1, add-member 1";
+    assert_all_take_effect(&format!("{first}, send 2, leave 1, join 1, search 1, export 1"));
+    let given = Some(("FAILPOINTS", "simulation::add_gives_history=return"));
+    simulate("--replay steps", &plan(1, first), given).assert_violates("permission");
+}
+
+#[test]
+#[ignore = "slow"]
 fn only_the_owner_of_a_stolen_phone_clears_a_chat_or_closes_an_account() {
     assert_all_take_effect(&format!(
         "send 1, {}, clear-chat 1, close-account 1",

@@ -15,13 +15,16 @@ use quorate_core::crypto::message::RecordKind;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::crypto::seal::RecipientPublic;
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::migration::{MigrationStep, apply_command};
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::types::DeviceId;
 use quorate_core::types::codec::{DECODE_BYTES_MAX, decode, encode};
 use quorate_core::types::kv::MemKv;
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::*;
+use quorate_core::version::{NEWEST_LEVEL, OLDEST_LEVEL};
 use quorate_home::command::*;
+use quorate_home::objects::{EditedFiles, RewrapUpload, SentFile, UploadStep};
 use quorate_home::{Command, HomeMachine, Proposal, Reply};
 use quorate_protocol::erasure::*;
 use quorate_protocol::peer::*;
@@ -165,6 +168,14 @@ pub(crate) fn custodian_request() -> Target {
         }),
         CustodianRequest::Abandon(AbandonRequest { home: home(), deployment, keys: vec![key(1)] }),
         CustodianRequest::Feed { since: 1 << 40 },
+        CustodianRequest::ConfirmDeletions(
+            key(1).chat,
+            vec![quorate_protocol::backup::DeletionCursor {
+                at_ms: 1,
+                hash: StatementHash([7; 32]),
+            }],
+        ),
+        CustodianRequest::AttestChat { chat: key(1).chat },
         CustodianRequest::Erase(EraseRequest {
             home: home(),
             deployment,
@@ -486,6 +497,8 @@ fn script() -> Vec<Command> {
     let (by, account) = (genesis.account, AccountId([7; 32]));
     let retired = RetiredKeyId { chat, epoch: KeyEpoch::Content(0), covers: 0, key_id: key.key_id };
     let profile = KeyRef { key_id: KeyId([5; 16]), ..key };
+    let blob = quorate_core::types::BlobId([6; 16]);
+    let sent = |message| vec![SentFile { message, blob, wrapped_key: None }];
     let mut script = vec![
         Command::SetPolicy(SetPolicy {
             canonical: policy.canonical(),
@@ -574,6 +587,23 @@ fn script() -> Vec<Command> {
             custodian: name("ch"),
             answers: erase_outcomes().into_iter().map(|outcome| (retired, outcome)).collect(),
         }),
+        Command::Moderation(ModerationStep::KeepRemoved { chat, by, keeps: true }),
+        Command::Upload(UploadStep::Rewrap(RewrapUpload {
+            blob,
+            key,
+            wrapped_key: rng.bytes(quorate_core::crypto::blob::WRAPPED_KEY_LEN),
+        })),
+        Command::WriteWithFiles(
+            WriteMessages { key, first: 3, records: vec![record(&mut rng, 3)] },
+            sent(3),
+        ),
+        Command::Deletion(DeletionStep::EditWithFiles(
+            Box::new(EditMessage { key, message: 1, revision: 1, record: record(&mut rng, 10) }),
+            deletion(DeletionScope::Former, vec![1]),
+            EditedFiles { sent: sent(1), dropped: vec![blob], keep: false },
+        )),
+        Command::Deletion(DeletionStep::RecordKeepingFiles(deletion(DeletionScope::Own, vec![1]))),
+        Command::Deletion(DeletionStep::Stalled(new)),
         Command::Deletion(DeletionStep::Record(deletion(DeletionScope::Clear, Vec::new()))),
         Command::Deletion(DeletionStep::DropGarbage),
         Command::Sweep,
@@ -608,17 +638,27 @@ fn proposal(i: usize, command: &Command) -> Vec<u8> {
     Proposal { now_ms: 1_800_000_000_000 + i as u64, command: command.clone() }.encode()
 }
 
+/// Returns the state of a new shard with this feature level.
+pub(crate) fn empty_shard(level: u32) -> MemKv {
+    let (mut kv, step) = (MemKv::default(), MigrationStep { level, rows_max: 0, bytes_max: 0 });
+    apply_command(&HomeMachine, &mut kv, Position::default(), &step.encode()).expect("memory");
+    kv
+}
+
 /// A committed command is applied by every node, whatever its bytes are: no
 /// panic, no store error, and the same state and reply each time.
 pub(crate) fn home_command() -> Target {
     let script = script();
     let corpus: Vec<Vec<u8>> = script.iter().enumerate().map(|(i, c)| proposal(i, c)).collect();
-    let mut states = vec![MemKv::default()];
-    for (i, bytes) in corpus.iter().enumerate() {
-        let mut kv = states.last().expect("there is one").clone();
-        let at = Position { term: 1, index: i as u64 + 1 };
-        HomeMachine.apply(&mut kv, at, bytes).expect("memory does not fail");
-        states.push(kv);
+    let mut states = Vec::new();
+    for level in OLDEST_LEVEL..=NEWEST_LEVEL {
+        states.push(empty_shard(level));
+        for (i, bytes) in corpus.iter().enumerate() {
+            let mut kv = states.last().expect("there is one").clone();
+            let at = Position { term: 1, index: i as u64 + 1 };
+            HomeMachine.apply(&mut kv, at, bytes).expect("memory does not fail");
+            states.push(kv);
+        }
     }
     let check = move |bytes: &[u8]| {
         let accepted = Proposal::decode(bytes).is_ok();

@@ -5,6 +5,7 @@ use ed25519_dalek::{Signer, SigningKey};
 use quorate_authz::officers::{DocumentHash, Statement, testkit as officers};
 use quorate_core::crypto::labels::SIGN_DESCRIPTOR;
 use quorate_core::types::StatementHash;
+use quorate_core::version::OLDEST_LEVEL;
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::charter::{Charter, Terms};
 use quorate_deployment::pki::descriptor::{Body, Descriptor, public_key};
@@ -46,7 +47,9 @@ fn member(role: ClusterRole, name: &str, seed: u8) -> Descriptor {
     let (dir, nodes) = (tempfile::tempdir().unwrap(), u64::from(role != ClusterRole::Authority));
     let real = testkit::entity(dir.path(), role, name, nodes).descriptor;
     let [identity_key, second, third] = [0, 1, 2].map(|n| public_key(&key(seed + n)));
-    let mut body = Body { ca_pem: CA_PEM.into(), identity_key, ..(*real).clone() };
+    // A real descriptor has the level of this version, which would change the signed bytes.
+    let mut body =
+        Body { ca_pem: CA_PEM.into(), identity_key, level: OLDEST_LEVEL, ..(*real).clone() };
     if let Some(period) = &mut body.first_period {
         (period.identity_key, period.log_key, period.witness_key) = (identity_key, second, third);
         period.until_ms = NOW_MS;

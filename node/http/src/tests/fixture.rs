@@ -92,6 +92,7 @@ fn show(id: ChatId, messages: &[Message], profile: bool) -> Chat {
         pending_until_ms: None,
         allows_subscribers: false,
         ttl_s: None,
+        keeps_removed: false,
         kind: "group".into(),
         public: false,
         epochs: 1,

@@ -63,6 +63,7 @@ fn object(id: BlobId, item: &Item) -> Object {
         name: item.request.name.clone(),
         media_type: item.request.media_type.clone(),
         seen_ttl_s: None,
+        message: None,
     }
 }
 

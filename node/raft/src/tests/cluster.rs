@@ -12,6 +12,8 @@ use crate::{GroupId, recover};
 use quorate_core::types::NodeId;
 use quorate_core::types::kv::{Kv, KvError};
 use quorate_core::types::machine::{Machine, Position};
+use quorate_core::types::table::Progress;
+use quorate_core::version::NEWEST_LEVEL;
 use quorate_deployment::config::{ClusterRole, RaftOptions};
 use quorate_deployment::pki::entity::Entity;
 use quorate_deployment::pki::{TrustStore, testkit};
@@ -171,12 +173,17 @@ impl World {
         ClusterNode { id, cluster, storage: Some(storage), stop, address }
     }
 
+    /// Starts all nodes, and waits for the migration steps that a new group proposes by itself.
     pub(super) async fn start_all(&mut self) -> Vec<ClusterNode> {
         let ids: Vec<NodeId> = self.seed.keys().copied().collect();
         let mut out = Vec::new();
         for id in ids {
             out.push(self.start(id).await);
         }
+        let is_migrated =
+            |group: Group| group.view(Progress::read).unwrap().unwrap().has_reached(NEWEST_LEVEL);
+        let groups = || out.iter().flat_map(|node| node.cluster.groups());
+        until("all groups have the newest level", || groups().all(is_migrated)).await;
         out
     }
 

@@ -1,11 +1,14 @@
 //! Changes of a chat's members, and what only its admins may do.
 
-use crate::deployment::{DAY_MS, HOUR_MS};
+use super::users::inbox::client_of;
+use crate::deployment::{CLIENT, DAY_MS, HOUR_MS};
 use crate::machine::now_ms;
 use crate::model::{ChatNo, Fate, PendingDeletion, UserNo};
+use crate::planted;
 use crate::violation::Invariant;
 use crate::world::World;
 use crate::world::commands::UNANNOUNCED;
+use quorate_protocol::api::timers::{RemovedSetting, SetRemovedSetting};
 
 /// Admins can read a removed text for 48 hours. The rest covers wrong clocks.
 const ADMIN_LIST_MS: u64 = 51 * HOUR_MS;
@@ -14,9 +17,19 @@ pub(super) fn pick_outsider(w: &mut World, chat: ChatNo) -> Option<UserNo> {
     w.pick_user(|m, user| user != m.chats[chat].creator && !m.chats[chat].members.contains(&user))
 }
 
-pub(super) fn record_entry(w: &mut World, chat: ChatNo, user: UserNo, is_done: bool) {
+/// Records an attempt to make `user` a member. Only a public chat gives a new member its history.
+pub(super) fn record_entry(
+    w: &mut World,
+    chat: ChatNo,
+    user: UserNo,
+    began_ms: u64,
+    is_done: bool,
+) {
     let chat = &mut w.model.chats[chat];
-    chat.possible_members.insert(user);
+    // A user who may be a member already keeps the earlier start.
+    if chat.possible_members.insert(user) && !chat.may_be_public() {
+        chat.starts_ms.insert(user, began_ms);
+    }
     chat.members.extend(is_done.then_some(user));
 }
 
@@ -32,24 +45,40 @@ fn record_exit(w: &mut World, chat: ChatNo, user: UserNo, is_done: bool) {
 pub fn add(w: &mut World) -> Option<()> {
     let chat = w.pick_group()?;
     let user = pick_outsider(w, chat)?;
-    add_to(w, chat, user)
+    add_to(w, chat, user)?;
+    w.read_chat(user, chat);
+    Some(())
 }
 
 pub fn add_to(w: &mut World, chat: ChatNo, user: UserNo) -> Option<()> {
     let (creator, account) = (w.model.chats[chat].creator, w.model.users[user].account.clone());
-    let reply = w.as_user(creator, format!("chat add {} {account}", w.chat_id(chat)));
-    record_entry(w, chat, user, reply.is_done);
+    let line = format!("chat add {} {account}{}", w.chat_id(chat), planted::history_option());
+    let reply = w.as_user(creator, line);
+    record_entry(w, chat, user, reply.began_ms, reply.is_done);
     w.tell_result(format!("{} adds {} to chat {chat}", w.name(creator), w.name(user)), &reply)
 }
 
+/// The creator removes a member, who sometimes tries to return with an earlier invite.
 pub fn remove(w: &mut World) -> Option<()> {
     let chat = w.pick_group()?;
     let user = w.pick_member(chat)?;
     let (creator, account) = (w.model.chats[chat].creator, w.model.users[user].account.clone());
+    let has_link = !w.model.chats[chat].may_be_public() && w.chance(0.5);
+    let link = has_link.then(|| invite(w, chat)).flatten();
     let reply = w.as_user(creator, format!("chat remove {} {account}", w.chat_id(chat)));
     w.check_removal(&reply, w.chat_id(chat).parse().unwrap(), account.parse().unwrap());
     record_exit(w, chat, user, reply.is_done);
-    w.tell_result(format!("{} removes {} from chat {chat}", w.name(creator), w.name(user)), &reply)
+    w.tell_result(
+        format!("{} removes {} from chat {chat}", w.name(creator), w.name(user)),
+        &reply,
+    )?;
+    if let Some(link) = link
+        && w.as_user(user, format!("chat join {link}")).is_done
+    {
+        let what = format!("{} returns with an invite from before the removal", w.name(user));
+        w.violate(Invariant::Permission, Some(chat), what);
+    }
+    Some(())
 }
 
 pub fn join(w: &mut World) -> Option<()> {
@@ -68,8 +97,10 @@ pub fn invite(w: &mut World, chat: ChatNo) -> Option<String> {
 
 pub fn join_with(w: &mut World, chat: ChatNo, user: UserNo, link: &str) -> Option<()> {
     let reply = w.as_user(user, format!("chat join {link}"));
-    record_entry(w, chat, user, reply.is_done);
-    w.tell_result(format!("{} joins chat {chat}", w.name(user)), &reply)
+    record_entry(w, chat, user, reply.began_ms, reply.is_done);
+    w.tell_result(format!("{} joins chat {chat}", w.name(user)), &reply)?;
+    w.read_chat(user, chat);
+    Some(())
 }
 
 pub fn leave(w: &mut World) -> Option<()> {
@@ -127,11 +158,34 @@ pub(super) fn change_timer(w: &mut World, chat: ChatNo, days: Option<u64>) -> Op
     w.tell_result(format!("the timer of chat {chat} is set to {time}"), &reply)
 }
 
+/// The creator turns a group's admin list on or off.
+pub(super) fn keep_removed(w: &mut World, chat: ChatNo, keeps_removed: bool) -> Option<()> {
+    let of_chat = &mut w.model.chats[chat];
+    of_chat.may_keep_removed |= keeps_removed;
+    let (keystore, home) = (w.model.users[of_chat.creator].keystore.clone(), of_chat.home);
+    let set = SetRemovedSetting {
+        chat: of_chat.id.parse().unwrap(),
+        body: RemovedSetting { keeps_removed },
+    };
+    let done =
+        w.run_process(CLIENT, async move { client_of(&keystore, home)?.call(&set).await.ok() });
+    let done = done.flatten().map(drop);
+    let state = if keeps_removed { "on" } else { "off" };
+    let end = if done.is_some() { "" } else { ", which fails" };
+    w.tell(format!("the creator turns the admin list of chat {chat} {state}{end}"));
+    done
+}
+
+/// The creator reads the admin list, and sometimes changes its setting afterwards.
 pub fn read_removed(w: &mut World) -> Option<()> {
     let chat = w.pick_group()?;
     let reply = w.as_user(w.model.chats[chat].creator, format!("chat removed {}", w.chat_id(chat)));
     let result = w.tell_result(format!("the creator reads the admin list of chat {chat}"), &reply);
-    w.check_deleted_is_hidden("an admin", &reply.text, now_ms() - ADMIN_LIST_MS);
+    let listed_ms = if w.model.chats[chat].may_keep_removed { ADMIN_LIST_MS } else { 0 };
+    w.check_deleted_is_hidden("an admin", &reply.text, now_ms() - listed_ms);
+    if let Some(keeps_removed) = w.pick([None, Some(true), Some(false)]).flatten() {
+        keep_removed(w, chat, keeps_removed);
+    }
     result
 }
 

@@ -13,6 +13,8 @@ use crate::world::World;
 use crate::world::nemesis::Rates;
 
 /// Starts all nodes, and creates three users, who have a group at each home.
+///
+/// Only the first group has an admin list.
 pub fn set_up(w: &mut World) -> Option<()> {
     w.start_nodes(&w.all_hosts());
     wait_until_ready(w)?;
@@ -33,7 +35,7 @@ pub fn set_up(w: &mut World) -> Option<()> {
         w.as_user(chat, format!("message send {} welcome", w.chat_id(chat))).field("id")?;
         (0..3).filter(|user| *user != chat).try_for_each(|user| members::add_to(w, chat, user))?;
     }
-    Some(())
+    members::keep_removed(w, 0, true)
 }
 
 pub fn wait(w: &mut World) -> Option<()> {

@@ -20,12 +20,13 @@ use quorate_home::command::{
     ChatStatement, DeletionStep, EditMessage, ModerationStep, NewRecord, RecordDeletion,
     WriteMessages,
 };
-use quorate_home::deletion::read::{end_of_hidden, page_for};
 use quorate_home::deletion::{pending, plan};
 use quorate_home::objects::{
-    ABOUT_BYTES_MAX, BeginUpload, ChunksStored, CompleteUpload, ObjectRef, UploadReply, UploadStep,
+    ABOUT_BYTES_MAX, BeginUpload, ChunksStored, CompleteUpload, ObjectRef, SentFile, UploadReply,
+    UploadStep,
 };
-use quorate_home::rows::record_kind;
+use quorate_home::rows::{has_level_4, record_kind};
+use quorate_home::view::View;
 use quorate_home::{
     BATCH_ITEMS_MAX, Command, IDEMPOTENCY_KEY_BYTES_MAX, Reply, SEALED_BYTES_MAX,
     WRITE_RECORDS_MAX, read,
@@ -69,7 +70,7 @@ impl World {
         chat
     }
 
-    /// Makes a group or a dialogue in which account 1 is an admin.
+    /// Makes a group or a dialogue in which account 1 is an admin. Some groups have an admin list.
     fn shared_chat(&mut self) -> ChatId {
         let account = self.account(1);
         if self.rng.random() {
@@ -81,6 +82,10 @@ impl World {
             0,
             ChatChange::Add { account, role: Role::Admin, from_epoch: 0, history: true },
         );
+        if self.read(has_level_4) && self.rng.random() {
+            let step = ModerationStep::KeepRemoved { chat, by: account, keeps: true };
+            assert_eq!(self.at_home(Command::Moderation(step)), Reply::Done);
+        }
         chat
     }
 
@@ -143,6 +148,16 @@ impl World {
                 self.try_write(chat, by, (count - done).min(WRITE_RECORDS_MAX as u64), bytes);
             assert!(matches!(reply, Reply::Written(_)), "{reply:?}");
         }
+    }
+
+    /// Sends a message of account 0 that names its file, and returns the message's id.
+    fn send_file(&mut self, chat: ChatId, blob: BlobId) -> u64 {
+        let (key, first) = (self.writable_key(chat, 2), self.chat(chat).next);
+        let messages = WriteMessages { key, first, records: vec![self.record(0, 40)] };
+        let files = vec![SentFile { message: first, blob, wrapped_key: None }];
+        let reply = self.at_home(Command::WriteWithFiles(messages, files));
+        assert!(matches!(reply, Reply::Written(_)), "{reply:?}");
+        first
     }
 
     fn submitted(&self, by: u64, statement: Envelope) -> RecordDeletion {
@@ -277,8 +292,8 @@ pub fn hide_every_second_message(w: &mut World) {
             }
         }
         let account = w.account(by);
-        let end = w.read(|kv| end_of_hidden(kv, &chat, &account, 1));
-        assert_eq!(w.read(|kv| page_for(kv, &chat, &account, 1..end, 9, read::headers)), []);
+        let end = w.read(|kv| View::of(kv, &chat, &account)?.end_of_hidden(1));
+        assert_eq!(w.read(|kv| View::of(kv, &chat, &account)?.page(1..end, 9, read::headers)), []);
     }
     w.work();
 }
@@ -373,7 +388,9 @@ pub fn upload(w: &mut World) {
             wrapped_key: vec![1; WRAPPED_KEY_LEN],
             about: vec![1; ABOUT_BYTES_MAX],
         };
-        w.at_home(Command::Upload(UploadStep::Begin(begin)));
+        let is_for_message = w.read(has_level_4) && w.rng.random();
+        let step = if is_for_message { UploadStep::BeginForMessage } else { UploadStep::Begin };
+        w.at_home(Command::Upload(step(begin)));
         let upload = ObjectRef { chat, blob };
         for batch in
             Vec::from_iter((0..chunks).map(|index| (index, [1; 16]))).chunks(BATCH_ITEMS_MAX)
@@ -391,8 +408,13 @@ pub fn upload(w: &mut World) {
             w.at_home(Command::Upload(UploadStep::Complete(complete))),
             Reply::Upload(UploadReply::Complete)
         );
+        let message = (is_for_message && w.rng.random()).then(|| w.send_file(chat, blob));
         if w.rng.random() {
-            w.delete((chat, 0, Own), |d| d.objects = vec![blob]);
+            w.delete((chat, 0, Own), |d| match message {
+                Some(id) => d.messages = vec![id],
+                None => d.objects = vec![blob],
+            });
+            assert!(w.read(|kv| read::object(kv, &upload)).is_none());
         }
     }
     w.work();

@@ -1,6 +1,7 @@
 //! The work of an honest home's leader: new keys, erasures, sweeps and restores.
 
 use super::world::{CA, DAY_MS, World, home};
+use crate::codec::empty_shard;
 use quorate_core::crypto::message::record_keys::ListItem;
 use quorate_core::types::{
     ChatId, EpochNo, KeyEpoch, KeyId, KeyTerms, PROFILE_EPOCH, RequestId, SessionId,
@@ -200,7 +201,7 @@ impl World {
 
     /// Loads a backup into an empty shard, and compares the rows.
     pub fn check_restore(&mut self) {
-        let saved = std::mem::take(&mut self.shard);
+        let saved = std::mem::replace(&mut self.shard, empty_shard(self.level));
         let restore = |step| Command::Backup(BackupStep::Restore(1, step));
         self.at_home(restore(RestoreStep::Begin));
         let (mut after, mut number) = (Vec::new(), 0);

@@ -14,6 +14,7 @@ mod leader;
 mod parties;
 mod world;
 
+use quorate_core::version::{NEWEST_LEVEL, OLDEST_LEVEL};
 use rand::seq::SliceRandom;
 use world::World;
 
@@ -47,7 +48,8 @@ fn no_party_stops_a_state_machine_or_stores_more_than_it_pays() {
         println!(
             "reproduce: QUORATE_FUZZ_SEED={seed} QUORATE_FUZZ_FROM={run} QUORATE_FUZZ_ITERATIONS=1"
         );
-        let (mut w, mut steps) = (World::new(seed.wrapping_add(run)), STEPS);
+        let level = if run % 2 == 0 { NEWEST_LEVEL } else { OLDEST_LEVEL };
+        let (mut w, mut steps) = (World::new(seed.wrapping_add(run), level), STEPS);
         steps.shuffle(&mut w.rng);
         for (name, step) in steps {
             let (stored, paid) = w.measure(step);

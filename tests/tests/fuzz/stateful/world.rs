@@ -1,5 +1,6 @@
 //! One shard and one custodian in memory, and the bytes that accounts have paid them.
 
+use crate::codec::empty_shard;
 use quorate_authz::budget::{ACCOUNT_BUDGET, HOUR_MS, RELEASE_BYTES, STATEMENT_BUDGET, Spender};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::{
@@ -58,6 +59,8 @@ pub struct World {
     pub rng: ChaCha20Rng,
     pub now_ms: u64,
     pub shard: MemKv,
+    /// The shard's feature level.
+    pub level: u32,
     pub custodian: MemKv,
     /// Two of three. `ch` is the real one, and the others answer like it.
     pub policy: Policy,
@@ -71,14 +74,15 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64) -> Self {
+    pub fn new(seed: u64, level: u32) -> Self {
         let names = ["br", "ch", "is"].map(|name| name.parse().unwrap());
         let children = names.clone().map(Structure::Leaf).into();
         let identities = names.clone().into_iter().zip([[1; 32], [2; 32], [3; 32]]).collect();
         let mut w = Self {
             rng: ChaCha20Rng::seed_from_u64(seed),
             now_ms: T0,
-            shard: MemKv::default(),
+            shard: empty_shard(level),
+            level,
             custodian: MemKv::default(),
             policy: Policy::new(Structure::Gate { threshold: 2, children }, identities).unwrap(),
             accounts: Vec::new(),

@@ -54,7 +54,7 @@ fn a_charter_is_complete_and_its_members_signed_their_parts() {
 #[test]
 fn a_level_needs_every_member_that_is_not_lost_and_never_goes_down() {
     let (dir, _, _, first) = founded();
-    let level = first.level + 1;
+    let level = first.members["sg"].level + 1;
     let raise = |terms: &mut Terms| {
         terms.level = level;
         for member in terms.members.values_mut().filter(|member| member.id != "sg") {

@@ -25,13 +25,30 @@ pub fn client_of(keystore: &str, home: &str) -> Option<Client> {
     deployment.client(Some(signer)).ok()
 }
 
-/// A user looks at the inbox, and a device of theirs catches up from the rows that it has kept.
+/// A device of a user catches up from the rows that it has kept, and the user looks at the inbox.
 pub fn open_inbox(w: &mut World) -> Option<()> {
     let user = w.pick_user(|_, _| true)?;
+    let mut is_synced = true;
+    for home in w.homes() {
+        let inbox = sync_device(w, user, home);
+        is_synced &= inbox.is_some();
+        note_finisher(w, user, home, inbox.as_ref());
+    }
     let reply = w.as_user(user, "inbox --limit 1000");
     w.tell_result(format!("{} opens the inbox", w.name(user)), &reply)?;
     w.check_has_chats("inbox", user, &reply);
-    w.homes().into_iter().try_for_each(|home| sync_device(w, user, home).map(drop))
+    w.check_shows_nothing_earlier("the inbox", user, &reply.text);
+    is_synced.then_some(())
+}
+
+/// Records the chats in which `quorate inbox` may finish a deletion. Without rows, any may have one.
+fn note_finisher(w: &mut World, user: UserNo, home: &'static str, inbox: Option<&Inbox>) {
+    for chat in w.model.chats_of(home).filter(|chat| chat.possible_members.contains(&user)) {
+        let id: ChatId = chat.id.parse().unwrap();
+        if inbox.is_none_or(|inbox| inbox.row(&id).is_some_and(|row| row.unfinished_deletion)) {
+            chat.deleters.insert(user);
+        }
+    }
 }
 
 /// A member marks some message as read, which may be before the present mark.

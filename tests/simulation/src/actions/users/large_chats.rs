@@ -3,6 +3,7 @@
 use super::{create_with, pick_home_for, pick_item, send_as};
 use crate::actions::hostile::intrude;
 use crate::actions::members::{pick_outsider, record_entry};
+use crate::machine::now_ms;
 use crate::model::{ChatNo, UserNo};
 use crate::violation::Invariant;
 use crate::world::World;
@@ -60,8 +61,8 @@ pub fn subscribe(w: &mut World) -> Option<()> {
 pub fn subscriber_sends(w: &mut World) -> Option<()> {
     let chat = pick_subscribed(w)?;
     let user = pick_stranger(w, chat)?;
-    let sent = send_as(w, chat, user);
-    record_entry(w, chat, user, sent.is_some());
+    let (began_ms, sent) = (now_ms(), send_as(w, chat, user));
+    record_entry(w, chat, user, began_ms, sent.is_some());
     sent
 }
 
@@ -97,7 +98,7 @@ pub fn add_many(w: &mut World) -> Option<()> {
     let blockers = reply.json()["blockers"].to_string();
     for user in users {
         if !blockers.contains(&w.model.users[user].account) {
-            record_entry(w, chat, user, reply.is_done);
+            record_entry(w, chat, user, reply.began_ms, reply.is_done);
         }
     }
     let names = users.map(|user| w.name(user)).join(" and ");

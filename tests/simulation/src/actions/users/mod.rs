@@ -128,6 +128,7 @@ pub(super) fn record(
     chat.items.push(Item {
         is_file: text.starts_with("file"),
         text,
+        stored_ms: id.is_some().then(now_ms),
         id,
         author,
         written_ms: now_ms(),
@@ -247,6 +248,9 @@ pub fn delete_for_me(w: &mut World) -> Option<()> {
     let user = w.pick_member(chat)?;
     let (item, id) = pick_item(w, chat, |item| !item.is_file)?;
     let reply = w.as_user(user, format!("message delete {} {id} --for-me", w.chat_id(chat)));
+    // In a dialogue, the command then has the epoch's key replaced.
+    let of_chat = &mut w.model.chats[chat];
+    of_chat.deleters.extend((!of_chat.is_group).then_some(user));
     w.tell_result(
         format!("{} hides {} in chat {chat} from their own view", w.name(user), item.text),
         &reply,
@@ -264,6 +268,7 @@ pub(super) fn export_of(w: &mut World, user: UserNo) -> Option<()> {
     let result = w.tell_result(format!("{} exports the account", w.name(user)), &reply);
     let exported = String::from_utf8_lossy(&read_all_files(Path::new(&dir))).into_owned();
     w.check_deleted_is_hidden("an export", &exported, reply.began_ms);
+    w.check_shows_nothing_earlier("an export", user, &exported);
     if reply.is_whole {
         w.check_has_messages("an export", user, &exported, reply.began_ms);
     }

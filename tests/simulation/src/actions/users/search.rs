@@ -26,6 +26,7 @@ pub fn search(w: &mut World) -> Option<()> {
     w.tell_result(format!("{name} searches chat {chat}"), &absent)?;
     let shown = w.as_user(user, format!("search {WORD} --chat {id} --limit 1000 {ALL_DATES}"));
     w.check_deleted_is_hidden(&format!("a search of {name}"), &shown.text, shown.began_ms);
+    w.check_shows_nothing_earlier("a search", user, &shown.text);
     let history = w.read_chat(user, chat);
     if !history.is_done {
         return Some(());
@@ -65,6 +66,7 @@ pub fn search_everywhere(w: &mut World) -> Option<()> {
         (w.name(user), w.as_user(user, format!("search {WORD} --limit 1000 {ALL_DATES}")));
     let result = w.tell_result(format!("{name} searches all chats"), &reply);
     w.check_deleted_is_hidden(&format!("a search of {name}"), &reply.text, reply.began_ms);
+    w.check_shows_nothing_earlier("a search", user, &reply.text);
     if reply.is_whole && reply.json()["complete"] == true {
         w.check_has_messages("a search", user, &reply.text, reply.began_ms);
     }
