@@ -202,7 +202,7 @@ impl World {
             // Any other mandate must finish by itself.
             let of_chat = &self.model.chats[chat];
             let may_be_void = of_chat.may_have_lost_rights.contains(&user) || ends_ms < now_ms();
-            if may_be_void && waits_for.contains("an admin can retry") {
+            if may_be_void && waits_for.contains("a member can retry") {
                 let creator = of_chat.creator;
                 self.as_user(creator, format!("deletion retry {chat_id} --yes {ALL_DATES}"));
             }
