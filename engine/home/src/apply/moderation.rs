@@ -4,6 +4,7 @@
 use crate::apply::context::Context;
 use crate::apply::rights;
 use crate::command::{ModerationStep, Reply};
+use crate::limits::ADMIN_LIST_MS;
 use crate::limits::OPERATOR_NAME_BYTES_MAX;
 use crate::moderation::{COUNTED_MS, exclusion, has_blocked, is_ban_in_force, is_banned, takedown};
 use crate::quota::{self, SMALL_ROW_BYTES};
@@ -107,7 +108,12 @@ fn keep_removed(cx: &mut Context<'_>, chat: ChatId, by: AccountId, keeps: bool) 
             let why = "only a group or channel can keep removed texts for its admins";
             return Ok(Reply::refused(StatementCode::FixedMembers, why, None));
         }
-        true => table::KEEPS_REMOVED.insert(cx.kv, chat)?,
+        true if table::KEEPS_REMOVED.contains(cx.kv, chat)? => {}
+        true => {
+            let has_earlier = table::REMOVED_TEXT.under(chat).any(cx.kv)?;
+            let earlier_end_ms = if has_earlier { cx.now.saturating_add(ADMIN_LIST_MS) } else { 0 };
+            table::KEEPS_REMOVED.put(cx.kv, chat, &earlier_end_ms)?;
+        }
         false => table::KEEPS_REMOVED.delete(cx.kv, chat)?,
     }
     Ok(Reply::Done)

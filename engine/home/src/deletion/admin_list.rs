@@ -63,6 +63,11 @@ pub fn next_text(kv: &dyn KvRead, chat: &ChatId, after: TextId) -> KvResult<Opti
     Ok(table::REMOVED.get(kv, key)?.map(|removed| ListedText { id, record, removed }))
 }
 
+/// Whether a text may have been removed before the list was last turned on. It then stays closed.
+pub fn is_of_earlier_list(kv: &dyn KvRead, chat: &ChatId, text: &ListedText) -> KvResult<bool> {
+    Ok(table::KEEPS_REMOVED.get(kv, chat)?.is_some_and(|end_ms| text.removed.until_ms < end_ms))
+}
+
 /// Each record key is a list of its own, so that a text can be opened without the others.
 fn binding(deployment: DeploymentId, chat: ChatId, epoch: KeyEpoch, key_id: KeyId) -> ListBinding {
     ListBinding { deployment, chat, epoch, key_id, part: 0, parts: 1, removals: 0 }

@@ -476,6 +476,12 @@ impl Plan {
             None => waiting.extend(unnamed.reverse().keys(kv, read_max)?.iter().map(|key| key.1)),
         }
         for epoch in waiting {
+            if table::UNFINISHED
+                .get(kv, (s.chat, epoch))?
+                .is_some_and(|row| !row.is_known_to(&s.account))
+            {
+                continue;
+            }
             match s.closed_date(kv, epoch)? {
                 None if self.epochs.len() < most => _ = self.epochs.insert(epoch),
                 // Only a retry reports the dates that other people's deletions wait for.

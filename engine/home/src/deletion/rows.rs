@@ -91,6 +91,11 @@ pub struct UnfinishedRow {
 }
 
 impl UnfinishedRow {
+    /// Whether `account` may learn that the epoch waits.
+    pub(crate) fn is_known_to(&self, account: &AccountId) -> bool {
+        self.is_shared || self.secret.iter().any(|id| id.account == *account)
+    }
+
     pub(crate) fn add(&mut self, cause: Cause) {
         match cause {
             Cause::Unsigned => self.is_shared = true,

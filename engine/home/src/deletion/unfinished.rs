@@ -39,9 +39,9 @@ fn waiting(kv: &dyn KvRead, chat: &ChatId, account: &AccountId) -> KvResult<Vec<
             found.push(Vec::new());
             continue;
         };
-        let own = causes.secret.into_iter().find(|id| id.account == *account);
-        if causes.is_shared || own.is_some() {
-            found.push(own.into_iter().chain(causes.shared).collect());
+        if causes.is_known_to(account) {
+            let own = causes.secret.into_iter().filter(|id| id.account == *account);
+            found.push(own.chain(causes.shared).collect());
         }
     }
     Ok(found)

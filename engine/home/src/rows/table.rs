@@ -658,8 +658,8 @@ quorate_core::tables! {
 
     // ---- The admin list
 
-    /// The chats that have turned the list on.
-    pub KEEPS_REMOVED: Table<ChatId, Nothing> = Table::new(0xc7, "keeps-removed"), {
+    /// The chats that have turned the list on. Texts that end before the value are from an earlier list.
+    pub KEEPS_REMOVED: Table<ChatId, WallMs> = Table::new(0xc7, "keeps-removed"), {
         owner: Owner::chat(),
         backup: Backup::included(),
         expiry: Expiry::never(),

@@ -3,6 +3,7 @@
 use super::fixtures::*;
 use crate::command::*;
 use crate::rows::{LeafState, table};
+use crate::view::View;
 use crate::{EPOCH_AGE_MS_MAX, EPOCH_RECORDS_MAX, HomeMachine, IDEMPOTENCY_MS_MAX, read};
 use quorate_core::policy::Margins;
 use quorate_core::types::kv::MemKv;
@@ -233,11 +234,14 @@ fn writes_are_all_or_none_and_need_the_next_id_and_the_open_key() {
     kind.kind = quorate_core::crypto::message::RecordKind::Profile;
     let reply = shard.apply(30, write(key, 1, vec![kind]));
     assert!(matches!(reply, Reply::Invalid { .. }));
-    assert_eq!(read::page(&before, &key.chat, 0, 9), read::page(&shard.kv, &key.chat, 0, 9));
+    assert_eq!(
+        View::of_all(&before, &key.chat).records(0, 9),
+        View::of_all(&shard.kv, &key.chat).records(0, 9)
+    );
     let ok = shard.apply(31, write(key, 1, vec![record(1, "x", 1), record(2, "y", 2)]));
     assert_eq!(written(ok), vec![(1, 0, 31, Repeat::First), (2, 0, 31, Repeat::First)]);
     let ids: Vec<u64> =
-        read::page(&shard.kv, &key.chat, 1, 9).unwrap().iter().map(|r| r.0).collect();
+        View::of_all(&shard.kv, &key.chat).records(1, 9).unwrap().iter().map(|r| r.0).collect();
     assert_eq!(ids, vec![1, 2]);
 }
 

@@ -5,7 +5,7 @@ use crate::command::{
     SealedLeaf, SetPolicy, SplitLeaf, WriteMessages,
 };
 use crate::objects::UploadStep;
-use crate::{apply, read};
+use crate::{HomeMachine, apply, read};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatGenesis, ChatKind, ChatPayload};
@@ -13,6 +13,7 @@ use quorate_core::crypto::labels::SIGN_MEMBERSHIP;
 use quorate_core::crypto::message::RecordKind;
 use quorate_core::crypto::seal::{Receiver, RecipientKey, ShareBinding, deal_info};
 use quorate_core::crypto::sign::SigningKey;
+use quorate_core::migration::{MigrationStep, apply_command};
 use quorate_core::policy::{Margins, Policy};
 use quorate_core::sharing;
 use quorate_core::types::kv::MemKv;
@@ -21,6 +22,7 @@ use quorate_core::types::{
     AccountId, ChatId, CustodianId, DeploymentId, DeviceId, KeyEpoch, KeyId, KeyTerms, Nonce,
     PROFILE_EPOCH, PublicKey, Secret, SessionId, Share, Structure, WallMs,
 };
+use quorate_core::version::NEWEST_LEVEL;
 use quorate_protocol::peer::{KeyRef, SealSession, SealedItem, SealingKeyStatement, StoreOutcome};
 use rand_chacha::ChaCha20Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,6 +73,17 @@ pub struct Shard {
 
 impl Shard {
     pub fn new(margins: Margins) -> Self {
+        let mut shard = Self::at_level_3(margins);
+        shard.upgrade();
+        shard
+    }
+    /// Raises the feature level to the newest one, and migrates all rows.
+    pub fn upgrade(&mut self) {
+        let step = MigrationStep { level: NEWEST_LEVEL, rows_max: u32::MAX, bytes_max: u32::MAX };
+        let at = Position { term: 1, index: self.index };
+        apply_command(&HomeMachine, &mut self.kv, at, &step.encode()).unwrap();
+    }
+    pub fn at_level_3(margins: Margins) -> Self {
         let mut shard = Self::default();
         let canonical = policy().canonical();
         let set = Command::SetPolicy(SetPolicy { canonical, margins });
@@ -90,9 +103,15 @@ impl Shard {
     /// Gives the present time to the command's content, if that has the time 0.
     pub fn proposal(&self, now_ms: WallMs, mut command: Command) -> Proposal {
         let times = match &mut command {
-            Command::WriteMessages(c) => c.records.iter_mut().map(|r| &mut r.at_ms).collect(),
-            Command::Deletion(DeletionStep::Edit(c, _)) => vec![&mut c.record.at_ms],
-            Command::Upload(UploadStep::Begin(c)) => vec![&mut c.at_ms],
+            Command::WriteMessages(c) | Command::WriteWithFiles(c, _) => {
+                c.records.iter_mut().map(|r| &mut r.at_ms).collect()
+            }
+            Command::Deletion(DeletionStep::Edit(c, _) | DeletionStep::EditWithFiles(c, ..)) => {
+                vec![&mut c.record.at_ms]
+            }
+            Command::Upload(UploadStep::Begin(c) | UploadStep::BeginForMessage(c)) => {
+                vec![&mut c.at_ms]
+            }
             _ => Vec::new(),
         };
         for at_ms in times.into_iter().filter(|at_ms| **at_ms == 0) {

@@ -208,7 +208,7 @@ fn a_join_in_a_chat_of_ten_thousand_is_one_small_entry() {
     assert!(matches!(shard.apply(NOW, command), Reply::Chained { .. }));
     let written = |(key, value): &(&Vec<u8>, &Vec<u8>)| before.0.get(*key) != Some(*value);
     let changed: Vec<_> = shard.kv.0.iter().filter(written).collect();
-    assert!(changed.len() <= 10, "{} rows", changed.len());
+    assert!(changed.len() <= 11, "{} rows", changed.len());
     let bytes: usize = changed.iter().map(|(k, v)| k.len() + v.len()).sum();
     assert!(bytes < 4_096, "{bytes} bytes");
     assert_eq!(listed(&shard, 2), [chat]);

@@ -2,6 +2,7 @@
 
 use super::fixtures::*;
 use crate::command::*;
+use crate::view::View;
 use crate::{HomeMachine, read};
 use proptest::prelude::*;
 use quorate_core::types::kv::MemKv;
@@ -307,7 +308,7 @@ impl Run {
             prop_assert_eq!(row.open.map(|o| o.key_id), model.open.map(|k| KeyId([k; 16])));
             prop_assert_eq!(row.last, model.last.map(|(e, k)| (e, KeyId([k; 16]))));
             prop_assert_eq!(row.intent.map(|i| i.1), model.intent.map(|k| KeyId([k; 16])));
-            let page = read::page(&self.shard.kv, chat, 0, 1000).unwrap();
+            let page = View::of_all(&self.shard.kv, chat).records(0, 1000).unwrap();
             let page: Vec<_> = page.iter().map(|(_, r)| (r.revision, r.sealed[0])).collect();
             prop_assert_eq!(&page, &model.records);
         }

@@ -8,6 +8,7 @@ use crate::objects::{
     UPLOADS_OF_DEVICE_MAX, UploadReply, UploadStep,
 };
 use crate::rows::table;
+use crate::view::View;
 use crate::{EPOCH_RECORDS_MAX, apply, read};
 use proptest::prelude::*;
 use quorate_core::crypto::blob::{Layout, WRAPPED_KEY_LEN};
@@ -74,10 +75,19 @@ fn complete(shard: &mut Shard, now: u64, upload: ObjectRef, changes: u64, chunks
 /// Stores a whole object of account 1.
 pub(super) fn upload(shard: &mut Shard, now: u64, key: KeyRef, n: u8) -> BlobId {
     let at = of(key.chat, n);
-    assert_eq!(begin(shard, now, new(key, n, &n.to_string(), 1)), begun(n, false));
-    store(shard, now, at, &[(0, 1)]);
-    assert_eq!(complete(shard, now, at, 1, 1), Reply::Upload(UploadReply::Complete));
+    assert_eq!(begin(shard, now, small(key, n)), begun(n, false));
+    assert_eq!(finish_small(shard, now, at), Reply::Upload(UploadReply::Complete));
     at.blob
+}
+
+/// An upload of one chunk.
+pub(super) fn small(key: KeyRef, n: u8) -> BeginUpload {
+    new(key, n, &n.to_string(), 1)
+}
+
+pub(super) fn finish_small(shard: &mut Shard, now: u64, at: ObjectRef) -> Reply {
+    store(shard, now, at, &[(0, 1)]);
+    complete(shard, now, at, 1, 1)
 }
 
 fn begun(n: u8, repeated: bool) -> Reply {
@@ -120,8 +130,11 @@ fn an_upload_becomes_an_object_when_its_manifest_is_of_the_chunks_that_are_there
     }
     let object = read::object(&shard.kv, &at).unwrap().unwrap();
     assert_eq!((object.header.at_ms, object.header.epoch), (30, 0));
-    assert_eq!(read::objects(&shard.kv, &key.chat, None, 9).unwrap().rows, [(at.blob, object)]);
-    assert_eq!(read::objects(&shard.kv, &key.chat, Some(&at.blob), 9).unwrap().rows, []);
+    assert_eq!(
+        View::of_all(&shard.kv, &key.chat).objects(None, 9).unwrap().rows,
+        [(at.blob, object)]
+    );
+    assert_eq!(View::of_all(&shard.kv, &key.chat).objects(Some(&at.blob), 9).unwrap().rows, []);
     assert_eq!(read::chunks(&shard.kv, &at, 0, 9).unwrap(), [(0, [4; 16]), (1, [6; 16])]);
     assert_eq!(read::tag(&shard.kv, &at, 1).unwrap(), Some([6; 16]));
     assert_eq!(read::tag(&shard.kv, &at, 2).unwrap(), None);
@@ -346,7 +359,7 @@ proptest! {
                 let chunks: Vec<_> = known.chunks.iter().map(|(i, t)| (*i, [*t; 16])).collect();
                 prop_assert_eq!(found, chunks);
             }
-            let objects = read::objects(&shard.kv, &key.chat, None, 99).unwrap().rows.len();
+            let objects = View::of_all(&shard.kv, &key.chat).objects(None, 99).unwrap().rows.len();
             prop_assert_eq!(objects, model.values().filter(|k| k.ends.is_none()).count());
         }
         // Replay the serialised commands on another node.

@@ -24,7 +24,7 @@ use quorate_protocol::peer::StatementRefused;
 use std::collections::BTreeSet;
 
 /// Accounts of one statement that the custodians are asked about at a time.
-const CHECKS_AT_ONCE: usize = 16;
+const CHECKS_AT_ONCE: usize = 64;
 
 impl LeaderOperation for ListMembers {
     type Reply = Members;

@@ -2,7 +2,7 @@
 
 use super::calls::as_received;
 use super::deletions::{of_messages, submit};
-use super::fixtures::{content, until};
+use super::fixtures::content;
 use super::world::{World, append, caller};
 use quorate_core::types::ChatId;
 use quorate_home::read;
@@ -56,9 +56,8 @@ async fn only_a_reader_that_asks_gets_annotations_and_they_go_with_their_target(
     assert!(w.home().edit(caller(), chat, 2, 0, ("e".into(), content("z"))).await.is_err());
 
     let deletion = submit(&w, &of_messages(chat, &[1]), false).await.unwrap();
-    assert!(deletion.not_covered[0].contains("no key is replaced"));
+    assert!(deletion.not_covered.is_empty());
     assert_eq!(listed(&w, chat, true).await, all[2..]);
     let shard = w.home().parts.cx.shard(&chat);
-    let is_dropped = || shard.view(|kv| read::header(kv, &chat, 2)).unwrap().is_none();
-    until("the annotation is dropped", 60_000, is_dropped).await;
+    assert!(shard.view(|kv| read::header(kv, &chat, 2)).unwrap().is_none());
 }

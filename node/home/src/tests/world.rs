@@ -11,10 +11,12 @@ use crate::shard::{Leading, Members, ShardGroup};
 use crate::{Home, HomeConfig, OperationError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
+use quorate_core::migration::{MigrationStep, apply_command};
 use quorate_core::policy::{Margins, NamedPolicy};
 use quorate_core::types::kv::{Kv, KvError, KvRead, MemKv, Row};
 use quorate_core::types::machine::{Machine, Position};
 use quorate_core::types::{ChatId, CustodianId, HomeId, NodeId, codec};
+use quorate_core::version::NEWEST_LEVEL;
 use quorate_deployment::config::ClusterRole;
 use quorate_deployment::pki::Descriptor;
 use quorate_home::HomeMachine;
@@ -291,9 +293,12 @@ impl World {
             async |id: CustodianId| (id.clone(), TestCustodian::start(id, dir.path()).await);
         let custodians = join_all(policy().custodians().into_iter().map(start)).await;
         let net = Arc::new(Net { custodians: custodians.into_iter().collect(), ..Net::default() });
+        let mut kv = MemKv::default();
+        let step = MigrationStep { level: NEWEST_LEVEL, rows_max: 1, bytes_max: 1 }.encode();
+        apply_command(&HomeMachine, &mut kv, Position { term: 1, index: 0 }, &step).unwrap();
         let group = || {
             Arc::new(Group {
-                kv: Mutex::default(),
+                kv: Mutex::new((kv.clone(), 0)),
                 leader: watch::Sender::new((Some(1), 1)),
                 proposals: AtomicU64::new(0),
                 largest_batch: AtomicU64::new(0),

@@ -3,14 +3,16 @@
 use super::holds::{hold, preserved};
 use super::scene::Scene;
 use super::statements::{group, rows_of};
-use crate::annotations::{is_target_shown, records_without};
+
+use crate::annotations::records_without;
 use crate::command::{Command, ConflictReason, DeletionStep, NewMark, Reply};
-use crate::deletion::read::{has_garbage, last_shown};
+use crate::deletion::read::has_garbage;
 use crate::inbox::ChatPart;
 use crate::read;
 use crate::rows::{ChatEvent, table};
 use crate::tests::fixtures::{account, write};
-use quorate_authz::deletion::DeletionScope::{Anyone, Clear, Me};
+use quorate_authz::deletion::DeletionScope::{Anyone, Clear, Me, Rekey};
+use quorate_authz::membership::ChatKind;
 use quorate_core::crypto::message::RecordKind;
 use quorate_core::types::MessageId;
 use rand_chacha::ChaCha20Rng;
@@ -27,7 +29,7 @@ fn annotate(s: &mut Scene, target: Option<MessageId>, count: u64) -> Reply {
 
 fn is_shown(s: &Scene, reader: u8, target: MessageId) -> bool {
     let kind = RecordKind::Annotation { target: Some(target) };
-    is_target_shown(&s.shard.kv, &s.chat, Some(&account(reader)), kind).unwrap()
+    s.view(reader).shows_target(kind).unwrap()
 }
 
 fn drop_garbage(s: &mut Scene) -> usize {
@@ -69,10 +71,12 @@ fn pages_events_and_the_inbox_pass_over_annotations() {
             let forwards = records_without(kv, chat, from..next, 3).unwrap();
             let expected = messages.iter().filter(|id| **id >= from).take(3);
             assert!(forwards.iter().map(|(id, _)| id).eq(expected));
-            let (backwards, _) = last_shown(kv, chat, None, 1..from, 3).unwrap();
+            let (backwards, _) = s.view(1).last_headers(1..from, 3).unwrap();
             let expected = messages.iter().rev().filter(|id| **id < from).take(3);
             assert!(backwards.iter().map(|(id, _)| id).eq(expected));
-            let is_sent = |id: &u64| ChatEvent::Written(*id).is_for(kv, chat, &account(2)).unwrap();
+            let is_sent = |id: &u64| {
+                ChatEvent::Written(*id).seen_by(kv, chat, &account(2)).unwrap().is_some()
+            };
             assert_eq!(Vec::from_iter((1..next).filter(is_sent)), messages);
         }
     }
@@ -88,7 +92,7 @@ fn dropped_annotations_end_no_walk_and_spoil_no_deletion() {
     }
     s.delete(1, Anyone, &targets);
     drop_garbage(&mut s);
-    let (newest, _) = last_shown(&s.shard.kv, &s.chat, None, 1..s.row().next, 1).unwrap();
+    let (newest, _) = s.view(1).last_headers(1..s.row().next, 1).unwrap();
     assert_eq!(newest.first().map(|(id, _)| *id), Some(3));
     s.delete(1, Anyone, &[3, targets[0] + 1]);
     assert!(read::header(&s.shard.kv, &s.chat, 3).unwrap().is_none());
@@ -109,23 +113,43 @@ fn only_a_shown_message_can_be_a_target() {
 }
 
 #[test]
-fn annotations_are_hidden_at_once_and_dropped_in_steps_without_a_new_key() {
+fn annotations_are_destroyed_with_their_message_in_another_epoch() {
     let mut s = group();
-    let key = s.open_key();
-    (0..12).for_each(|_| _ = annotate(&mut s, Some(1), 100));
+    annotate(&mut s, Some(1), 3);
     annotate(&mut s, Some(2), 1);
     s.delete(1, Anyone, &[1]);
     assert!(!is_shown(&s, 1, 1) && is_shown(&s, 1, 2));
+    s.finish();
+    assert_eq!(s.texts(1), ["profile", "b", "c", "note 7"]);
+    assert_eq!(Vec::from_iter(s.exposed()), ["b", "c", "note 7", "profile"]);
+}
+
+#[test]
+fn annotations_beyond_the_limit_are_dropped_in_steps_and_wait_for_a_rekey() {
+    let mut s = group();
+    (0..33).for_each(|_| _ = annotate(&mut s, Some(1), 100));
+    s.delete(1, Anyone, &[1]);
+    assert!(!is_shown(&s, 1, 1));
     assert!(drop_garbage(&mut s) > 1);
+    assert_eq!((rows_of(&s, table::ANNOTATION.id), s.row().deleted), (0, 3_301));
     s.finish();
-    assert_eq!(s.texts(1), ["profile", "b", "c", "note 1204"]);
-    assert_eq!((rows_of(&s, table::ANNOTATION.id), s.row().deleted), (1, 1_201));
+    if super::unfinished::is_offered(&s, 2) {
+        s.delete(2, Rekey, &[]);
+        s.finish();
+    }
+    assert_eq!(Vec::from_iter(s.exposed()), ["b", "c", "profile"]);
+}
+
+#[test]
+fn at_level_3_annotations_are_dropped_without_a_new_key() {
+    let mut s = Scene::at_level_3(ChatKind::Group);
+    s.write(1, "a");
+    let key = s.next_epoch();
+    annotate(&mut s, Some(1), 1);
+    s.delete(1, Anyone, &[1]);
+    s.finish();
+    assert_eq!(s.texts(1), ["profile"]);
     assert_eq!(read::current_key(&s.shard.kv, &s.chat, 1).unwrap(), Some(key.key_id));
-    assert!(s.exposed().contains("note 4"));
-    // The epoch's next key has no key for them.
-    s.delete(1, Anyone, &[3]);
-    s.finish();
-    assert!(!s.exposed().contains("note 4") && s.exposed().contains("note 1204"));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::deletion::rows::DeletionId;
 use crate::objects::ObjectRef;
 use crate::rows::{ClearedRow, Incarnation, ShardPhase, table};
 use crate::tests::fixtures::*;
-use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
+use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own, Rekey};
 use quorate_authz::deletion::{Deletion, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::ChatKind;
@@ -308,7 +308,11 @@ fn a_restore_repeats_each_kind_of_deletion_and_replaces_the_key() {
     check(&|s| _ = s.delete(1, Own, &[3]), &["goes", "stays"], none());
     check(&|s| _ = s.delete(1, Own, &[1, 3]), &["stays"], none());
     check(&|s| _ = s.delete(2, Anyone, &[1]), &["stays"], none());
-    check(&|s| _ = [1, 2].map(|by| s.delete(by, Me, &[1, 3])), &["stays"], none());
+    let hide_for_both = |s: &mut Scene| {
+        _ = [1, 2].map(|by| s.delete(by, Me, &[1, 3]));
+        s.delete(2, Rekey, &[]);
+    };
+    check(&hide_for_both, &["stays"], none());
     check(&|s| _ = s.delete(1, Clear, &[]), &[], none());
     let edit = |id| {
         move |s: &mut Scene| _ = s.edit(&s.statement(1, Former, &[id]), (id, 0), "new").unwrap()

@@ -11,6 +11,7 @@ use crate::limits::{COMMAND_BYTES_MAX, PAGE_BYTES_MAX, SMALL_RECORD_BYTES_MAX};
 use crate::read;
 use crate::rows::{self, KvResult, RecordHeader, table};
 use crate::tests::fixtures::{account, fake_intent, record, write};
+use crate::view::View;
 use proptest::prelude::*;
 use quorate_authz::deletion::{Deletion, DeletionScope};
 use quorate_authz::membership::ChatKind;
@@ -101,6 +102,7 @@ fn a_deletion_loads_no_large_message_whether_it_is_refused_or_not() {
 #[test]
 fn one_statement_copies_a_limited_amount_to_the_admin_list() {
     let mut s = Scene::new(ChatKind::Group);
+    s.keep_removed();
     fill(&mut s, &[MIB; 9]);
     let mut delete = |last| {
         s.submit(&s.statement(1, DeletionScope::Own, &Vec::from_iter(1..=last)), false).map(drop)
@@ -111,6 +113,7 @@ fn one_statement_copies_a_limited_amount_to_the_admin_list() {
 #[test]
 fn a_new_key_loads_no_text_of_the_admin_list() {
     let mut s = Scene::new(ChatKind::Group);
+    s.keep_removed();
     fill(&mut s, &[MIB; 6]);
     s.delete(1, DeletionScope::Own, &[1, 2, 3, 4, 5, 6]);
     assert_eq!(count(&s, table::UNSEALED.id), 6);
@@ -154,7 +157,7 @@ fn a_large_chat_is_read_and_dropped_in_small_steps() {
     let mut s = Scene::dialogue();
     fill(&mut s, &[MIB; 30]);
     let kv = MeteredKv(&mut s.shard.kv, Cell::new(0));
-    assert_eq!(read::page(&kv, &s.chat, 1, 256).unwrap().len(), 1);
+    assert_eq!(View::of_all(&kv, &s.chat).records(1, 256).unwrap().len(), 1);
     assert!(kv.1.get() < PAGE_BYTES_MAX + MIB / 16, "{:?}", kv.1);
     s.delete(1, DeletionScope::Chat, &[]);
     while has_garbage(&s.shard.kv).unwrap() {

@@ -23,7 +23,6 @@ fn hiding(s: &Scene, by: u8, messages: &[u64]) -> Deletion {
 #[test]
 fn a_leaver_hides_only_its_own_messages_and_the_next_deletion_destroys_them() {
     let mut s = group();
-    assert_eq!(s.submit(&s.statement(2, Rekey, &[]), true).unwrap_err(), "role_missing");
     change_as(&mut s, 2, ChatChange::Leave);
     let mut removed = s.clone();
     let add =

@@ -2,8 +2,9 @@
 
 use super::scene::Scene;
 use super::statements::{change_members, rows_of};
+
 use crate::command::{Command, NewMark, Reply};
-use crate::deletion::read::{last_shown, page_for};
+
 use crate::events::{Cursor, EDITS_KEPT, edits_after, latest};
 use crate::inbox::{Change, ChatPart, Selection};
 use crate::marks::{self, MARKS_PER_COMMAND_MAX};
@@ -150,10 +151,10 @@ fn changes(before: &MemKv, after: &MemKv) -> Vec<Change> {
 /// Compares an account's row, and the walk backwards, with the messages of a page forwards.
 fn check_ends(s: &Scene, n: u8, limit: usize) {
     let (kv, chat, account) = (&s.shard.kv, &s.chat, &account(n));
-    let all = page_for(kv, chat, account, 1..u64::MAX, usize::MAX, read::headers).unwrap();
+    let all = s.view(n).page(1..u64::MAX, usize::MAX, read::headers).unwrap();
     let (mut walked, mut end) = (Vec::new(), u64::MAX);
     while end > 1 {
-        let (page, next) = last_shown(kv, chat, Some(account), 1..end, limit).unwrap();
+        let (page, next) = s.view(n).last_headers(1..end, limit).unwrap();
         assert!(page.len() <= limit && next < end);
         walked.extend(page);
         end = next;
@@ -168,7 +169,10 @@ fn check_ends(s: &Scene, n: u8, limit: usize) {
         (Some(first), Some(last)) => (first.0, last.0, last.1.sent_ms),
         _ => (0, 0, s.row().created_ms),
     };
-    assert_eq!(row(s, n).map(|row| (row.first, row.last, row.last_ms)), Some(expected));
+    let row = row(s, n).unwrap();
+    let pending_ms = row.pending_deletion.map_or(0, |pending| pending.until_ms - PENDING_MS);
+    assert_eq!((row.first, row.last), (expected.0, expected.1));
+    assert_eq!(row.last_ms, pending_ms.max(expected.2));
 }
 
 #[test]
@@ -286,7 +290,7 @@ fn a_walk_over_many_hidden_ranges_ends_early_and_loses_no_message() {
     s.delete(2, Me, &others(1));
     let ends = row(&s, 2).map(|row| (row.first, row.last)).unwrap();
     assert!((2..151).contains(&ends.0) && (152..301).contains(&ends.1), "{ends:?}");
-    let walk = |end| last_shown(&s.shard.kv, &s.chat, Some(&account(2)), 1..end, 1).unwrap();
+    let walk = |end| s.view(2).last_headers(1..end, 1).unwrap();
     let (found, end) = walk(u64::MAX);
     assert!(found.is_empty());
     assert_eq!(Vec::from_iter(walk(end).0.iter().map(|(id, _)| *id)), [151]);

@@ -6,6 +6,7 @@ use crate::deletion::read as deleted;
 use crate::moves::repair::missing_shares;
 use crate::rows::table;
 use crate::tests::fixtures::*;
+use crate::view::View;
 use crate::{
     COLLECTION_MS_MIN, METADATA_MS_MAX, REKEY_BURST_MAX, REKEY_INTERVAL_MS, REKEY_WAIT_MS_MAX, read,
 };
@@ -143,7 +144,7 @@ fn the_fault_tolerance_is_lower_while_a_custodian_lacks_the_key_that_a_deletion_
 fn deletions_share_a_window_that_doubles_while_they_go_on() {
     let mut s = Scene::dialogue();
     let ids: Vec<_> = (0..300).map(|n| s.write(1, &n.to_string())).collect();
-    let rows = read::page(&s.shard.kv, &s.chat, 17, 999).unwrap();
+    let rows = View::of_all(&s.shard.kv, &s.chat).records(17, 999).unwrap();
     for (pair, factor) in ids.chunks(2).zip([1, 2, 4, 8, 16, 20, 20, 1]) {
         if factor == 1 {
             s.now += 20 * COLLECTION_MS_MIN;
@@ -159,7 +160,7 @@ fn deletions_share_a_window_that_doubles_while_they_go_on() {
     }
     assert_eq!(s.texts(1).len(), 285, "from three parts of the list");
     // So court orders cover the same dates, and grants the same epochs.
-    assert_eq!(read::page(&s.shard.kv, &s.chat, 1, 999).unwrap(), rows);
+    assert_eq!(View::of_all(&s.shard.kv, &s.chat).records(1, 999).unwrap(), rows);
     assert_eq!(s.row().open.unwrap().opened_ms, 1_000);
 }
 

@@ -167,8 +167,8 @@ fn a_ban_survives_leaving_and_is_suspended_for_an_admin() {
     );
     let mut inherited = s.clone();
     inherited.apply(Command::CloseAccount(admin));
-    assert_eq!(write(&mut inherited, 2), "ok");
-    assert_eq!(step(&mut inherited, Ban { chat, by: member, account: account(3) }), "ok");
+    assert_eq!(write(&mut inherited, 2), "banned", "a banned account inherits no chat");
+    assert_ne!(step(&mut inherited, Ban { chat, by: member, account: account(3) }), "ok");
     assert_eq!(step(&mut s, Unban { chat, by: admin, account: member }), "ok");
     assert_eq!((write(&mut s, 2), rows(&mut s)), ("ok".into(), 0));
 }

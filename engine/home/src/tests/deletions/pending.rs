@@ -8,10 +8,11 @@ use crate::deletion::hand_over::{recent_deletions, with_keys};
 use crate::deletion::pending::{FOREIGN, PENDING_MAX, WHOLE_CHAT_MAX, announced, next_due_ms};
 use crate::deletion::read::deletion;
 use crate::deletion::rows::DeletionId;
-use crate::deletion::withheld::deleted_count;
 use crate::read;
 use crate::rows::table;
 use crate::tests::fixtures::*;
+use crate::view::View;
+use crate::view::withheld::deleted_count;
 use quorate_authz::deletion::Deletion;
 use quorate_authz::deletion::DeletionScope::{self, Anyone, Chat, Clear, Former, Own};
 use quorate_authz::deletion::pending::{Cancellation, FOREIGN_PER_DAY_MAX, PENDING_MS};
@@ -108,7 +109,11 @@ fn content_is_hidden_at_once_and_either_returns_or_is_destroyed_after_a_day() {
         let id = over_the_limit(&mut s, |s| s.submit(&statement, true)).unwrap();
         pass(&mut s, PENDING_MS - 2);
         assert_eq!(s.texts(3), left);
-        assert_eq!(read::page(&s.shard.kv, &s.chat, 0, 9).unwrap().len(), left.len(), "an order");
+        assert_eq!(
+            View::of_all(&s.shard.kv, &s.chat).records(0, 9).unwrap().len(),
+            left.len(),
+            "an order"
+        );
         assert_eq!(rows_of(&s, table::RETIRED.id), 0);
 
         let mut cancelled = s.clone();

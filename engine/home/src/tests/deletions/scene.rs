@@ -8,6 +8,7 @@ use crate::deletion::{holds, pending, plan, status};
 use crate::reserve::{ReserveUse, growth};
 use crate::tests::fixtures::*;
 use crate::tolerance::Tolerance;
+use crate::view::View;
 use crate::{apply, read, rows};
 use quorate_authz::deletion::pending::PENDING_MS;
 use quorate_authz::deletion::{Deletion, DeletionScope};
@@ -71,7 +72,18 @@ impl Scene {
     }
 
     pub fn with_profile_only(kind: ChatKind) -> Self {
-        let (mut shard, genesis) = (Shard::new(MARGINS), Self::genesis(kind));
+        Self::on(Shard::new(MARGINS), kind)
+    }
+
+    /// Like [`Self::new`], in a shard that is not upgraded yet.
+    pub fn at_level_3(kind: ChatKind) -> Self {
+        let mut scene = Self::on(Shard::at_level_3(MARGINS), kind);
+        scene.next_epoch();
+        scene
+    }
+
+    fn on(mut shard: Shard, kind: ChatKind) -> Self {
+        let genesis = Self::genesis(kind);
         let (chat, up) = (genesis.chat(), policy().custodians());
         shard.sessions();
         shard.apply(10, Command::CreateChat(genesis));
@@ -102,6 +114,12 @@ impl Scene {
 
     pub fn step(&mut self, step: DeletionStep) -> Reply {
         self.apply(Command::Deletion(step))
+    }
+
+    /// Turns the admin list on.
+    pub fn keep_removed(&mut self) {
+        let step = ModerationStep::KeepRemoved { chat: self.chat, by: account(1), keeps: true };
+        assert_eq!(self.apply(Command::Moderation(step)), Reply::Done);
     }
 
     /// Lets account 1 sign a timer that begins with `from_epoch`.
@@ -310,7 +328,9 @@ impl Scene {
         let (split, mut rng) =
             (self.split(epoch, None), ChaCha20Rng::seed_from_u64(self.shard.index));
         let key = data_key(split.key_id);
-        let split = EpochIntent { terms: survivors.terms, ..split };
+        let expires_ms =
+            read::epoch(&self.shard.kv, &self.chat, epoch).unwrap().unwrap().expires_ms;
+        let split = EpochIntent { terms: survivors.terms, expires_ms, ..split };
         self.lists.push(survivors.seal(split, key, &mut rng));
         self.prepared = self.lists.last().cloned();
         true
@@ -382,6 +402,10 @@ impl Scene {
         Opener::new(DEPLOYMENT, KeyRef { chat: self.chat, key_id }, &data_key(key_id))
     }
 
+    pub fn view(&self, reader: u8) -> View<'_> {
+        View::of(&self.shard.kv, &self.chat, &account(reader)).unwrap()
+    }
+
     /// Decrypts the profile and the messages that an account sees.
     pub fn texts(&self, reader: u8) -> Vec<String> {
         let (kv, mut openers) = (&self.shard.kv, BTreeMap::new());
@@ -391,7 +415,8 @@ impl Scene {
             let text = key.open(&row.binding(DEPLOYMENT, self.chat, id), &row.sealed).unwrap();
             String::from_utf8(text.to_vec()).unwrap()
         };
-        deleted::page_for(kv, &self.chat, &account(reader), 0..u64::MAX, 9_999, read::records)
+        self.view(reader)
+            .page(0..u64::MAX, 9_999, read::records)
             .unwrap()
             .into_iter()
             .map(open)

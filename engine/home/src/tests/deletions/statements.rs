@@ -7,7 +7,7 @@ use crate::events::{Cursor, Watcher};
 use crate::rows::{ChatEvent, table};
 use crate::tests::fixtures::*;
 use crate::{METADATA_MS_MAX, read};
-use quorate_authz::deletion::DeletionScope::{Anyone, Chat, Clear, Former, Me, Own};
+use quorate_authz::deletion::DeletionScope::{self, Anyone, Chat, Clear, Former, Me, Own};
 use quorate_authz::deletion::{Deletion, RECORD_LIFE_MS};
 use quorate_authz::identity::device_id;
 use quorate_authz::membership::{ChatChange, ChatKind, ChatPayload, ChatStatement};
@@ -19,7 +19,10 @@ use quorate_protocol::api::KeyStage;
 
 /// A group with account 1's message "a" in epoch 0, then "b" of member 2 and "c" in epoch 1.
 pub(super) fn group() -> Scene {
-    let mut s = Scene::new(ChatKind::Group);
+    filled(Scene::new(ChatKind::Group))
+}
+
+fn filled(mut s: Scene) -> Scene {
     s.write(1, "a");
     change_members(
         &mut s,
@@ -133,8 +136,9 @@ fn a_message_that_both_people_hid_is_destroyed() {
     assert_eq!((s.texts(2).len(), s.holders.len(), rows_of(&s, table::HIDDEN.id)), (102, 2, 1));
     let events = Watcher::at(Cursor::default()).next_events(&s.shard.kv, &s.chat, 999).unwrap();
     let count = |by, deletions| {
-        let own =
-            events.iter().filter(|(e, _)| e.is_for(&s.shard.kv, &s.chat, &account(by)).unwrap());
+        let own = events.iter().filter(|(e, _)| {
+            e.clone().seen_by(&s.shard.kv, &s.chat, &account(by)).unwrap().is_some()
+        });
         own.filter(|(e, _)| {
             if deletions {
                 matches!(e, ChatEvent::Deleted(_))
@@ -146,8 +150,10 @@ fn a_message_that_both_people_hid_is_destroyed() {
     };
     assert_eq!([count(1, false), count(1, true), count(2, false), count(2, true)], [2, 3, 101, 0]);
 
-    assert_eq!(hide(&mut s, 2, (3, 99)), Ok(false));
+    assert_eq!(hide(&mut s, 2, (3, 99)), Ok(true), "the signer learns nothing of the partner");
     assert_eq!(hide(&mut s, 2, (1, 2)), Ok(true));
+    s.delete(2, DeletionScope::Rekey, &[]);
+    s.finish();
     assert_eq!(s.texts(2), ["profile", "100", "later"]);
     assert!(s.exposed().iter().eq(["1", "100", "later", "profile"]));
 }
@@ -252,7 +258,8 @@ fn the_next_statement_covers_an_edit_that_followed_its_messages_deletion() {
 
 #[test]
 fn an_earlier_members_statement_completes_the_deletion_of_a_later_one() {
-    let mut s = group();
+    // Only a member from level 3 sees a message that an edit has moved into its epochs.
+    let mut s = filled(Scene::at_level_3(ChatKind::Group));
     let refused = s.edit(&s.statement(1, Former, &[1]), (1, 7), "refused in epoch 1");
     assert!(refused.is_err());
     change_members(
@@ -260,6 +267,7 @@ fn an_earlier_members_statement_completes_the_deletion_of_a_later_one() {
         ChatChange::Add { account: account(3), role: Role::Admin, from_epoch: 2, history: true },
     );
     s.next_epoch();
+    s.shard.upgrade();
     s.edit(&s.statement(1, Former, &[1]), (1, 0), "edited").unwrap();
     let id = s.delete(3, Anyone, &[1]);
     s.finish();

@@ -11,7 +11,9 @@ use quorate_authz::membership::ChatAction;
 use quorate_core::types::{ChatId, DataKey, KeyId, Revision};
 use quorate_home::Command;
 use quorate_home::command::{Reply, TimerStep};
-use quorate_home::deletion::admin_list::{ListedText, TextId, admin_key, admin_key_id, next_text};
+use quorate_home::deletion::admin_list::{
+    ListedText, TextId, admin_key, admin_key_id, is_of_earlier_list, next_text,
+};
 use quorate_home::moderation::keeps_removed;
 use quorate_home::objects::ObjectRef;
 use quorate_home::view::View;
@@ -144,7 +146,10 @@ fn load(
             break;
         };
         (after, bytes) = ((text.id, text.record.revision), bytes + text.record.sealed.len());
-        if who.joined_after(text.record.epoch) || leader.cx.clock.wall() >= text.removed.until_ms {
+        if who.joined_after(text.record.epoch)
+            || leader.cx.clock.wall() >= text.removed.until_ms
+            || leader.shard.view(|kv| is_of_earlier_list(kv, &chat, &text))?
+        {
             continue;
         }
         let closed_ms = who.dates.closed_ms(&leader.cx.key_facts(&chat, text.record.epoch)?.terms);

@@ -214,12 +214,12 @@ pub(super) fn obstacles(keys: &[OldKey], level: DeletionLevel) -> Vec<String> {
 fn step_awaited(stage: KeyStage) -> Option<&'static str> {
     Some(match stage {
         KeyStage::AwaitingStatement => {
-            "the next deletion in that epoch, or an admin's `quorate deletion retry` (with --since if it is old)"
+            "the next deletion in that epoch, or a member's `quorate deletion retry` (with --since if it is old)"
         }
         KeyStage::Ending => "the home to work through the chat's epochs",
         KeyStage::Collecting => "the end of the collection window",
         KeyStage::Opening => {
-            "enough custodians to release the old key and to accept a new one (if they refuse, an admin can retry the deletion)"
+            "enough custodians to release the old key and to accept a new one (if they refuse, a member can retry the deletion)"
         }
         KeyStage::Splitting => "enough custodians to store the new key",
         KeyStage::Replicating => {
