@@ -264,6 +264,28 @@ fn originals_objects_and_other_files_keep_their_bytes() {
 }
 
 #[test]
+fn a_file_that_expires_before_its_message_is_sent_again() {
+    let chat = Chat::new();
+    chat.home.shared.objects.lock().unwrap().to_expire = 1;
+    assert_eq!(chat.send("notes.txt", b"late", &[]).1, b"late");
+    assert_eq!(chat.home.shared.objects.lock().unwrap().to_expire, 0);
+}
+
+#[test]
+fn an_object_from_before_a_timer_does_not_stand_for_a_new_upload() {
+    let chat = Chat::new();
+    chat.write("notes.txt", b"same");
+    let put = |ttl_s| {
+        chat.home.shared.store.lock().unwrap().rooms.get_mut(&chat.id).unwrap().ttl_s = ttl_s;
+        chat.json(&["object", "put", &chat.id, "notes.txt"])["id"].clone()
+    };
+    let [lasting, timed, repeated, shorter] = [None, Some(60), Some(60), Some(5)].map(put);
+    assert!(lasting != timed && timed == repeated && timed != shorter);
+    let objects = chat.home.shared.objects.lock().unwrap();
+    assert!(objects.items.values().all(|item| !item.request.for_message));
+}
+
+#[test]
 fn a_file_that_cannot_be_cleaned_is_refused() {
     let chat = Chat::new();
     let astray = [iso_start(b"isom"), atom(b"moov", &[&track(1, b"vide", PIXELS_AT, 1, 999)])];

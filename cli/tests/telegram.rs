@@ -190,6 +190,44 @@ fn media_files_beside_the_export_come_back_beside_it() {
 }
 
 #[test]
+fn a_file_that_expires_before_its_message_is_uploaded_again() {
+    let b = Bench::new();
+    std::fs::create_dir(b.path("from")).unwrap();
+    let names = ["chat.jpg", "a.jpg", "b.jpg"];
+    for name in names {
+        b.file(&format!("from/{name}"), name);
+    }
+    let text = r#"{"name":"n","photo":"chat.jpg","messages":[
+        {"id":1,"photo":"a.jpg"},{"id":2,"text":"between"},{"id":3,"photo":"b.jpg"}]}"#;
+    b.home.shared.objects.lock().unwrap().to_expire = 3;
+    let (summary, code) = b.import(&b.file("from/result.json", text), &[]);
+    assert_eq!((code, &summary["files_stored"]), (0, &3.into()), "{summary}");
+    let out = b.export(summary["archive"].as_str().unwrap(), "to/result.json", &[]);
+    assert_eq!(value(&out), value(text.as_bytes()));
+    for name in names {
+        assert_eq!(std::fs::read(b.path("to").join(name)).unwrap(), name.as_bytes());
+    }
+    let objects = b.home.shared.objects.lock().unwrap();
+    assert_eq!(objects.to_expire, 0);
+    for request in objects.items.values().map(|item| &item.request) {
+        assert_eq!(request.for_message, request.name.as_deref() != Some("chat.jpg"));
+    }
+}
+
+#[test]
+fn an_import_stops_in_a_chat_to_which_somebody_is_added() {
+    let b = Bench::new();
+    let count = 3 * quorate_protocol::api::MESSAGES_PER_CALL_MAX as u64;
+    let messages = Vec::from_iter((1..=count).map(|id| json!({"id": id, "text": "same"})));
+    let file = b.file("chat.json", json!({"id": 2, "messages": messages}).to_string());
+    b.home.shared.faults.share_at_records.store(count / 3, Ordering::SeqCst);
+    let (summary, code) = b.import(&file, &[]);
+    assert_eq!((code, &summary["messages"]), (6, &(count / 3).into()), "{summary}");
+    assert_eq!(summary["chats_shared"].as_array().unwrap().len(), 1);
+    assert_eq!(added(&b, &file, &["--into-shared"]), (0, count / 3 * 2, 1));
+}
+
+#[test]
 fn an_interrupted_export_continues_beside_its_own_files_only() {
     let b = Bench::new();
     ["a", "b"].iter().for_each(|name| drop(b.file(name, name)));

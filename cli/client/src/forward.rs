@@ -12,14 +12,13 @@ use quorate_authz::chain::ChainId;
 use quorate_authz::membership::ChatKind;
 use quorate_core::types::content::{self, COMMAND, ContentView, FILES, REPORT, Reading, Report};
 use quorate_core::types::{AccountId, BlobId, ChatId, Dates};
+use quorate_protocol::api::objects::FILES_OF_MESSAGE_MAX;
 use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, Message, NewMessage, Written};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most files that are copied with one message.
-const FILES_MAX: usize = 64;
 /// Most bytes of files that a report copies. The sender chose them, but the reporter's quota pays.
 const REPORT_FILES_BYTES_MAX: u64 = 32 << 20;
 /// A report copies a file that apps do not show only while all its files stay below this.
@@ -166,6 +165,17 @@ fn content_of(message: &Message) -> Content {
 ///
 /// The files in `shown` come first, so that others cannot use up a report's limits.
 async fn write(
+    from: (&Client, ChatId),
+    original: &Message,
+    to: (&Client, ChatId),
+    copy: Content,
+    shown: &[BlobId],
+    key: &str,
+) -> Result<Forwarded, Failure> {
+    objects::send_with_files(|| write_once(from, original, to, copy.clone(), shown, key)).await
+}
+
+async fn write_once(
     (reader, from): (&Client, ChatId),
     original: &Message,
     (writer, to): (&Client, ChatId),
@@ -179,8 +189,10 @@ async fn write(
     let mut ids = Vec::from_iter(BTreeSet::from_iter(view.files().map(|(_, id)| id)));
     ids.sort_by_key(|id| shown.iter().position(|each| each == id).unwrap_or(usize::MAX));
     let (is_report, mut bytes) = (copy.contains_key(REPORT), 0_u64);
+    // The report of a long message has a file of its own.
+    let files_max = FILES_OF_MESSAGE_MAX.saturating_sub(ContentView::new(&copy).files().count());
     for (count, id) in ids.into_iter().enumerate() {
-        if count >= FILES_MAX {
+        if count >= files_max {
             left_out.insert(id, "the message has too many files");
             continue;
         }
@@ -198,7 +210,9 @@ async fn write(
             Ok(object) => {
                 bytes = bytes.saturating_add(object.length);
                 let key = derive_key(&format!("{key} {from} {id}"));
-                match objects::copy((reader, &source), &object, (writer, &target), key).await {
+                match objects::copy_for_message((reader, &source), &object, (writer, &target), key)
+                    .await
+                {
                     Ok(new) => {
                         copies.insert(id, new.id);
                         continue;

@@ -59,9 +59,11 @@
 //! | to delete | use |
 //! |---|---|
 //! | messages with their files | [`Client::delete_messages`] |
-//! | exactly what you name, or a whole chat | [`Client::delete`] with a `DeletionTarget` of any [`DeletionScope`] |
+//! | what you name, or a whole chat | [`Client::delete`] with a `DeletionTarget` of any [`DeletionScope`] |
 //! | after a time | [`Client::set_timer`] |
 //! | without a key, or after a stall | [`Client::hide_own`], [`Client::rekey`] |
+//! | what a row's `unfinished_deletion` stands for | [`Client::finish_deletions`] |
+//! | with 48 hours for admins to read it | [`Client::set_keeps_removed`] |
 //! | list and cancel pending deletions | [`Client::pending_deletions`], [`Client::cancel_deletion`] |
 //! | check the proof | [`Client::call`] with `GetDeletionProof`, then `TrustedCustodians::verify_deletion` |
 //!

@@ -31,6 +31,8 @@ const RANGE_BYTES_MIN: u64 = 4 << 20;
 const KEY_CHARS: usize = 32;
 /// Deleted copies of a file that an upload skips. The home remembers them for 7 days.
 const DELETED_COPIES_MAX: usize = 1024;
+/// How often a message is sent while the home answers that one of its files has expired.
+const SEND_ATTEMPTS_MAX: usize = 3;
 
 /// Is called with the number of bytes that were transferred.
 pub type Progress<'a> = &'a (dyn Fn(u64) + Send + Sync);
@@ -42,7 +44,8 @@ pub struct Source {
     pub path: PathBuf,
     /// Idempotency key: the same key continues the upload, or finds its object.
     pub key: String,
-    /// The key only identifies the file. If its object was deleted, the file is uploaded again.
+    /// The key only identifies the file. If its object was deleted, or the chat has another timer
+    /// by now, the file is uploaded again.
     pub is_key_derived: bool,
     /// Name of the object.
     pub name: Option<String>,
@@ -50,6 +53,8 @@ pub struct Source {
     pub media_type: Option<String>,
     /// Seconds for which the object exists after its recipient has seen it.
     pub seen_ttl_s: Option<u32>,
+    /// A message will name the object. Set it with [`Source::for_message`].
+    pub is_for_message: bool,
 }
 
 impl Source {
@@ -73,16 +78,20 @@ impl Source {
             name,
             media_type: media_type(path).map(str::to_owned),
             seen_ttl_s: None,
+            is_for_message: false,
         }
     }
 
     /// Makes it an object of its own for the message with this idempotency key.
     ///
-    /// Deleting a message deletes its files, so two messages must not name the same object.
+    /// Nobody else sees the object until that message is stored. It then shares the message's timer
+    /// and deletion, so two messages must not name the same object. If no message names it within a
+    /// day (30 minutes in a chat with a short timer), it expires, and the same call uploads it again.
     #[must_use]
     pub fn for_message(self, idempotency_key: &str) -> Self {
         let hash = blake3::hash(format!("{} {idempotency_key}", self.key).as_bytes());
-        Self { key: hash.to_hex()[..KEY_CHARS].to_owned(), is_key_derived: false, ..self }
+        let key = hash.to_hex()[..KEY_CHARS].to_owned();
+        Self { key, is_key_derived: false, is_for_message: true, ..self }
     }
 
     pub(crate) fn open(&self) -> Result<OpenFile, Failure> {
@@ -187,19 +196,23 @@ pub(crate) async fn upload(
         let what = format!("{} is not a regular file", source.path.display());
         return Err(Failure::usage(what, "give a file; a directory or pipe has no length"));
     }
+    // An object keeps the timer that it got, so it must not stand for an upload under another one.
+    let ttl_s = if source.is_key_derived { client.chat(chat, false).await?.ttl_s } else { None };
+    let first_key = ttl_s.map_or_else(|| source.key.clone(), |s| format!("{}-t{s}", source.key));
     let mut request = BeginUpload {
-        idempotency_key: source.key.clone(),
+        idempotency_key: first_key.clone(),
         length: key.map_or(about.len(), |_| device_file::sealed_length(about.len())),
         chunk_bytes: key.map(|_| PIECE_BYTES as u32),
         name: source.name.clone(),
         media_type: source.media_type.clone(),
         seen_ttl_s: source.seen_ttl_s,
+        for_message: source.is_for_message,
     };
     let mut copies = (1..=DELETED_COPIES_MAX).filter(|_| source.is_key_derived);
     let upload = loop {
         match (client.begin_upload(chat, &request).await, copies.next()) {
             (Err(ClientError::Problem(p)), Some(n)) if p.code == ErrorCode::UploadDeleted => {
-                request.idempotency_key = format!("{}-{n}", source.key);
+                request.idempotency_key = format!("{first_key}-{n}");
             }
             (result, _) => break result?,
         }
@@ -251,8 +264,9 @@ async fn seal_piece(
 
 /// Copies an object of the chat `from` to the chat `to`, without writing it to a disk.
 ///
-/// Repeating the idempotency key `key` continues the copy.
-pub async fn copy(
+/// The copy waits for its message, as with [`Source::for_message`]. Repeating the idempotency key
+/// `key` continues it.
+pub async fn copy_for_message(
     (source, from): (&Client, &str),
     object: &Object,
     (client, to): (&Client, &str),
@@ -265,6 +279,7 @@ pub async fn copy(
         name: object.name.clone(),
         media_type: object.media_type.clone(),
         seen_ttl_s: None,
+        for_message: true,
     };
     let upload = client.begin_upload(to, &request).await?;
     let layout = Layout::new(object.length, upload.chunk_bytes).map_err(Failure::bad_answer)?;
@@ -283,7 +298,7 @@ pub async fn copy(
     client.complete_upload(to, id).await.map_err(ended)
 }
 
-/// Uploads a JSON text as a file. Repeating the idempotency key `key` continues the upload.
+/// Uploads a JSON text for a message. Repeating the idempotency key `key` continues the upload.
 pub(crate) async fn put_json(
     client: &Client,
     chat: &str,
@@ -298,6 +313,7 @@ pub(crate) async fn put_json(
         name: Some(name.to_owned()),
         media_type: Some("application/json".to_owned()),
         seen_ttl_s: None,
+        for_message: true,
     };
     let upload = client.begin_upload(chat, &request).await?;
     let layout = Layout::new(request.length, upload.chunk_bytes).map_err(Failure::bad_answer)?;
@@ -308,6 +324,21 @@ pub(crate) async fn put_json(
         }
     }
     client.complete_upload(chat, &upload.id).await.map_err(ended)
+}
+
+/// Calls `send`, which uploads files and then sends their message, again if a file has expired.
+///
+/// With the same idempotency keys, only the expired files are uploaded again.
+pub async fn send_with_files<T, F: Future<Output = Result<T, Failure>>>(
+    mut send: impl FnMut() -> F,
+) -> Result<T, Failure> {
+    let mut attempts = 1..SEND_ATTEMPTS_MAX;
+    loop {
+        match Box::pin(send()).await {
+            Err(e) if e.code == ErrorCode::UploadDeleted && attempts.next().is_some() => {}
+            result => return result,
+        }
+    }
 }
 
 /// Makes the fields with which a new message refers to an uploaded object.

@@ -38,6 +38,7 @@ impl ObjectBench {
             name,
             media_type,
             seen_ttl_s: None,
+            for_message: false,
         };
         let upload = client.begin_upload(chat, &request).await?;
         let send =

@@ -203,8 +203,9 @@ pub enum ChattingCommand {
     /// that you are not in needs its full id. An ACCOUNT is an id, @username, a contact's name, or the start of a
     /// known member's id. Case and accents do not matter.
     ///
-    /// A command exits with 5 if a name has several matches (name_ambiguous), or stood for another chat or person
-    /// last time (name_moved). Give the short id then, which is the first 20 digits of the id.
+    /// A command exits with 5 if a name has several matches (name_ambiguous), if it stood for another chat or
+    /// person last time (name_moved), or if you first use a title that another member may have changed
+    /// (title_unconfirmed). Give the short id then, which is the first 20 digits of the id.
     ///
     /// The home can forge titles and contacts. So a command that signs a change or a deletion, or opens old dates,
     /// accepts only an id, a short id, @username, or a name that you wrote yourself. It exits with 5 for any other

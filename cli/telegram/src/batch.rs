@@ -1,10 +1,14 @@
 //! Packs one chat's records into request bodies, without parsing them again.
 
 use quorate_protocol::api::MESSAGES_PER_CALL_MAX;
+use quorate_protocol::api::objects::FILES_OF_REQUEST_MAX;
 use std::fmt::Write;
+use std::time::{Duration, Instant};
 
 /// The largest body that nginx accepts by default. The largest record fits, too.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// How long a batch with files waits for further uploads. Files expire without their message.
+const FILES_WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct Batch {
@@ -14,6 +18,22 @@ pub struct Batch {
     pub messages: u64,
     /// The size of these messages in the file.
     pub bytes: u64,
+    /// The files that its records name.
+    files: usize,
+    /// When it got the first of them.
+    first_file: Option<Instant>,
+}
+
+impl Batch {
+    /// Counts a message whose last record is in this batch.
+    pub fn count_message(&mut self, bytes: u64, files: usize) {
+        self.messages += 1;
+        self.bytes += bytes;
+        self.files += files;
+        if files > 0 {
+            self.first_file.get_or_insert_with(Instant::now);
+        }
+    }
 }
 
 pub struct Batcher {
@@ -47,6 +67,16 @@ impl Batcher {
         batch
     }
 
+    /// Returns the open batch if it must be sent before `files` further ones are uploaded.
+    pub fn flush_before(&mut self, files: usize) -> Option<Batch> {
+        let has_waited = self.open.first_file.is_some_and(|at| at.elapsed() >= FILES_WAIT_MAX);
+        if has_waited || self.open.files + files > FILES_OF_REQUEST_MAX {
+            self.flush()
+        } else {
+            None
+        }
+    }
+
     /// Returns the number of the last one of the coming `records`. An earlier run must lack it.
     pub fn last_of(&self, records: usize) -> u64 {
         self.next + records as u64 - self.skip - 1
@@ -56,5 +86,19 @@ impl Batcher {
         let mut batch = (self.open.records > 0).then(|| std::mem::take(&mut self.open))?;
         batch.body += "]}";
         Some(batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_names_no_more_files_than_a_request_may() {
+        let mut batcher = Batcher::new("key".into(), 0);
+        assert!(batcher.push("{}").is_none());
+        batcher.open.count_message(2, FILES_OF_REQUEST_MAX - 1);
+        assert!(batcher.flush_before(1).is_none());
+        assert_eq!(batcher.flush_before(2).map(|batch| batch.messages), Some(1));
     }
 }

@@ -22,8 +22,10 @@ use quorate_protocol::api::{Content, Message};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
+use std::rc::Rc;
 
 const PAGE_MESSAGES: u64 = 256;
 const PAGES_AHEAD: usize = 3;
@@ -420,14 +422,27 @@ pub(super) async fn pages<'a>(
         Ok((Vec::new(), vec![Skipped::new(format!("chat {chat}"), why)]))
     });
     let to = about.messages;
+    // Each range before the membership would fetch the first page after it again.
+    let first_shown = Rc::new(Cell::new(0));
+    let known = first_shown.clone();
     let starts = (from..=to).step_by(PAGE_MESSAGES as usize);
-    let fetch = move |start: u64| range(client, chat, start, to.min(start + PAGE_MESSAGES - 1));
+    let starts = starts.filter(move |start| start + PAGE_MESSAGES > known.get());
+    let fetch = move |start: u64| {
+        range(client, chat, (start, to.min(start + PAGE_MESSAGES - 1)), first_shown.clone())
+    };
     let pages = stream::iter(starts).map(fetch).buffered(PAGES_AHEAD);
     Ok(stream::iter(hidden).chain(pages).boxed_local())
 }
 
 /// Fetches messages `from..=to`, also if the home answers with shorter pages.
-async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<FetchedPage, Failure> {
+///
+/// If a page jumps over messages from before the membership, `first_shown` gets the id after them.
+async fn range(
+    client: &Client,
+    chat: &str,
+    (from, to): (u64, u64),
+    first_shown: Rc<Cell<u64>>,
+) -> Result<FetchedPage, Failure> {
     let (mut out, mut skipped, mut next, mut limit) = (Vec::new(), Vec::new(), from, PAGE_MESSAGES);
     while next <= to {
         let page = match client.page(chat, next, limit.min(to - next + 1) as usize).await {
@@ -448,6 +463,11 @@ async fn range(client: &Client, chat: &str, from: u64, to: u64) -> Result<Fetche
         if end <= next || !ascending || page.messages.iter().any(|m| !(next..end).contains(&m.id)) {
             let what = format!("messages {next} to {to} of {chat} are missing or out of order");
             return Err(Failure::bad_answer(what));
+        }
+        if let Some(first) =
+            page.messages.first().filter(|_| page.skipped > 0 && page.closed.is_empty())
+        {
+            first_shown.set(first.id);
         }
         next = end;
         out.extend(page.messages.into_iter().filter(|m| m.id <= to));

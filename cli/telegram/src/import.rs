@@ -23,10 +23,11 @@ use parking_lot::Mutex;
 use quorate_authz::membership::ChatKind;
 use quorate_client::client::{Client, ClientError, NewChat};
 use quorate_client::exit::{Exit, Failure};
+use quorate_client::objects::send_with_files;
 use quorate_core::types::{ChatId, Dates, Secret};
 use quorate_platform::boxed;
 use quorate_platform::{now_ms, spawn_blocking};
-use quorate_protocol::api::{Append, Chat, Content, Written};
+use quorate_protocol::api::{Append, Chat, Content, NewMessage, Written};
 use quorate_protocol::code::ErrorCode;
 use quorate_terminal::progress::Progress;
 use serde::Serialize;
@@ -35,6 +36,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 
 /// Chats that are created before their messages are sent.
@@ -103,7 +105,7 @@ pub struct ImportSummary {
     pub deleted: u64,
     /// Chats that the home no longer has as this import left them.
     pub chats_lost: Vec<Skipped>,
-    /// Chats that were left unchanged, because they may have other readers.
+    /// Chats that were left unchanged or unfinished, because they may have other readers.
     pub chats_shared: Vec<String>,
     pub complete: bool,
     pub notes: Notes,
@@ -299,6 +301,8 @@ impl Importer {
     }
 
     /// Names a record in the keys of its uploads, so that each message gets objects of its own.
+    ///
+    /// This is the record's idempotency key.
     fn file_owner(&self, index: usize, record: u64) -> String {
         format!("{}-{record}", self.prefix(Some(index)))
     }
@@ -465,6 +469,13 @@ impl Importer {
         Ok(is_shared)
     }
 
+    /// Checks a chat again before a write. If it has become shared, the import must leave it.
+    async fn has_become_shared(&self, chat: &str) -> Result<bool, Failure> {
+        let is_shared = self.check_shared(chat).await?;
+        self.summary.lock().chats_shared.extend(is_shared.then(|| chat.to_owned()));
+        Ok(is_shared)
+    }
+
     /// Looks for the chat at `index` among those of other imports.
     async fn find_earlier(self: &Arc<Self>, index: usize) -> Result<Option<ChatProgress>, Failure> {
         let mut warning = None;
@@ -601,7 +612,11 @@ impl Importer {
     }
 
     /// Appends those of `records` that the archive does not have yet.
-    async fn send_archive(&self, archive: &str, records: &[String]) -> Result<(), Failure> {
+    async fn send_archive(
+        self: &Arc<Self>,
+        archive: &str,
+        records: &[String],
+    ) -> Result<(), Failure> {
         let mut batcher = self.batcher(None);
         let batches: Vec<_> = records.iter().filter_map(|record| batcher.push(record)).collect();
         for batch in batches.into_iter().chain(batcher.flush()) {
@@ -633,13 +648,20 @@ impl Importer {
         let mut earlier = self.batcher(Some(index)).skip;
         let reading = self.blocking(move |this| this.read_chat(index, &id, &pieces, &sender));
         while let Some(batch) = batches.recv().await {
+            if self.has_become_shared(&chat).await? {
+                // The reader fails once the channel is closed.
+                drop(batches);
+                let _ = reading.await;
+                return Ok(());
+            }
             earlier += self.send(&chat, Some(index), batch).await?;
         }
         let (has_files, known) = reading.await?;
         self.count_deleted(&chat, earlier + known).await?;
         let earlier = if has_files { first..earlier } else { 0..0 };
         let profile_files = files::named(&self.survey.chats[index].fields.clone().into());
-        if earlier.is_empty() && profile_files.is_empty() {
+        if (earlier.is_empty() && profile_files.is_empty()) || self.has_become_shared(&chat).await?
+        {
             return Ok(());
         }
         self.blocking(move |this| this.update_files(index, &chat, earlier)).await
@@ -711,13 +733,16 @@ impl Importer {
                 self.summary.lock().messages += 1;
                 return Ok(true);
             }
+            if to.is_closed() {
+                return Err(Failure::internal("the chat's messages are no longer sent"));
+            }
+            batcher.flush_before(files.len()).map_or(Ok(()), send)?;
             // Ids are added after splitting, so that files never change the number of records.
             let owner = self.file_owner(index, batcher.last_of(records.len()));
             let last = records.last_mut().expect("a message has at least one record");
             self.media.attach(chat, &owner, &files, last).map_err(|e| self.stopped(e))?;
             records.iter().filter_map(|record| batcher.push(record)).try_for_each(send)?;
-            batcher.open.messages += 1;
-            batcher.open.bytes += item.bytes;
+            batcher.open.count_message(item.bytes, files.len());
             Ok(true)
         })?;
         comparison.keep();
@@ -753,6 +778,9 @@ impl Importer {
             next += records(item.message).len() as u64;
             let id = self.journal.lock().state.chats[index].message_id(next - 1);
             if next <= earlier.end {
+                if !files.is_empty() && Handle::current().block_on(self.has_become_shared(chat))? {
+                    return Ok(false);
+                }
                 let owner = self.file_owner(index, next - 1);
                 self.media.update(chat, id, &owner, &files).map_err(|e| self.stopped(e))?;
             }
@@ -762,25 +790,59 @@ impl Importer {
     }
 
     /// Appends records. `None` stands for one that an earlier run stored with other files.
-    async fn append(&self, chat: &str, body: Bytes) -> Result<Vec<Option<Written>>, Failure> {
-        let differs = |e: &ClientError| matches!(e, ClientError::Problem(p) if p.code == ErrorCode::IdempotencyMismatch);
-        match self.client.append_raw(chat, body.clone()).await {
-            Err(e) if differs(&e) => {}
+    async fn append(
+        self: &Arc<Self>,
+        chat: &str,
+        body: Bytes,
+    ) -> Result<Vec<Option<Written>>, Failure> {
+        match self.client.append_raw(chat, body.clone()).await.map_err(Failure::from) {
+            Err(e)
+                if matches!(e.code, ErrorCode::IdempotencyMismatch | ErrorCode::UploadDeleted) => {}
             answer => return Ok(answer?.messages.into_iter().map(Some).collect()),
         }
-        // The home refuses the whole batch, and does not say which record differs.
+        // The home refuses the whole batch, and does not say which record differs or lacks a file.
         let mut written = Vec::new();
         for record in serde_json::from_slice::<Append>(&body).map_err(Failure::internal)?.messages {
-            match self.client.append(chat, vec![record]).await {
-                Err(e) if differs(&e) => written.push(None),
-                answer => written.extend(answer?.messages.into_iter().map(Some)),
+            match self.append_one(chat, record).await {
+                Err(e) if e.code == ErrorCode::IdempotencyMismatch => written.push(None),
+                answer => written.extend(answer?.into_iter().map(Some)),
             }
         }
         Ok(written)
     }
 
+    /// Appends one record, and uploads its files again if they have expired.
+    async fn append_one(
+        self: &Arc<Self>,
+        chat: &str,
+        record: NewMessage,
+    ) -> Result<Vec<Written>, Failure> {
+        let text = Mutex::new(serde_json::to_string(&record).map_err(Failure::internal)?);
+        let (text, owner, mut is_first) = (&text, &record.idempotency_key, true);
+        send_with_files(|| {
+            let is_repeated = !std::mem::take(&mut is_first);
+            async move {
+                if is_repeated {
+                    let (chat, owner, old) = (chat.to_owned(), owner.clone(), text.lock().clone());
+                    let new = self
+                        .blocking(move |this| this.media.attach_again(&chat, &owner, old))
+                        .await?;
+                    *text.lock() = new;
+                }
+                let record = serde_json::from_str(&text.lock()).map_err(Failure::internal)?;
+                Ok(self.client.append(chat, vec![record]).await?.messages)
+            }
+        })
+        .await
+    }
+
     /// Sends a batch. Returns how many of its records the home had already.
-    async fn send(&self, chat: &str, index: Option<usize>, batch: Batch) -> Result<u64, Failure> {
+    async fn send(
+        self: &Arc<Self>,
+        chat: &str,
+        index: Option<usize>,
+        batch: Batch,
+    ) -> Result<u64, Failure> {
         let written = self.append(chat, batch.body.into()).await.map_err(|e| self.stopped(e))?;
         if written.len() as u64 != batch.records {
             let count = format!("{} of {} records", written.len(), batch.records);

@@ -39,6 +39,7 @@ pub struct Room {
     /// The number of deleted messages that the chat reports.
     pub deleted: u64,
     pub genesis: String,
+    pub ttl_s: Option<u32>,
 }
 
 /// Faults to inject.
@@ -64,6 +65,8 @@ pub struct Faults {
     pub corrupt: AtomicU64,
     /// The first large append waits for a second one.
     pub pair_appends: AtomicBool,
+    /// Once the home has this many records, every chat reports a change of its members. 0: never.
+    pub share_at_records: AtomicU64,
 }
 
 #[derive(Default)]
@@ -83,6 +86,12 @@ pub struct Shared {
     /// Whether the second append of `pair_appends` came while the first one waited.
     pub paired: AtomicBool,
     next_append: tokio::sync::Notify,
+}
+
+impl Shared {
+    fn stored(&self) -> usize {
+        self.store.lock().unwrap().rooms.values().map(|r| r.messages.len()).sum()
+    }
 }
 
 pub struct FakeHome {
@@ -166,7 +175,7 @@ impl FakeHome {
         self.shared.store.lock().unwrap().rooms.len()
     }
     pub fn stored(&self) -> usize {
-        self.shared.store.lock().unwrap().rooms.values().map(|r| r.messages.len()).sum()
+        self.shared.stored()
     }
 }
 
@@ -355,7 +364,11 @@ async fn route(shared: &Shared, request: Request<Incoming>) -> Result<Answer, st
             Ok(json!({"number": 0, "hash": id, "genesis": room.genesis, "acks": []}))
         }),
         (&Method::GET, ["chats", chat, "members"]) => {
-            with_room(shared, chat, |id, _| Ok(json!({"number": 0, "hash": id, "members": []})))
+            let at = shared.faults.share_at_records.load(Ordering::SeqCst);
+            let number = u64::from((1..=shared.stored() as u64).contains(&at));
+            with_room(shared, chat, |id, _| {
+                Ok(json!({"number": number, "hash": id, "members": []}))
+            })
         }
         (&Method::POST, ["chats", chat, "messages"]) => {
             if body.len() > 10_000 {
@@ -433,7 +446,8 @@ fn chat_of(id: &str, room: &Room, profile: bool) -> Chat {
         annotations: None,
         pending_until_ms: None,
         allows_subscribers: false,
-        ttl_s: None,
+        ttl_s: room.ttl_s,
+        keeps_removed: false,
         kind: "group".into(),
         public: false,
         epochs: 1,
@@ -520,6 +534,9 @@ fn append(
         return Ok(Err(problem(503, "unavailable", "the shard has no leader", None)));
     }
     assert!((1..=MESSAGES_PER_CALL_MAX).contains(&request.messages.len()));
+    if shared.objects.lock().unwrap().names_expired(chat, &request) {
+        return Ok(Err(problem(409, "upload_deleted", "a file has expired", None)));
+    }
     let answer = with_room(shared, chat, |_, room| {
         let mut messages = Vec::new();
         for new in request.messages {

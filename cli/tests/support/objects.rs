@@ -3,9 +3,11 @@
 use super::{Answer, RAW, problem};
 use bytes::Bytes;
 use hyper::{Method, http::request::Parts};
+use quorate_core::types::content::ContentView;
+use quorate_protocol::api::Append;
 use quorate_protocol::api::objects::*;
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Bytes of a chunk here: small, so that small files have several.
 pub const CHUNK: u32 = 1 << 10;
@@ -24,6 +26,9 @@ pub struct Shelf {
     pub chunks: u64,
     /// After this many chunks, every one is refused. 0: never.
     pub refuse_after: u64,
+    /// So many uploads for a message expire just before it arrives.
+    pub to_expire: usize,
+    expired: BTreeSet<String>,
 }
 
 fn upload(id: &str, item: &Item) -> Upload {
@@ -52,17 +57,40 @@ fn object(id: &str, item: &Item) -> Object {
         name: item.request.name.clone(),
         media_type: item.request.media_type.clone(),
         seen_ttl_s: None,
+        message: None,
     }
 }
 
 impl Shelf {
+    /// Whether a message names a file that has expired.
+    pub fn names_expired(&mut self, chat: &str, request: &Append) -> bool {
+        let mut found = false;
+        for content in request.messages.iter().map(|new| new.content.to_content()) {
+            for (_, id) in ContentView::new(&content).files() {
+                let at = (chat.to_owned(), id.to_string());
+                if self.to_expire > 0
+                    && self.items.get(&at).is_some_and(|item| item.request.for_message)
+                {
+                    self.to_expire -= 1;
+                    self.items.remove(&at);
+                    self.expired.insert(id.to_string());
+                }
+                found |= self.expired.contains(&at.1);
+            }
+        }
+        found
+    }
+
     pub fn answer(&mut self, parts: &Parts, chat: &str, path: &[&str], body: Bytes) -> Answer {
         let missing = || problem(404, "not_found", "no such object", None);
         let at = |id: &str| (chat.to_owned(), id.to_owned());
         if let (&Method::POST, ["uploads"]) = (&parts.method, path) {
             let request: BeginUpload = serde_json::from_slice(&body).unwrap();
             super::check_key(&request.idempotency_key);
-            let hash = blake3::hash(format!("{chat}{}", request.idempotency_key).as_bytes());
+            let mut hash = blake3::hash(format!("{chat}{}", request.idempotency_key).as_bytes());
+            while self.expired.contains(&hash.to_hex()[..32]) {
+                hash = blake3::hash(hash.as_bytes());
+            }
             let id = hash.to_hex()[..32].to_owned();
             let new = Item { request, chunks: BTreeMap::new(), complete: false };
             let item = self.items.entry(at(&id)).or_insert(new);

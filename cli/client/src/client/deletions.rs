@@ -6,7 +6,9 @@ use quorate_authz::deletion::{DeletionScope, Mandate, MandateRefusal};
 use quorate_authz::envelope::Envelope;
 use quorate_authz::membership::ChatChange;
 use quorate_core::types::{BlobId, ChatId, StatementHash};
-use quorate_protocol::api::timers::{GetChatTimer, MarkSeen, SeenTimer};
+use quorate_protocol::api::timers::{
+    GetChatTimer, MarkSeen, RemovedSetting, SeenTimer, SetRemovedSetting,
+};
 use quorate_protocol::api::{
     CancelDeletion, Content, Deletion, DeletionTarget, DeletionsQuery, Edit, EditMessage,
     ListDeletions, ListPendingDeletions, PendingDeletion, PlanDeletion, PostDeletion,
@@ -81,9 +83,10 @@ impl Client {
         signer.deletion(chat, &request.body, planned, self.old_for(&[chat])).map_err(malformed)
     }
 
-    /// Deletes exactly `target`, which is hidden when this returns.
+    /// Deletes `target`, which is hidden when this returns.
     ///
-    /// For messages that can have files, use [`Self::delete_messages`].
+    /// Files that were uploaded for its messages go with them, unless it has `keep_files`.
+    /// [`Self::delete_messages`] also finds their other files, and names all in the statement.
     /// With `now`, the home does not wait for further deletions before it replaces the keys.
     pub async fn delete(
         &self,
@@ -94,7 +97,8 @@ impl Client {
         let mut races = 0..RACES_MAX;
         loop {
             let statement = self.sign_deletion(chat, target).await?;
-            let body = PostDeletion { statement: (&statement).into(), now };
+            let body =
+                PostDeletion { statement: (&statement).into(), now, keep_files: target.keep_files };
             let result = self.call(&SubmitDeletion { chat, body }).await;
             if !plan_changed(&result) || races.next().is_none() {
                 // Proofs are checked against this id, so it must not come from the home.
@@ -105,7 +109,8 @@ impl Client {
 
     /// Hides all of this account's messages and files for everybody, also after it has left.
     ///
-    /// This opens no key. The next deletion in each epoch destroys them. Repeat it after a failure.
+    /// This opens no key. A member's [`Self::finish_deletions`] or [`Self::rekey`] destroys them.
+    /// Repeat it after a failure.
     pub async fn hide_own(&self, chat: ChatId) -> Result<Vec<Deletion>, ClientError> {
         let own = |ids: &[u64]| DeletionTarget {
             hide_only: true,
@@ -126,7 +131,7 @@ impl Client {
 
     /// Lets the home replace the keys for which a deletion has no mandate. It deletes nothing more.
     ///
-    /// Admins may, and so may that deletion's signer. Returns `None` if the home knows no such key.
+    /// Every member who may write can, except a bot. Returns `None` if the home knows no such key.
     pub async fn rekey(&self, chat: ChatId) -> Result<Option<Deletion>, ClientError> {
         match self.delete(chat, &DeletionTarget::new(DeletionScope::Rekey, &[]), true).await {
             Err(ClientError::Problem(p)) if p.code == ErrorCode::NotFound => Ok(None),
@@ -166,19 +171,43 @@ impl Client {
     /// Edits a message. Also returns the id of the deletion of its former content.
     ///
     /// If an earlier call with this idempotency key made the edit, the home does not know that id.
-    /// It deletes no file; [`Self::edit_message`] does.
+    /// A file that was uploaded for the message, and that `new` does not name, is hidden at once and
+    /// expires after a day. [`Self::edit_message`] deletes all such files.
     pub async fn replace(
         &self,
         chat: ChatId,
         new: &Replacement,
+    ) -> Result<(Written, StatementHash), ClientError> {
+        self.submit_edit(chat, new, false).await
+    }
+
+    /// Like [`Self::replace`], but the files that `new` does not name stay, without a message.
+    pub async fn replace_keeping_files(
+        &self,
+        chat: ChatId,
+        new: &Replacement,
+    ) -> Result<(Written, StatementHash), ClientError> {
+        self.submit_edit(chat, new, true).await
+    }
+
+    async fn submit_edit(
+        &self,
+        chat: ChatId,
+        new: &Replacement,
+        keep_files: bool,
     ) -> Result<(Written, StatementHash), ClientError> {
         let target = DeletionTarget::new(DeletionScope::Former, &[new.id]);
         let mut races = 0..RACES_MAX;
         loop {
             let former = self.sign_deletion(chat, &target).await?;
             let Replacement { id, revision, idempotency_key, content, now } = new.clone();
-            let body =
-                Edit { idempotency_key, content: content.into(), former: (&former).into(), now };
+            let body = Edit {
+                idempotency_key,
+                content: content.into(),
+                former: (&former).into(),
+                now,
+                keep_files,
+            };
             let result = self.call(&EditMessage { chat, id, revision, body }).await;
             if !plan_changed(&result) || races.next().is_none() {
                 return Ok((result?, StatementHash(former.hash())));
@@ -204,6 +233,18 @@ impl Client {
                 return result;
             }
         }
+    }
+
+    /// Sets whether admins can read a text for 48 hours after its author has deleted or edited it.
+    ///
+    /// Only an admin of a group or channel may. All members see it as `keeps_removed` of the chat.
+    pub async fn set_keeps_removed(
+        &self,
+        chat: ChatId,
+        keeps_removed: bool,
+    ) -> Result<(), ClientError> {
+        let body = RemovedSetting { keeps_removed };
+        self.call(&SetRemovedSetting { chat, body }).await.map(drop)
     }
 
     /// Starts the timer of an object with `seen_ttl_s`. Returns `None` if this account sent it.

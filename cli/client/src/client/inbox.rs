@@ -365,6 +365,9 @@ mod tests {
             ttl_s: None,
             public: false,
             annotations: None,
+            keeps_removed: false,
+            pending_deletion: None,
+            unfinished_deletion: false,
         }
     }
 

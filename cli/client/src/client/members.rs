@@ -51,19 +51,22 @@ impl Races {
     }
 }
 
-/// Divides accounts among `add_many` statements, and finds those that have blocked the signer.
+/// Divides accounts among `add_many` statements, and finds those that cannot be added.
 #[derive(Debug)]
 pub struct MemberBatches<'a> {
     /// The next batch is last.
     waiting: Vec<&'a [AccountId]>,
-    /// The accounts that were left out.
+    /// The accounts that were left out, because they have blocked the signer.
     pub blockers: Vec<AccountId>,
+    /// The ids that were left out, because no account has them.
+    pub unknown: Vec<AccountId>,
 }
 
 impl<'a> MemberBatches<'a> {
     /// Starts with batches of the largest size.
     pub fn new(accounts: &'a [AccountId]) -> Self {
-        Self { waiting: accounts.chunks(ADD_MANY_MAX).rev().collect(), blockers: Vec::new() }
+        let waiting = accounts.chunks(ADD_MANY_MAX).rev().collect();
+        Self { waiting, blockers: Vec::new(), unknown: Vec::new() }
     }
 
     /// Returns the accounts for the next statement.
@@ -71,12 +74,28 @@ impl<'a> MemberBatches<'a> {
         self.waiting.pop()
     }
 
-    /// Halves a batch that the home refused with `blocked`, or leaves out its only account.
-    pub fn split(&mut self, batch: &'a [AccountId]) {
+    /// Halves a batch that the home refused with `code`, or leaves out its only account.
+    ///
+    /// Returns false if the refusal is not about one of the accounts.
+    pub async fn split(
+        &mut self,
+        (client, chat): (&Client, ChatId),
+        batch: &'a [AccountId],
+        code: &ErrorCode,
+    ) -> bool {
+        let left_out = match code {
+            ErrorCode::Blocked => &mut self.blockers,
+            // A chat that is gone has the same code as an account that does not exist.
+            ErrorCode::NotFound if client.chat(&chat.to_string(), false).await.is_ok() => {
+                &mut self.unknown
+            }
+            _ => return false,
+        };
         match batch.split_at(batch.len() / 2) {
-            ([], single) => self.blockers.extend(single),
+            ([], single) => left_out.extend(single),
             (first, second) => self.waiting.extend([second, first]),
         }
+        true
     }
 }
 
@@ -87,6 +106,8 @@ pub struct AddedMembers {
     pub statements: Vec<(Tip, StatementAcks)>,
     /// The accounts that were left out, because they have blocked the signer.
     pub blockers: Vec<AccountId>,
+    /// The ids that were left out, because no account has them.
+    pub unknown: Vec<AccountId>,
 }
 
 fn code_of(error: &ClientError) -> Option<&ErrorCode> {
@@ -147,8 +168,7 @@ impl Client {
 
     /// Adds any number of distinct accounts as members, who may read from `from_epoch` on.
     ///
-    /// With `history` they get as much as the signer has, and otherwise at most the messages
-    /// that were sent in the last week.
+    /// With `history` they get as much as the signer has, and otherwise nothing that was sent before.
     /// It skips members, so repeat it after a failure.
     pub async fn add_members(
         &self,
@@ -161,11 +181,15 @@ impl Client {
         while let Some(batch) = batches.pop() {
             let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch, history };
             match self.change_chat(chat, &change, None).await {
-                Err(error) if code_of(&error) == Some(&ErrorCode::Blocked) => batches.split(batch),
+                Err(ClientError::Problem(p)) => {
+                    if !batches.split((self, chat), batch, &p.code).await {
+                        return Err(ClientError::Problem(p));
+                    }
+                }
                 result => statements.push(result?),
             }
         }
-        Ok(AddedMembers { statements, blockers: batches.blockers })
+        Ok(AddedMembers { statements, blockers: batches.blockers, unknown: batches.unknown })
     }
 
     /// Calls an operation that writes to `chat`. A subscriber of a group joins it for that.

@@ -1,31 +1,38 @@
 //! Deletes a message's files with it.
 //!
-//! A message names its files inside its encrypted content, so only clients know the link. Each
-//! client uploads an object for one message only. Counting the messages that name an object would
-//! mean opening the whole history for each deletion.
+//! The home knows the message of a file that was uploaded for one, and deletes both together. The
+//! statement still names the file, so that its proof covers it. Of any other file, only the
+//! encrypted content tells the message. Each client uploads an object for one message only. Counting
+//! the messages that name an object would mean opening the whole history for each deletion.
 //!
-//! A message's files are the objects that it names and that its sender uploaded, so nobody can have
-//! another member's object deleted. If the client cannot read the message and the chat has files,
-//! it deletes nothing, because only the message says which files are its own.
+//! A message's files are the objects that it names, that its sender uploaded, and that belong to no
+//! other message. So nobody can have another member's object deleted. If the client cannot read the
+//! message and the chat has files without a message, it deletes nothing, because only the message
+//! says which of those are its own.
 
 use super::{Client, ClientError, Replacement};
 use quorate_authz::deletion::{DELETION_MESSAGES_MAX, DELETION_OBJECTS_MAX, DeletionScope};
 use quorate_core::types::content::ContentView;
 use quorate_core::types::{AccountId, BlobId, ChatId};
-use quorate_protocol::api::objects::{ListObjects, ObjectList, ObjectsQuery};
+use quorate_protocol::api::objects::{
+    ListObjects, OBJECTS_PER_PAGE_MAX, Object, ObjectList, ObjectsQuery,
+};
 use quorate_protocol::api::{Content, Deletion, DeletionTarget, Message, PlanDeletion, Written};
 use quorate_protocol::code::{ErrorCode, StatementCode};
 use quorate_protocol::operation::PageLimit;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Pages of objects that are searched for one without a message.
+const OBJECT_PAGES_MAX: usize = 16;
+
 /// The files that some messages name.
 #[derive(Debug, Default)]
 pub struct MessageFiles {
-    /// For each object, the first message of each sender that names it.
-    named: BTreeMap<BlobId, BTreeMap<AccountId, u64>>,
+    /// For each object, the sender and id of each message that names it.
+    named: BTreeMap<BlobId, BTreeSet<(AccountId, u64)>>,
     /// By message: the files that its sender uploaded.
     own: BTreeMap<u64, Vec<BlobId>>,
-    /// Files that stay: another account uploaded them, or they are older than the membership.
+    /// Files that stay: they are another account's or message's, or older than the membership.
     pub kept: Vec<BlobId>,
 }
 
@@ -34,7 +41,7 @@ impl MessageFiles {
     pub fn add(&mut self, collector: &Client, message: &Message) -> Result<(), ClientError> {
         for (_, id) in ContentView::new(&message.content).files() {
             collector.count_kept(size_of::<[(AccountId, u64); 12]>())?;
-            self.named.entry(id).or_default().entry(message.account).or_insert(message.id);
+            self.named.entry(id).or_default().insert((message.account, message.id));
         }
         Ok(())
     }
@@ -45,21 +52,20 @@ impl MessageFiles {
     /// of objects, which needs no key and shows the gaps.
     pub async fn look_up(&mut self, client: &Client, chat: ChatId) -> Result<(), ClientError> {
         let mut reached = BlobId::default();
-        for (id, senders) in std::mem::take(&mut self.named) {
+        for (id, messages) in std::mem::take(&mut self.named) {
             if id < reached {
                 continue;
             }
             let after = BlobId(u128::from_be_bytes(id.0).saturating_sub(1).to_be_bytes());
-            let page = client.next_object(chat, Some(after)).await?;
+            let page = client.objects_after(chat, Some(after), 1).await?;
             let Some(object) = page.objects.first().filter(|o| o.id == id.to_string()) else {
                 let Some(next) = page.next else { break };
                 reached = next.parse().map_err(|e| ClientError::malformed("/objects", e))?;
                 continue;
             };
-            let owner = object.account.parse().ok().and_then(|account| senders.get(&account));
-            match owner {
+            match owner(object, &messages) {
                 Some(owner) if object.opened || !client.is_before_membership(chat, id).await => {
-                    self.own.entry(*owner).or_default().push(id);
+                    self.own.entry(owner).or_default().push(id);
                 }
                 _ => self.kept.push(id),
             }
@@ -104,6 +110,13 @@ impl MessageFiles {
         all.retain(|target| !target.messages.is_empty() || !target.objects.is_empty());
         all
     }
+}
+
+/// Returns the first of the `messages` that name `object` to which it can belong.
+fn owner(object: &Object, messages: &BTreeSet<(AccountId, u64)>) -> Option<u64> {
+    let uploader: AccountId = object.account.parse().ok()?;
+    let mut ids = messages.range((uploader, 0)..=(uploader, u64::MAX)).map(|(_, id)| *id);
+    ids.find(|id| object.message.is_none_or(|message| message == *id))
 }
 
 impl Client {
@@ -173,18 +186,30 @@ impl Client {
         }
     }
 
-    /// Whether the chat may have an object that members see. This needs no key.
-    pub async fn has_objects(&self, chat: ChatId) -> Result<bool, ClientError> {
-        let page = self.next_object(chat, None).await?;
-        Ok(!page.objects.is_empty() || page.next.is_some())
+    /// Whether the chat may have an object whose message the home does not know.
+    ///
+    /// This also works while the chat's keys are unavailable.
+    pub async fn has_objects_without_message(&self, chat: ChatId) -> Result<bool, ClientError> {
+        let mut after = None;
+        for _ in 0..OBJECT_PAGES_MAX {
+            let page = self.objects_after(chat, after, OBJECTS_PER_PAGE_MAX).await?;
+            if page.objects.iter().any(|object| object.message.is_none()) {
+                return Ok(true);
+            }
+            let Some(next) = page.next else { return Ok(false) };
+            after = Some(next.parse().map_err(|e| ClientError::malformed("/objects", e))?);
+        }
+        Ok(true)
     }
 
-    async fn next_object(
+    async fn objects_after(
         &self,
         chat: ChatId,
         after: Option<BlobId>,
+        limit: usize,
     ) -> Result<ObjectList, ClientError> {
-        self.call(&ListObjects { chat, query: ObjectsQuery { after, limit: PageLimit(1) } }).await
+        let query = ObjectsQuery { after, limit: PageLimit(limit) };
+        self.call(&ListObjects { chat, query }).await
     }
 
     async fn is_before_membership(&self, chat: ChatId, id: BlobId) -> bool {
@@ -197,6 +222,29 @@ impl Client {
 mod tests {
     use super::*;
     use quorate_protocol::operation::RequestBody;
+
+    #[test]
+    fn a_file_goes_only_with_its_own_message() {
+        let (anna, boris) = (AccountId([1; 32]), AccountId([2; 32]));
+        let messages = BTreeSet::from([(boris, 2), (anna, 3), (anna, 5)]);
+        let object = |message| Object {
+            id: String::new(),
+            length: 0,
+            chunk_bytes: 0,
+            account: anna.to_string(),
+            device: String::new(),
+            epoch: 0,
+            key_ms: None,
+            at_ms: 0,
+            opened: true,
+            name: None,
+            media_type: None,
+            seen_ttl_s: None,
+            message,
+        };
+        let owners = [None, Some(5), Some(4), Some(2)].map(|id| owner(&object(id), &messages));
+        assert_eq!(owners, [Some(3), Some(5), None, None]);
+    }
 
     #[test]
     fn each_message_shares_a_statement_with_its_files_and_never_goes_before_them() {

@@ -261,7 +261,8 @@ impl Client {
             let page = self.page(chat, from, limit as usize).await?;
             self.require_open(&page, *ids.end())?;
             page.messages.into_iter().filter(|m| ids.contains(&m.id)).try_for_each(&mut visit)?;
-            skipped += page.skipped;
+            // A page jumps over all earlier messages, also those after `ids`.
+            skipped += page.skipped.min((ids.end() - from).saturating_add(1));
             next = page.next.filter(|next| *next > from);
         }
         Ok(skipped)

@@ -35,7 +35,7 @@ const DISCARDS_MAX: u32 = 8;
 /// What to search for. The words and filters are those of [`SearchRequest`].
 #[derive(Clone, Debug)]
 pub struct SearchOptions {
-    /// Its `limit`, `horizon_ms`, `keys_max` and `after` are ignored.
+    /// Its `limit`, `horizon_ms`, `keys_max`, `after` and `edits` are ignored.
     pub filter: SearchRequest,
     /// Most hits, in all chats together.
     pub limit: usize,
@@ -67,7 +67,7 @@ pub enum SearchEnd {
 /// A part of a chat that a search left out.
 #[derive(Clone, Debug)]
 pub enum SearchGap {
-    /// The home could not search this epoch.
+    /// The home could not search this epoch. With `revision_mismatch`, a message was edited meanwhile.
     Epoch(SkippedEpoch),
     /// The chat has too many keys for its time, or one home among several has used its keys.
     TooManyKeys {
@@ -324,6 +324,8 @@ struct ChatProgress {
     /// The index in [`SearchState::homes`] and [`Search::clients`].
     home: usize,
     after: Option<SearchCursor>,
+    /// With this, the home notices a message that an edit has moved behind `after`.
+    edits: Option<u64>,
     reached_ms: u64,
     older_ms: Option<u64>,
     /// Hits that were not returned yet, because another chat may have newer ones.
@@ -410,6 +412,7 @@ impl SearchState {
             limit: Some((self.wanted - chat.hits.len()).min(SEARCH_HITS_MAX)),
             keys_max: Some(SEARCH_KEYS_MAX - chat.window_keys),
             after: chat.after,
+            edits: chat.after.and(chat.edits),
             ..filter.clone()
         };
         SearchMessages { chat: chat.id, body }
@@ -426,7 +429,7 @@ impl SearchState {
         if chat.stalls >= STALLS_MAX {
             chat.failure = Some(ClientError::malformed("a search", "it does not advance"));
         }
-        (chat.after, chat.reached_ms) = (page.next, reached_ms);
+        (chat.after, chat.edits, chat.reached_ms) = (page.next, page.edits, reached_ms);
         chat.is_finished = page.next.is_none();
         chat.older_ms = chat.older_ms.max(page.older_ms);
         chat.hits.extend(page.hits);
@@ -644,6 +647,14 @@ mod tests {
         let wait_max = Some(Duration::from_millis(10));
         let replies = collect_replies(vec![call(false), call(true)], wait_max).await;
         assert!(matches!(replies[..], [Ok(_), Err(ClientError::Unknown { .. })]));
+    }
+
+    #[test]
+    fn a_step_passes_on_the_edits_of_the_previous_one() {
+        let mut state = SearchState::new(&[ChatId([1; 32])], 20, true, NOW_MS);
+        let next = Some(SearchCursor { epoch: 5, before: 9 });
+        state.record(0, None, SearchPage { next, edits: Some(7), ..SearchPage::default() });
+        assert_eq!(state.request(0, None, &SearchRequest::default()).body.edits, Some(7));
     }
 
     #[test]

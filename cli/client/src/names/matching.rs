@@ -375,6 +375,9 @@ mod tests {
                 ttl_s: None,
                 public: false,
                 annotations: None,
+                keeps_removed: false,
+                pending_deletion: None,
+                unfinished_deletion: false,
             };
             self.rows.insert(chat, row);
             self.cache.titles.insert(

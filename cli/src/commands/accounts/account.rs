@@ -21,7 +21,8 @@ pub enum AccountCommand {
     /// Close the account for ever, and destroy the chats that nobody else can read
     ///
     /// The other person keeps a dialogue. In a group or channel, your messages stay, and you are listed as closed.
-    /// If you were its last admin, the longest-standing member becomes one.
+    /// If you were its last admin, the longest-standing member becomes one. If that member is banned, the chat has no
+    /// admin until they leave, so first look at `quorate chat bans` and remove such members.
     ///
     /// With --without-code, the exit code is 0 also when the command has only announced the closing; `done` is then
     /// false in JSON. If one of several homes is down, the exit code is 3, and that home learns of the closing when
@@ -53,6 +54,9 @@ pub enum AccountCommand {
     /// A second run keeps the complete chats that have not changed, and begins the others again. It misses files
     /// that were uploaded to a kept chat without a message. It moves chats that you have left or deleted to
     /// DIR.removed, or to DIR/UNSIGNED if that fails; delete those unless you need them.
+    ///
+    /// Messages and files from before you joined a chat without history are not yours to export, and do not count as
+    /// skipped.
     ///
     /// If custodians refuse one key of a chat, the export skips that chat. Your devices share one release budget, so
     /// their reads can be refused during an export.

@@ -30,8 +30,8 @@ pub enum BotCommand {
     ///
     /// In a channel, a bot must be an admin to answer. Remove or ban it like any member.
     ///
-    /// A bot hides its own answers with `message delete --keep-files`. The next deletion in their epoch destroys
-    /// them, and so does an admin's `deletion retry`.
+    /// A bot hides its own answers with `message delete --hide-only`. A member's next `quorate inbox` destroys
+    /// recent ones, and `deletion retry` any.
     Add {
         /// The chat
         chat: ChatArg,

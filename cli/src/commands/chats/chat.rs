@@ -102,7 +102,8 @@ pub enum ChatCommand {
     },
     /// Hide all your messages and files for everyone, also after you have left
     ///
-    /// This opens no key. The next deletion in each epoch destroys them.
+    /// If you are a member who may write, the command then destroys those of the last 30 days. Otherwise another
+    /// member's client does. Older ones need a member's `deletion retry`.
     ///
     /// It does not work after an admin has removed you.
     HideOwn {
@@ -362,6 +363,9 @@ fn describe(AtHome { value: chat, home }: &AtHome<Chat>) -> String {
     let mut out = format!(
         "chat:     {id}\nkind:     {kind}{public}\nhome:     {home}\ncreated:  {created}\nmessages: {messages}\nepochs:   {epochs}\ntimer:    {timer}"
     );
+    if chat.keeps_removed {
+        out += &format!("\nremoved:  {}", timers::describe_removed(true));
+    }
     if chat.under_replicated {
         out += "\nwarning:  under-replicated: fewer custodians than the policy asks for have its newest key";
     }

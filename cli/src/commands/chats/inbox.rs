@@ -1,5 +1,6 @@
 //! `quorate inbox`: all chats with their unread counts, and read marks.
 
+use super::deletion::unfinished::{self, UnfinishedChats};
 use crate::commands::Context;
 use crate::commands::accounts::notices;
 use crate::commands::homes::names_of;
@@ -7,7 +8,7 @@ use crate::commands::names::{ChatArg, load_titles};
 use quorate_client::exit::CommandResult;
 use quorate_client::names::{NameBook, clean, short_id};
 use quorate_core::types::HomeId;
-use quorate_protocol::api::sync::{InboxRole, InboxRow};
+use quorate_protocol::api::sync::{InboxDeletion, InboxRole, InboxRow};
 use quorate_terminal::output::{table, time};
 use serde::Serialize;
 use serde_json::json;
@@ -84,15 +85,21 @@ pub async fn run(args: InboxArgs, context: &Context) -> CommandResult {
 
 async fn list(args: &InboxArgs, context: &Context) -> CommandResult {
     let mut book = context.book_of_all_chats().await?;
+    let waiting = UnfinishedChats::default();
+    book.chats().into_iter().for_each(|row| waiting.note(row));
+    let finished = Box::pin(waiting.finish_some(context)).await;
     let wanted = book.chats().into_iter().filter(|row| !args.unread || row.unread() > 0);
     let (mut chats, mut requests): (Vec<_>, Vec<_>) =
         wanted.cloned().partition(|row| row.mark.is_some());
     chats.retain(|_| !args.requests);
+    chats.iter_mut().for_each(|row| row.unfinished_deletion &= !finished.contains(&row.chat));
     let (chat_count, request_count) = (chats.len(), requests.len());
     chats.truncate(args.limit);
     requests.truncate(if args.requests { args.limit } else { args.limit.min(REQUESTS_SHOWN_MAX) });
     let ids = Vec::from_iter(chats.iter().chain(&requests).map(|row| row.chat));
     load_titles(&mut book, &ids).await;
+    let deleters = chats.iter().chain(&requests).filter_map(|row| row.pending_deletion);
+    Box::pin(book.load_usernames(Vec::from_iter(deleters.map(|pending| pending.account)))).await;
     let value = json!({
         "chats": with_titles(&chats, &book),
         "requests": with_titles(&requests, &book),
@@ -112,6 +119,9 @@ async fn list(args: &InboxArgs, context: &Context) -> CommandResult {
             let rows = section(&requests, request_count, "--requests --limit", &book);
             parts.push(format!("{heading}\n{rows}"));
         }
+        let steps = chats.iter().chain(&requests).flat_map(|row| deletion_lines(row, &book));
+        let steps = Vec::from_iter(steps).join("\n");
+        parts.extend((!steps.is_empty()).then_some(steps));
         if book.has_more() {
             parts.push("You have more chats than an inbox holds; see `quorate chat list`.".into());
         }
@@ -150,8 +160,28 @@ fn section(rows: &[InboxRow], count: usize, option: &str, book: &NameBook) -> St
 fn notes(row: &InboxRow, book: &NameBook) -> String {
     let home = book.foreign_home(&row.chat).map(|home| format!("at home {home}"));
     let public = row.public.then(|| "public: anybody can join and read".to_owned());
-    let notes = home.into_iter().chain([state(row)]).chain(public);
+    let flags = [
+        (row.keeps_removed, "admins can read deleted texts for 48 hours"),
+        (row.pending_deletion.is_some(), "deletion pending"),
+        (row.unfinished_deletion, "deletion unfinished"),
+    ];
+    let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, note)| note.to_owned());
+    let notes = home.into_iter().chain([state(row)]).chain(public).chain(flags);
     Vec::from_iter(notes.filter(|note| !note.is_empty())).join(", ")
+}
+
+/// Describes the deletions of a chat that the user can cancel or finish.
+fn deletion_lines(row: &InboxRow, book: &NameBook) -> impl Iterator<Item = String> {
+    let pending = row.pending_deletion.map(|InboxDeletion { account, own, ends_chat, until_ms }| {
+        let who = if own { "you".to_owned() } else { book.person(&account) };
+        let what = if ends_chat { "the chat" } else { "all messages and files" };
+        let (until, chat) = (time(until_ms), row.chat);
+        format!(
+            "{who} deleted {what}; until {until}, an admin or a person in a dialogue can cancel that with `quorate deletion cancel {chat}`"
+        )
+    });
+    let step = row.unfinished_deletion.then(|| unfinished::step(row.chat));
+    pending.into_iter().chain(step).map(|line| format!("{}: {line}", book.label(&row.chat)))
 }
 
 fn state(row: &InboxRow) -> String {

@@ -87,6 +87,8 @@ pub enum MembersCommand {
         reads: NewMemberArgs,
     },
     /// Remove an account from a chat, and end the invites that it created or joined with
+    ///
+    /// No other invite that exists now admits the account either.
     Remove {
         #[command(flatten)]
         member: Member,
@@ -171,10 +173,10 @@ pub enum MembersCommand {
 
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct NewMemberArgs {
-    /// Let them read the history, too [default: at most messages sent in the last week]
+    /// Let them read the history, too [default: nothing that was sent before they join]
     #[arg(long)]
     history: bool,
-    /// Let them read no key epoch before this one [default: the present one; with --history, 0]
+    /// Let them read no key epoch before this one; without --history, it gives no earlier message [default: the present one; with --history, 0]
     #[arg(long, value_name = "EPOCH")]
     from_epoch: Option<EpochNo>,
 }
@@ -476,7 +478,7 @@ impl<'a> MemberEditor<'a> {
             } else {
                 time(i.expires_ms)
             };
-            let limit = if i.history { "with history" } else { "sent a week back at most" };
+            let limit = if i.history { "with history" } else { "without history" };
             [i.key, i.issuer, format!("{}, {limit}", i.from_epoch), i.uses.to_string(), expires]
         });
         let header = ["key", "created by", "reads from epoch", "uses left", "expires"];
@@ -497,13 +499,6 @@ impl<'a> MemberEditor<'a> {
                 if shown.is_ok_and(|chat| chat.public) {
                     remark(
                         "The chat is public, so they can join again; see `quorate chat ban` and `quorate chat make-private`.",
-                    );
-                }
-                let invites = self.client.call(&ListInvites { chat }).await;
-                let mut all = invites.iter().flat_map(|list| &list.invites);
-                if all.any(|invite| !invite.device_revoked && invite.expires_ms > now_ms()) {
-                    remark(
-                        "The chat still has valid invite links. If they know one, they can join again; see `quorate chat invites`.",
                     );
                 }
             }
@@ -611,7 +606,6 @@ impl<'a> MemberEditor<'a> {
         let (total, mut batches) = (accounts.len(), MemberBatches::new(accounts));
         let progress = Progress::of("adding", "accounts", total as u64, total <= ADD_MANY_MAX);
         let (mut done, mut last) = (0, None);
-        let mut unknown: Vec<AccountId> = Vec::new();
         while let Some(batch) = batches.pop() {
             let change = ChatChange::AddMany { accounts: batch.to_vec(), from_epoch, history };
             match self.confirm(chat, &change, None).await {
@@ -619,18 +613,10 @@ impl<'a> MemberEditor<'a> {
                     (done, last) = (done + batch.len(), Some((change, confirmed)));
                     progress.advance(batch.len() as u64, 0);
                 }
-                Err(failure) if failure.code == ErrorCode::Blocked => batches.split(batch),
-                // A chat that is gone has the same code as an account that does not exist.
-                Err(failure)
-                    if failure.code == ErrorCode::NotFound
-                        && self.client.chat(&chat.to_string(), false).await.is_ok() =>
-                {
-                    match batch {
-                        [account] => unknown.push(*account),
-                        _ => batches.split(batch),
-                    }
-                }
                 Err(mut failure) => {
+                    if batches.split((&self.client, chat), batch, &failure.code).await {
+                        continue;
+                    }
                     failure.what +=
                         &format!("\n  {done} of {total} accounts were added before that");
                     failure.next += "; repeating the command is safe, because it skips members";
@@ -639,7 +625,7 @@ impl<'a> MemberEditor<'a> {
             }
         }
         progress.end();
-        let blockers = batches.blockers;
+        let MemberBatches { blockers, unknown, .. } = batches;
         let left_out = list("Left out, because they have blocked you", blockers.iter())
             + &list("Left out, because no account has this id", unknown.iter());
         let Some((change, confirmed)) = last else {
@@ -719,10 +705,8 @@ fn readable_history(change: &ChatChange) -> String {
         | ChatChange::Invite { invite: Invite { from_epoch, history, .. }, .. } => {
             match *from_epoch {
                 _ if !history => {
-                    let reach = "earlier messages that were sent up to a week before they join";
-                    format!(
-                        "\nThey can read {reach}, or none if the chat was imported; --history gives more."
-                    )
+                    "\nThey can read nothing that was sent before they join; --history gives more."
+                        .into()
                 }
                 0 => "\nThey can read all earlier messages that you can.".into(),
                 epoch => {

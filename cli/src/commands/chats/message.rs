@@ -20,7 +20,7 @@ use quorate_core::types::ChatId;
 use quorate_core::types::content::{REPLY_TO, profile, set_text};
 use quorate_protocol::api::{Content, DeletionLevel, NewMessage, Written};
 use quorate_telegram::senders::trusted_fields;
-use quorate_terminal::output::{remark, time};
+use quorate_terminal::output::time;
 use serde_json::Value;
 use std::path::PathBuf;
 
@@ -106,15 +106,15 @@ pub enum MessageCommand {
     },
     /// Delete messages and their files for everyone, or only for yourself
     ///
-    /// Admins, and both people in a dialogue, can delete any message. Other members can delete their own, which admins can
-    /// then read for another 48 hours.
+    /// Admins, and both people in a dialogue, can delete any message. Other members can delete their own. Admins
+    /// can then read those for another 48 hours only if `chat keep-removed` is on.
     ///
     /// A single id must exist, and a range covers the messages that you can see. To delete a message for everyone
-    /// after --for-me, give its single id and --keep-files. When both people in a dialogue have used --for-me, the
-    /// message is deleted for everyone.
+    /// after --for-me, give its single id. When both people in a dialogue have used --for-me, the message is deleted
+    /// for everyone. Neither of them is told that, so the result of --for-me always says that others may see it.
     ///
-    /// A file stays if somebody other than the sender uploaded it, or if it is older than your membership. The
-    /// command names such files.
+    /// A file stays if somebody other than the sender uploaded it, if it belongs to another message, or if it is older
+    /// than your membership. The command names such files.
     ///
     /// If you may not open a message's key, the command only hides the message. That applies to messages from an
     /// earlier membership, and to --for-me without --since for messages that are over 30 days old.
@@ -179,30 +179,27 @@ async fn send(
     };
     message.extend(reply_to.map(|id| (REPLY_TO.to_owned(), id.into())));
     body.add_text_to(&mut message);
-    let (key, mut uploaded) = (body.key.unwrap_or_else(idempotency_key), None);
-    if let Some(file) = &file {
-        let secret = context.deployment()?.secret()?;
-        let attachment = Attachment::of(file, is_original, &secret).await?;
-        let source = attachment.source.clone().for_message(&key);
-        let stored = object::put(chat, &source, None, false, context).await;
-        let stored = stored.map_err(|e| with_key(e, &key))?;
-        message.extend(objects::describe(&stored));
-        uploaded = Some(stored.id);
-    }
-    let new = NewMessage { idempotency_key: key.clone(), content: message.into() };
-    let client = context.homes()?.for_writing(chat).await?;
-    let written = client.append(&chat.to_string(), vec![new]).await;
-    let written = written.map_err(|e| with_key(e.into(), &key))?;
+    let key = body.key.unwrap_or_else(idempotency_key);
+    let attachment = match &file {
+        Some(file) => {
+            Some(Attachment::of(file, is_original, &context.deployment()?.secret()?).await?)
+        }
+        None => None,
+    };
+    let source = attachment.as_ref().map(|file| file.source.clone().for_message(&key));
+    let send = || async {
+        let mut content = message.clone();
+        if let Some(source) = &source {
+            content
+                .extend(objects::describe(&object::put(chat, source, None, false, context).await?));
+        }
+        let new = NewMessage { idempotency_key: key.clone(), content: content.into() };
+        let client = context.homes()?.for_writing(chat).await?;
+        Ok(client.append(&chat.to_string(), vec![new]).await?)
+    };
+    let written = objects::send_with_files(send).await.map_err(|e| with_key(e, &key))?;
     let missing = || Failure::bad_answer("the home's reply contains no message id");
-    let written = written.messages.first().ok_or_else(missing)?;
-    if written.deleted
-        && let Some(id) = uploaded
-    {
-        remark(format!(
-            "The file is in the chat until you run `quorate object delete {chat} {id}`."
-        ));
-    }
-    show("Sent", written, context)
+    show("Sent", written.messages.first().ok_or_else(missing)?, context)
 }
 
 async fn edit(
@@ -254,8 +251,11 @@ async fn edit(
         content: message,
         now: former.now,
     };
-    let (written, mut deletion) =
-        client.replace(chat, &new).await.map_err(|e| with_key(e.into(), &key))?;
+    let replaced = match keep_files {
+        true => client.replace_keeping_files(chat, &new).await,
+        false => client.replace(chat, &new).await,
+    };
+    let (written, mut deletion) = replaced.map_err(|e| with_key(e.into(), &key))?;
     if id == 0 {
         forget_title(&client, chat);
         remember_profile(&client, chat, &new.content);

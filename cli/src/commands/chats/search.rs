@@ -443,7 +443,13 @@ impl Gap {
         let (epoch, code, detail) = match gap {
             SearchGap::Epoch(skipped) => {
                 let (epoch, from, code) = (skipped.epoch, time(skipped.opened_ms), skipped.code);
-                (Some(epoch), code.to_string(), format!("epoch {epoch}, from {from} ({code})"))
+                let why = match code {
+                    ErrorCode::RevisionMismatch => {
+                        "a message was edited meanwhile; search again".into()
+                    }
+                    _ => code.to_string(),
+                };
+                (Some(epoch), code.to_string(), format!("epoch {epoch}, from {from} ({why})"))
             }
             SearchGap::TooManyKeys { before_ms } => {
                 let before = time(before_ms);

@@ -1,4 +1,4 @@
-//! `quorate chat ttl|removed`.
+//! `quorate chat ttl|keep-removed|removed`.
 
 use super::members;
 use crate::commands::Context;
@@ -6,7 +6,9 @@ use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
 use quorate_client::exit::CommandResult;
 use quorate_client::options_for;
-use quorate_protocol::api::timers::{CHAT_TTL_S_MAX, GetChatTimer, ListRemovedTexts, RemovedQuery};
+use quorate_protocol::api::timers::{
+    CHAT_TTL_S_MAX, GetChatTimer, ListRemovedTexts, RemovedQuery, RemovedSetting,
+};
 use quorate_protocol::operation::{PAGE_ITEMS_MAX, PageLimit};
 use quorate_terminal::output::{more, remark, time};
 
@@ -22,7 +24,17 @@ pub enum TimersCommand {
         #[arg(value_parser = chat_timer)]
         time: Option<TimerArg>,
     },
-    /// List the texts that members of a group or channel deleted or edited in the last 48 hours
+    /// Show or set whether admins can read a text for 48 hours after its author has deleted or edited it
+    ///
+    /// It is off until an admin of a group or channel turns it on. All members see the setting.
+    KeepRemoved {
+        /// The chat
+        chat: ChatArg,
+        /// The new setting
+        #[arg(value_enum)]
+        setting: Option<Switch>,
+    },
+    /// List the texts that members deleted or edited in the last 48 hours, if `chat keep-removed` is on
     Removed {
         /// The chat, in which you must be an admin
         chat: ChatArg,
@@ -32,6 +44,12 @@ pub enum TimersCommand {
         #[command(flatten)]
         dates: DatesArgs,
     },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Switch {
+    On,
+    Off,
 }
 
 /// A timer in seconds, or `None` for `off`.
@@ -63,6 +81,18 @@ pub(super) fn describe(ttl_s: Option<u32>) -> String {
     }
 }
 
+/// Tells members what becomes of the texts that they delete or edit.
+pub(super) fn describe_removed(keeps_removed: bool) -> &'static str {
+    match keeps_removed {
+        true => "Admins can read deleted and replaced texts for 48 hours.",
+        false => "Admins cannot read deleted or replaced texts.",
+    }
+}
+
+fn show_removed(keeps_removed: bool, context: &Context) -> CommandResult {
+    context.done(&RemovedSetting { keeps_removed }, || describe_removed(keeps_removed).into())
+}
+
 pub async fn run(command: TimersCommand, context: &Context) -> CommandResult {
     match command {
         TimersCommand::Ttl { chat, time: Some(TimerArg(ttl_s)) } => {
@@ -74,11 +104,25 @@ pub async fn run(command: TimersCommand, context: &Context) -> CommandResult {
             let timer = client.call(&GetChatTimer { chat }).await?;
             context.done(&timer, || describe(timer.ttl_s))
         }
+        TimersCommand::KeepRemoved { chat, setting: Some(setting) } => {
+            let (chat, is_on) = (context.verified_chat(&chat).await?, setting == Switch::On);
+            context.client_of(chat).await?.set_keeps_removed(chat, is_on).await?;
+            show_removed(is_on, context)
+        }
+        TimersCommand::KeepRemoved { chat, setting: None } => {
+            let (chat, client) = context.chat_at_home(&chat).await?;
+            show_removed(client.chat(&chat.to_string(), false).await?.keeps_removed, context)
+        }
         TimersCommand::Removed { chat, after, dates } => {
             let chat = dates.chat(&chat, context).await?;
             let client = dates.client(chat, context).await?;
             let query = RemovedQuery { after, limit: PageLimit(PAGE_ITEMS_MAX) };
             let page = client.call(&ListRemovedTexts { chat, query }).await?;
+            if !page.keeps_removed && !context.output.json {
+                remark(format!(
+                    "This chat keeps no deleted or replaced texts. In a group or channel, `quorate chat keep-removed {chat} on` changes that, and all members see it."
+                ));
+            }
             if let Some(ms) = page.older_ms.filter(|_| !context.output.json) {
                 let options = options_for(ms, ms);
                 remark(format!(

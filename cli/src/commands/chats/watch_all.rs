@@ -1,5 +1,6 @@
 //! `quorate watch`: prints the changes of all chats as they arrive.
 
+use super::deletion::unfinished::UnfinishedChats;
 use super::history::remark_gap;
 use super::watch::{RESTORED, describe};
 use crate::commands::Context;
@@ -82,9 +83,11 @@ pub async fn run(args: WatchArgs, context: &Context) -> CommandResult {
         let _ = announced.changed().await;
         notices::follow(announced, context).await
     };
+    let unfinished = UnfinishedChats::default();
     tokio::select! {
         biased;
-        done = until_reader_leaves(print_changes(&args, &announce, context)) => done,
+        done = until_reader_leaves(print_changes(&args, &announce, &unfinished, context)) => done,
+        never = Box::pin(unfinished.keep_finishing(context)) => never,
         never = print_notices => never,
     }
 }
@@ -92,6 +95,7 @@ pub async fn run(args: WatchArgs, context: &Context) -> CommandResult {
 async fn print_changes(
     args: &WatchArgs,
     announce: &watch::Sender<u64>,
+    unfinished: &UnfinishedChats,
     context: &Context,
 ) -> CommandResult {
     let homes = context.homes()?;
@@ -113,6 +117,7 @@ async fn print_changes(
                 args.cursor.as_deref().map_or(Ok(()), |file| cursor.save(file))?;
             }
             Change::Row(row) => {
+                unfinished.note(&row);
                 watcher.titled.remove(&row.chat);
                 watcher.update_names().await;
             }
@@ -130,6 +135,7 @@ async fn print_changes(
             Change::Watching => {
                 watcher.update_names().await;
                 let inboxes = watcher.stream.inboxes();
+                inboxes.rows().for_each(|row| unfinished.note(row));
                 let (count, missing) = (inboxes.rows().count(), names_of(&inboxes.missing));
                 let value = json!({"event": "watching", "chats": count, "missing_homes": missing});
                 let chats = quorate_review::counted(count, "chat");

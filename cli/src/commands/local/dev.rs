@@ -10,7 +10,7 @@ use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_core::types::HomeId;
 use quorate_node::embedded::Embedded;
 use quorate_node::embedded::layout::Layout;
-use quorate_terminal::output::until_reader_leaves;
+use quorate_terminal::output::{remark, until_reader_leaves};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,6 +19,20 @@ const RENEW_EVERY: Duration = Duration::from_secs(3_600);
 
 fn failed(e: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Failed, "dev", e, "correct it and start again; the data is kept")
+}
+
+/// A failure leaves the deployment running, because the command that repairs it needs that.
+async fn finalize_upgrades(embedded: &Embedded) {
+    match embedded.finalize_upgrades().await {
+        Ok(raised) if raised.is_empty() => {}
+        Ok(raised) => {
+            let names = Vec::from_iter(raised).join(", ");
+            remark(format!(
+                "Finalized the upgrade of {names}. Earlier versions no longer start on this data."
+            ));
+        }
+        Err(e) => remark(format!("warning: {e}; run `quorate cluster finalize-upgrade CLUSTER`")),
+    }
 }
 
 pub async fn run(topology: Option<PathBuf>, homes: &[HomeId], context: &Context) -> CommandResult {
@@ -60,6 +74,7 @@ pub async fn run(topology: Option<PathBuf>, homes: &[HomeId], context: &Context)
     let mut service = None;
     let serve = async {
         embedded.wait_ready(READY_WAIT).await.map_err(failed)?;
+        finalize_upgrades(&embedded).await;
         renew::periods(&embedded.layout, context).await?;
         service = SignInService::of_layout(&embedded.layout, context).await?;
         renew::devices(context).await?;

@@ -32,6 +32,9 @@ pub enum ImportCommand {
     /// date. Use the same deployment directory and --home. If client/secret in that directory is lost, an unfinished
     /// import begins again as a new one.
     ///
+    /// If somebody is added to a chat while the import runs, it stops writing there, unless you give --into-shared. With
+    /// --service it cannot see that.
+    ///
     /// The exit code is 2 if the file is not a Telegram export or has nothing to import. It is 5 if another import
     /// is continuing chats, or if the home has lost the archive. It is 6 if the summary names something that was
     /// left out: unreadable messages, `files_failed`, `chats_shared`, `chats_lost`, or messages that were `deleted`

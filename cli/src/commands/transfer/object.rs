@@ -28,7 +28,8 @@ pub enum ObjectCommand {
     /// Upload a file; run it again to continue an interrupted upload
     ///
     /// The same path, length and time of last change give the same object. Without --key, the command cannot tell a
-    /// repetition from a new upload, so it uploads a deleted file again.
+    /// repetition from a new upload, so it uploads a deleted file again. It also does that if the chat has another
+    /// timer by now.
     Put {
         /// The chat
         chat: ChatArg,

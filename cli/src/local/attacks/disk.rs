@@ -14,6 +14,7 @@ use quorate_deployment::config::Config;
 use quorate_deployment::pki::Descriptor;
 use quorate_home::read;
 use quorate_home::rows::{EpochRow, RecordRow};
+use quorate_home::view::View;
 use quorate_node::server;
 use quorate_protocol::peer::KeyRef;
 use std::collections::BTreeMap;
@@ -60,7 +61,7 @@ impl StolenDisk {
             for (chat, row) in &chats {
                 let mut from = 0;
                 while from < row.next {
-                    let page = read::page(kv, chat, from, STEP)?;
+                    let page = View::of_all(kv, chat).records(from, STEP)?;
                     let Some((last, _)) = page.last() else { break };
                     from = last + 1;
                     for (id, record) in page {

@@ -10,6 +10,7 @@ use quorate_client::exit::{Exit, Failure};
 use quorate_client::objects::{self, OpenFile, Source};
 use quorate_client::{Client, Dates, idempotency_key};
 use quorate_core::types::{ChatId, Secret};
+use quorate_protocol::api::objects::FILES_OF_MESSAGE_MAX;
 use quorate_protocol::api::{CONTENT_BYTES_MAX, Content, GetMessage, Message};
 use quorate_protocol::code::ErrorCode;
 use serde::Serialize;
@@ -93,7 +94,7 @@ impl MediaUploader {
         files: &NamedFiles,
         record: &mut String,
     ) -> Result<(), Failure> {
-        let ids = self.upload_all(chat, owner, files)?;
+        let ids = self.upload_all(chat, owner, files, true)?;
         if ids.is_empty() {
             return Ok(());
         }
@@ -106,6 +107,29 @@ impl MediaUploader {
         Ok(())
     }
 
+    /// Uploads those files of a new record again that have expired, and puts their ids into its JSON text.
+    pub fn attach_again(
+        &self,
+        chat: &str,
+        owner: &str,
+        mut record: String,
+    ) -> Result<String, Failure> {
+        let place = format!("{chat} {owner}");
+        let earlier: Vec<(String, String)> = (self.outcomes.lock().uploads.iter())
+            .filter(|((_, of), _)| *of == place)
+            .filter_map(|((path, _), id)| Some((path.clone(), id.clone().ok()?)))
+            .collect();
+        for (path, old) in earlier {
+            let new = self.upload(chat, owner, &path, true)?.map_err(|why| {
+                let what = format!("cannot upload {path} again: {why}");
+                Failure::new(Exit::Failed, ErrorCode::File, what, "check the file")
+            })?;
+            record = record.replace(&old, &new);
+            self.outcomes.lock().uploads.insert((path, place.clone()), Ok(new));
+        }
+        Ok(record)
+    }
+
     /// Makes the stored record `id` refer to the present content of `files`. Record 0 is the profile.
     pub fn update(
         &self,
@@ -115,7 +139,7 @@ impl MediaUploader {
         files: &NamedFiles,
     ) -> Result<(), Failure> {
         if self.mode != MediaMode::Upload || files.is_empty() {
-            return self.upload_all(chat, owner, files).map(drop);
+            return self.upload_all(chat, owner, files, id != 0).map(drop);
         }
         // Unlike `Client::message`, this keeps the signature of a title.
         let get = GetMessage { chat: chat.parse::<ChatId>().map_err(Failure::bad_answer)?, id };
@@ -125,7 +149,7 @@ impl MediaUploader {
         if stored.as_ref().is_err_and(|e| e.code == ErrorCode::NotFound) {
             return Ok(());
         }
-        let ids = self.upload_all(chat, owner, files)?;
+        let ids = self.upload_all(chat, owner, files, id != 0)?;
         if let Err(e) =
             stored.and_then(|m| Handle::current().block_on(self.edit(chat, owner, m, files, ids)))
         {
@@ -196,12 +220,23 @@ impl MediaUploader {
     }
 
     /// Returns object ids by field. A file that two fields of the record name is uploaded once.
-    fn upload_all(&self, chat: &str, owner: &str, files: &NamedFiles) -> Result<Content, Failure> {
+    ///
+    /// The files of a profile, and those of a message with more than the home allows, are stored as
+    /// objects without a message.
+    fn upload_all(
+        &self,
+        chat: &str,
+        owner: &str,
+        files: &NamedFiles,
+        is_message: bool,
+    ) -> Result<Content, Failure> {
+        let is_for_message = is_message && files.len() <= FILES_OF_MESSAGE_MAX;
         let mut ids = Content::new();
         for (field, path) in files.iter().filter(|_| self.mode != MediaMode::Ignore) {
             let key = (path.clone(), format!("{chat} {owner}"));
             let known = self.outcomes.lock().uploads.get(&key).cloned();
-            let outcome = known.map_or_else(|| self.upload(chat, owner, path), Ok)?;
+            let outcome =
+                known.map_or_else(|| self.upload(chat, owner, path, is_for_message), Ok)?;
             ids.extend(outcome.iter().map(|id| (field.clone(), id.as_str().into())));
             self.outcomes.lock().uploads.insert(key, outcome);
         }
@@ -214,6 +249,7 @@ impl MediaUploader {
         chat: &str,
         owner: &str,
         path: &str,
+        is_for_message: bool,
     ) -> Result<Result<String, String>, Failure> {
         if self.mode == MediaMode::Service {
             return Ok(Err(
@@ -227,7 +263,8 @@ impl MediaUploader {
             Err(e) => return Ok(Err(e.to_string())),
         };
         let key = objects::key(&self.secret, &format!("{chat} {hash} {path}"));
-        let source = Source::with_key(path.as_ref(), key).for_message(owner);
+        let source =
+            Source { is_for_message, ..Source::with_key(path.as_ref(), key).for_message(owner) };
         let put = objects::put_open(&self.client, chat, &source, file, &|_| {});
         match Handle::current().block_on(put) {
             Ok(object) => Ok(Ok(object.id)),

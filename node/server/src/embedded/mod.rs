@@ -14,12 +14,14 @@ use crate::server::{Node, StartError};
 use layout::{Layout, NodeLayout};
 use quorate_authz::unlock::{Passphrase, SlotKind};
 use quorate_core::types::PolicyId;
+use quorate_core::version::Build;
 use quorate_deployment::config::{Config, ConfigError};
 use quorate_platform::boxed;
 use quorate_platform::join_few;
+use quorate_raft::membership::FinalizeError;
 use quorate_raft::storage::group_dir;
 use quorate_raft::store::{self, StoreKind};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -39,6 +41,8 @@ pub enum EmbeddedError {
     Start { cluster: String, node: u64, source: Box<StartError> },
     #[error("not ready after {seconds} s: {reasons}")]
     NotReady { seconds: u64, reasons: String },
+    #[error("cannot finalize the upgrade of {cluster}: {source}")]
+    Finalize { cluster: String, source: Box<FinalizeError> },
     #[error("there is no cluster {0} in this deployment")]
     NoCluster(String),
     #[error("a stopped node has not closed its files in {}", .0.display())]
@@ -135,6 +139,24 @@ impl Embedded {
             }
             tokio::time::sleep(READY_POLL).await;
         }
+    }
+
+    /// Raises the clusters that an earlier version created to this one's feature level.
+    ///
+    /// Returns their names. Their nodes must be ready, and the earlier version no longer starts.
+    #[boxed]
+    pub async fn finalize_upgrades(&self) -> Result<BTreeSet<String>, EmbeddedError> {
+        let mut raised = BTreeSet::new();
+        for ((name, _), node) in &self.nodes {
+            // The first node of a cluster raises the level of the others too.
+            if node.cluster().feature_level() < Build::current().level_max {
+                let failed =
+                    |e| EmbeddedError::Finalize { cluster: name.clone(), source: Box::new(e) };
+                node.cluster().finalize_upgrade().await.map_err(failed)?;
+                raised.insert(name.clone());
+            }
+        }
+        Ok(raised)
     }
 
     /// Replaces a stopped custodian with one that answers every release with false shares.

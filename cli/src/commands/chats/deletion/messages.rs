@@ -1,6 +1,6 @@
 //! `quorate message delete`: turns ids and ranges into deletion statements.
 
-use super::{DeleteArgs, check, delete};
+use super::{DeleteArgs, check, delete, unfinished};
 use crate::commands::Context;
 use crate::commands::args::DatesArgs;
 use crate::commands::names::ChatArg;
@@ -30,10 +30,10 @@ pub struct DeleteMessagesArgs {
     /// Remove them only from your own view
     #[arg(long)]
     for_me: bool,
-    /// Leave their files in the chat; this also works for messages that you cannot read now
+    /// Leave their files in the chat, as objects without a message; this also works for messages that you cannot read now
     #[arg(long)]
     keep_files: bool,
-    /// Hide your own messages for everyone, but open no key; the next deletion in their epoch destroys them
+    /// Hide your own messages for everyone, but open no key now; a member's next `quorate inbox` destroys recent ones
     #[arg(long, conflicts_with = "for_me")]
     hide_only: bool,
     #[command(flatten)]
@@ -63,13 +63,22 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         args.ids.iter().partition(|(a, b)| a == b);
     let mut found =
         Selection { messages: singles.iter().map(|(id, _)| *id).collect(), ..Selection::default() };
+    let submit = async |mut targets: Vec<DeletionTarget>| {
+        targets.iter_mut().for_each(|target| target.keep_files = args.keep_files);
+        Box::pin(delete(&client, chat, &targets, args.how, context)).await
+    };
     if args.for_me {
         let mut targets = found.targets(DeletionScope::Me);
         targets.extend(ranges.iter().map(for_me));
         if !args.keep_files {
             targets = [destroyed_files(&client, chat, &targets).await?, targets].concat();
         }
-        return delete(&client, chat, &targets, args.how, context).await;
+        let result = submit(targets).await;
+        // The partner may have hidden them too, and only this account's `rekey` then destroys them.
+        if result.as_ref().err().is_none_or(|e| e.code == ErrorCode::LevelNotReached) {
+            Box::pin(unfinished::finish_now(&client, chat, context)).await;
+        }
+        return result;
     }
     if args.hide_only {
         let mut targets =
@@ -81,12 +90,17 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
             let what = format!("you have no messages in these ranges of chat {chat}");
             return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, "check the ids"));
         }
-        if !args.keep_files {
-            remark(
-                "Any files of these messages stay. `quorate chat hide-own` hides all your messages and files.",
-            );
+        let exit = submit(targets).await?;
+        // Finishing would open the keys, which this option promises not to do.
+        if !context.global.json {
+            remark(format!("In this chat, {}.", unfinished::step(chat)));
+            if !args.keep_files {
+                remark(
+                    "Files that were uploaded for these messages are hidden with them. Any others stay; `quorate chat hide-own` hides all your messages and files.",
+                );
+            }
         }
-        return delete(&client, chat, &targets, args.how, context).await;
+        return Ok(exit);
     }
     found.add(&client, chat, &ranges).await?;
     let files = match args.keep_files {
@@ -103,13 +117,14 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
         return Err(Failure::new(Exit::Conflict, ErrorCode::NotFound, what, next));
     }
     if !files.kept.is_empty() {
-        let heading = "These files stay, because another account uploaded them, or they are older than your membership";
+        let heading = "These files stay, because another account uploaded them, they belong to another message, or they are older than your membership";
         remark(list(heading, files.kept.iter()).trim());
     }
     let targets = files.targets(&found.messages);
-    delete(&client, chat, &targets, args.how, context).await.map_err(|mut e| {
+    let names_files = targets.iter().any(|target| !target.objects.is_empty());
+    submit(targets).await.map_err(|mut e| {
         // A spammer can name old files of their own, to make an admin open those dates.
-        if e.exit == Exit::Denied && targets.iter().any(|target| !target.objects.is_empty()) {
+        if e.exit == Exit::Denied && names_files {
             e.next += "; if only the files cause this, add --keep-files";
         }
         e
@@ -117,6 +132,9 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
 }
 
 /// Returns the targets for the files of those messages that deletions for oneself destroy.
+///
+/// While a partner may still read, the plan names no epoch. If both hide a message, the home
+/// removes the files that were uploaded for it.
 async fn destroyed_files(
     client: &Client,
     chat: ChatId,
@@ -136,14 +154,14 @@ async fn destroyed_files(
     Ok(found.files.targets(&BTreeSet::new()))
 }
 
-/// Fails if a message could not be `read`, unless the chat has no files that it could name.
+/// Fails if a message could not be `read`, unless the home knows the message of every file.
 pub(crate) async fn require_known_files(
     read: Result<(), Failure>,
     client: &Client,
     chat: ChatId,
 ) -> Result<(), Failure> {
     let Err(mut failure) = read else { return Ok(()) };
-    if !client.has_objects(chat).await.unwrap_or(true) {
+    if !client.has_objects_without_message(chat).await.unwrap_or(true) {
         return Ok(());
     }
     failure.next += "; or add --keep-files, and delete any files with `quorate object delete`";

@@ -3,6 +3,7 @@
 pub(crate) mod messages;
 mod pending;
 mod text;
+pub(crate) mod unfinished;
 
 pub(crate) use pending::explain_missing;
 
@@ -120,12 +121,13 @@ pub enum DeletionCommand {
     },
     /// Sign a deletion again, after a custodian has cancelled or refused it, or its device was revoked
     ///
-    /// Without an id, an admin lets the home replace the keys of up to 64 waiting epochs, and deletes nothing more.
-    /// If older epochs wait too, the command exits with 7 and prints their dates.
+    /// Without an id, any member who may write lets the home replace the keys of up to 64 waiting epochs. That destroys
+    /// what is hidden already, and deletes nothing more. If older epochs wait too, the command exits with 7 and prints
+    /// their dates.
     Retry {
         /// The chat
         chat: ChatArg,
-        /// The deletion [default: all that are stalled; for an admin, those of everybody]
+        /// The deletion [default: all that are stalled, whoever signed them]
         id: Option<StatementHash>,
         #[command(flatten)]
         dates: DatesArgs,
@@ -245,7 +247,7 @@ async fn retry_one(
     // That statement only destroys keys. One that has no successor yet must be opened first.
     if level == DeletionLevel::Hidden && !original.deletion().what.ends_epochs() {
         match client.rekey(chat).await.map_err(Failure::from) {
-            // After the signer has left, the status says that an admin can do this.
+            // After the signer has left, the status says that a member can do this.
             Err(e) if e.code != ErrorCode::NotMember => return Err(e),
             _ => {}
         }
@@ -389,7 +391,7 @@ fn require_level(chat: ChatId, deletion: &Deletion, level: DeletionLevel) -> Com
         "waiting does not change this deletion; to destroy the messages, delete their single ids without --for-me".to_owned()
     } else if text::needs_rekey(deletion) {
         format!(
-            "this statement cannot destroy all of it; an admin does that with `quorate deletion retry {chat} --yes`, and the --since that it asks for"
+            "this statement cannot destroy all of it; a member does that with `quorate deletion retry {chat} --yes`, and the --since that it asks for"
         )
     } else if deletion.keys.iter().flat_map(|key| key.shares.values()).any(needs_retry) {
         format!(
@@ -584,9 +586,12 @@ pub(crate) async fn hide_own(chat: &ChatArg, yes: bool, context: &Context) -> Co
         let what = format!("this hides all your messages and files in chat {chat} for ever");
         return Err(Failure::usage(what, "run it again with --yes"));
     }
-    let all = context.client_of(chat).await?.hide_own(chat).await?;
-    context.done(&json!({"deletions": all}), || match all.is_empty() {
+    let client = context.client_of(chat).await?;
+    let all = client.hide_own(chat).await?;
+    context.show(&json!({"deletions": all}), || match all.is_empty() {
         true => "The home lists no message or file of yours in this chat".into(),
         false => text::list(&all),
-    })
+    })?;
+    Box::pin(unfinished::finish_now(&client, chat, context)).await;
+    Ok(Exit::Ok)
 }

@@ -110,6 +110,9 @@ pub(super) fn describe(deletion: &Deletion, is_verified: bool) -> String {
     } else if deletion.level == DeletionLevel::Purged {
         text += "\npurged:     all custodians destroyed the wrapping and sealing keys of that time";
     }
+    if deletion.kept_by_others {
+        text += "\nothers:     may still see it; this status stays the same if they delete it too";
+    }
     if let Some(until_ms) = deletion.pending_until_ms {
         let until = time(until_ms);
         text += &format!(
