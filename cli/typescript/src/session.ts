@@ -23,6 +23,7 @@ import { stateOf } from "./chats/rows.ts";
 import { search } from "./chats/search.ts";
 import { Settings } from "./chats/settings.ts";
 import { Titles } from "./chats/titles.ts";
+import { keepFinishing } from "./chats/unfinished.ts";
 import * as s from "./core/shape.ts";
 import { deviceId } from "./core/statement.ts";
 import { mapLimited } from "./core/tasks.ts";
@@ -42,6 +43,7 @@ export function openSession(
     connections.map((connection) => makeContext({ ...common, ...connection })),
     identity.home,
   );
+  for (const cx of homes.all) keepFinishing(cx);
   const account = manageAccount(d, signer, identity.home, connections);
   const blocks = new Blocks(homes);
   const settings = new Settings(homes);

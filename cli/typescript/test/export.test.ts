@@ -426,6 +426,20 @@ describe("an account's export", { timeout: 5 * WAIT_MS }, () => {
     }
   });
 
+  it("has nothing from before a membership without history, and is complete", async () => {
+    const lea = await world.commandLine("lea");
+    const chat = await bo.me.createGroup("late");
+    const send = (text: string) => chat.send({ text }, { files: [new File([text], "a.txt")] });
+    await send("too early");
+    await chat.add(lea.me.account);
+    await send("in time");
+    for (const files of await exportTwice(lea)) {
+      assert.equal(JSON.parse(files[resultOf(chat.id)]!).messages.length, 1);
+      assert.ok(Object.values(files).includes("in time"));
+      assert.doesNotMatch(Object.values(files).join(), /too early/);
+    }
+  });
+
   it("names the senders, also of chats that it copies, and claims no name that it lacks", async () => {
     const [hal, ida] = [await world.online("hal"), await world.signUp("ida")];
     const chat = await hal.me.createGroup("trip", { members: [ida.me.account, bo.me.account] });

@@ -83,7 +83,7 @@ export interface ChatState {
   kind: ChatKind;
   /** The chat needs a later version, and may have another kind. Its calls fail with `update_needed`. */
   needsUpdate: boolean;
-  /** An import made the chat. Without `history`, its new members read no earlier message. */
+  /** An import made the chat. */
   imported: boolean;
   role: Role;
   /** The other account of a dialogue, checked against the chat's genesis. */
@@ -94,6 +94,7 @@ export interface ChatState {
   banned: boolean;
   /** The reason, if the operator has taken the chat down. */
   takedown: string | undefined;
+  /** The messages after the mark that still exist, and 1 for another account's `pendingDeletion`. */
   unread: number;
   /** The account has read up to this id. */
   mark: number;
@@ -107,6 +108,17 @@ export interface ChatState {
   timerS: number | undefined;
   /** The home says that anybody can join, and read earlier messages. Show it before the user writes. */
   public: boolean;
+  /** Admins can read a text for 48 hours after its author has deleted or edited it. Show it before the user writes. */
+  keepsRemoved: boolean;
+  /** Set while a `clear` or `delete` of the chat can be cancelled. `pendingDeletions` has its id. */
+  pendingDeletion:
+    { account: string; mine: boolean; scope: "clear" | "chat"; untilMs: number } | undefined;
+  /**
+   * The key of hidden content waits for a member's signature.
+   *
+   * In an accepted chat, the SDK signs for the last 30 days by itself. If this stays, offer `retryDeletions`.
+   */
+  unfinishedDeletion: boolean;
   /** Changes with each statement of the chat. Call `statements` again then. */
   chainTip: string;
 }
@@ -148,9 +160,17 @@ export interface NewMessage extends Content {
 export type FileSource = Blob & { readonly name?: string };
 
 export interface SendOptions extends Abortable {
-  /** Each file becomes one message. The first one has the text, and `send` returns it. */
+  /**
+   * Each file becomes one message. The first one has the text, and `send` returns it.
+   *
+   * Nobody else sees a file until its message is stored. It then has that message's timer.
+   */
   files?: Iterable<FileSource> | undefined;
-  /** From `newKey()`. With the same key, a repeated call resumes its uploads and sends once. */
+  /**
+   * From `newKey()`. With the same key, a repeated call resumes its uploads and sends once.
+   *
+   * If a call with files fails and you will not repeat it, pass its key to `abandonSend`.
+   */
   key?: string;
   onProgress?: (sentBytes: number, totalBytes: number) => void;
 }
@@ -255,17 +275,22 @@ export interface DeletionWaitOptions extends Abortable {
 }
 
 export interface DeleteOptions extends DeletionWaitOptions, KeyOptions {
-  /** Hide an own message for everybody, without any key. The next deletion in its epoch destroys it. */
+  /** Hide an own message for everybody, without any key. It becomes an `unfinishedDeletion`. */
   hideOnly?: boolean;
-  /** Remove it only from this account's view. Once nobody else sees it, it is deleted with its files. */
+  /**
+   * Remove it only from this account's view.
+   *
+   * In a dialogue, neither person learns what the other has removed: the result always has
+   * `keptByOthers`, although the message is destroyed with its files once both have removed it.
+   */
   forMe?: boolean;
-  /** Leave the message's files in the chat. */
+  /** Leave the message's files in the chat, without a message. They keep their timer. */
   keepFiles?: boolean;
 }
 
 /**
  * A deletion. The levels `unreadable` and `purged` are verified on this device.
- * They do not cover annotations that go with a message, such as reactions.
+ * That they cover a message's annotations, such as reactions, is the home's word.
  * That no shares are left from before a move to other custodians is the home's word.
  * So are the other levels: `cancelled` does not prove that the keys still exist.
  */
@@ -283,8 +308,9 @@ export interface Deletion {
   })[];
   /** What the next level waits for, in the home's words. */
   readonly waitsFor: readonly string[];
+  /** After `forMe`: another member may still see the message. */
   readonly keptByOthers: boolean;
-  /** Until then a group's admins can read the text, so the level stays `hidden`. */
+  /** In a chat with `keepsRemoved`, admins can read the text until then, so the level stays `hidden`. */
   readonly adminsUntilMs: number | undefined;
   readonly pendingUntilMs: number | undefined;
   /** For a proven `clear`: it covers every key of messages and files from before this time. */
@@ -357,7 +383,7 @@ export interface ChatStatement {
     | ("promote" | "demote" | "public" | "private" | "subscribers");
   /** The accounts that joined, or were added, removed, promoted or demoted. */
   accounts: string[];
-  /** Whether new members can read messages that were sent over a week earlier. */
+  /** Whether the new members were given the earlier messages. */
   history: boolean;
   /** For `timer`: its seconds, or undefined if the timer was ended. */
   timerS: number | undefined;
@@ -418,7 +444,11 @@ export interface SearchResult extends FromHomes {
   complete: boolean;
   /** Chats that have messages outside the searched dates. Offer to pass them in `old`. */
   older: string[];
-  /** Chats that were not searched completely, each with the code of the reason. */
+  /**
+   * Chats that were not searched completely, each with the code of the reason.
+   *
+   * `revision_mismatch` means that a message was edited during the search, so search again.
+   */
   skipped: { chat: string; code: string }[];
   /**
    * Homes that list chats, but did not get the words. Offer to pass them as `includeHomes`.
@@ -440,10 +470,12 @@ export interface Chat {
   info(options?: Abortable & { previews?: boolean }): Promise<InboxEntry>;
   /** Gets a page of messages. Pass each to `readContent` to show it. */
   history(options?: HistoryOptions): Promise<HistoryPage>;
-  /** Gets a message, or undefined if it was deleted. */
+  /** Gets a message, or undefined if it was deleted. One from before the membership fails with `epoch_before_membership`. */
   message(id: number, options?: KeyOptions): Promise<Message | undefined>;
   /** Sends a chat message. It adds the fields that other clients need to show it. */
   send(message: NewMessage, options?: SendOptions): Promise<Message>;
+  /** Cancels the upload that a failed or stopped `send` of this session has left. A device can have only 16. */
+  abandonSend(key: string): Promise<void>;
   /** Stores exactly this JSON as a message. It refuses a value that JSON would change. */
   append(content: Content, options?: Pick<SendOptions, "key" | "signal">): Promise<Message>;
   /**
@@ -477,13 +509,17 @@ export interface Chat {
   rename(title: string): Promise<void>;
   /** Sets after how many seconds new messages and files are deleted, as an admin. `undefined` ends that. */
   setTimer(seconds: number | undefined): Promise<Outcome>;
+  /** Gets whether admins can read a text for 48 hours after its author has deleted or edited it. */
+  keepsRemoved(): Promise<boolean>;
+  /** Turns that on or off, as an admin of a group or channel. It is off by default. */
+  setKeepsRemoved(isOn: boolean): Promise<void>;
   /** Gets changes of the timer and the members, the oldest first. A subscriber cannot. */
   statements(
     options?: StatementsOptions,
   ): Promise<{ statements: ChatStatement[]; hasOlder: boolean }>;
   /** Gets up to 256 members. Pass `next` as `after` for more. */
   members(options?: { after?: string }): Promise<{ members: Member[]; next: string | undefined }>;
-  /** Adds an account or `@username`. It reads back a week, not at all if `imported`, or fully with `history`. */
+  /** Adds an account or `@username`. It reads only later messages, or with `history` all that this account can. */
   add(who: string, options?: { admin?: boolean; history?: boolean }): Promise<void>;
   remove(account: string): Promise<Outcome>;
   setRole(account: string, role: "admin" | "member"): Promise<Outcome>;
@@ -499,7 +535,11 @@ export interface Chat {
   revokeInvite(key: string): Promise<Outcome>;
   /** Hides all messages and files of this account, like `hideOnly`. It also works after leaving. */
   hideOwn(): Promise<void>;
-  /** Deletes all messages and files, as an admin. Returns undefined if the chat is empty. */
+  /**
+   * Deletes all messages and files, as an admin who can read them all. Returns undefined if there are none.
+   *
+   * A person whom the partner has blocked gets `blocked` here and from `delete`, and can use `hideOwn`.
+   */
   clear(options?: DeletionWaitOptions): Promise<Deletion | undefined>;
   /**
    * Ends the chat for everybody, as its creator or as either person of a dialogue.

@@ -20,11 +20,13 @@ import {
   clear,
   deleteChat,
   hideOwn,
+  keepsRemoved,
   pendingDeletions,
   retryDeletions,
+  setKeepsRemoved,
 } from "./deletions.ts";
 import { continuedIn } from "./dialogues.ts";
-import { upload } from "./files.ts";
+import { abandon, untilFilesArrive, upload } from "./files.ts";
 import { isHidden } from "./genesis.ts";
 import { keyHolders } from "./holders.ts";
 import type { Homes } from "./homes.ts";
@@ -122,19 +124,32 @@ async function send(cx: Context, chat: string, message: NewMessage, options: Sen
   const reply_to_message_id =
     replyTo === undefined ? undefined : s.givenCount(replyTo, "replyTo", 1);
   const total = files.reduce((sum, file) => sum + file.size, 0);
-  let sent = 0;
-  const onBytes = (bytes: number) => void onProgress?.((sent += bytes), total);
-  const attached: Content[] = [];
-  for (const [index, file] of files.entries()) {
-    attached.push(await upload(cx, chat, file, { key: `${key}-f${index}`, signal, onBytes }));
+  const attempt = async () => {
+    let sent = 0;
+    const onBytes = (bytes: number) => {
+      sent += bytes;
+      onProgress?.(sent, total);
+    };
+    const attached: Content[] = [];
+    for (const [index, file] of files.entries()) {
+      const how = { key: `${key}-f${index}`, sendKey: key, signal, onBytes };
+      attached.push(await upload(cx, chat, file, how));
+    }
+    const first = { ...textFields(text), reply_to_message_id, ...others, ...attached[0] };
+    const rest = attached.slice(1).map((fields) => ({ ...textFields(""), ...fields }));
+    const messages = [first, ...rest].map((fields, index) => ({
+      idempotency_key: index > 0 ? `${key}-m${index}` : key,
+      content: exactJson({ type: "message", ...fields }),
+    }));
+    return append(cx, chat, messages, signal);
+  };
+  try {
+    return messageOf(cx, chat, await (files.length > 0 ? untilFilesArrive(attempt) : attempt()));
+  } catch (error) {
+    // Without the key, nobody can resume the upload.
+    if (options.key === undefined) abandon(cx, chat, key).catch(() => {});
+    throw error;
   }
-  const first = { ...textFields(text), reply_to_message_id, ...others, ...attached[0] };
-  const rest = attached.slice(1).map((fields) => ({ ...textFields(""), ...fields }));
-  const messages = [first, ...rest].map((fields, index) => ({
-    idempotency_key: index > 0 ? `${key}-m${index}` : key,
-    content: exactJson({ type: "message", ...fields }),
-  }));
-  return messageOf(cx, chat, await append(cx, chat, messages, signal));
 }
 
 export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: string): Chat {
@@ -176,6 +191,7 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
       return stored && messageOf(cx, id, stored, verified);
     },
     send: (message, options = {}) => writing(options, (cx) => send(cx, id, message, options)),
+    abandonSend: async (key) => abandon(await home(), id, key),
     append: (content, options = {}) =>
       writing(options, async (cx) => {
         const message = { idempotency_key: keyOf(options), content: exactJson(content) };
@@ -207,6 +223,8 @@ export function chatOf({ homes, settings, titles, resolve }: ChatParts, id: stri
       await replace(cx, id, profile, { ...trustedFields(profile, cx.account), ...signed });
     },
     setTimer: async (seconds) => setTimer(await home(), id, seconds),
+    keepsRemoved: async () => keepsRemoved(await home(), id),
+    setKeepsRemoved: async (isOn) => setKeepsRemoved(await verified(), id, isOn),
     statements: async (options = {}) => listStatements(await home(options.signal), id, options),
     async members({ after } = {}) {
       const { members, next } = await listMembers(

@@ -2,6 +2,7 @@ import type { Connection } from "../accounts/deployment.ts";
 import type { DeviceKey, Store } from "../api/accounts.ts";
 import type { Dates } from "../api/chats.ts";
 import { type Statement, deviceId, signStatement } from "../core/statement.ts";
+import { Queues } from "../core/tasks.ts";
 import type { Trust } from "../core/trust.ts";
 import type { Access } from "../net/grants.ts";
 import { Focus } from "./focus.ts";
@@ -27,6 +28,10 @@ export function makeContext(parts: ContextParts) {
     focus: new Focus(home),
     /** Geneses whose outcome is unknown, by kind and profile. */
     geneses: new Map<string, Statement>(),
+    /** The id of the incomplete upload of each send, by its chat and key. */
+    uploads: new Map<string, Promise<string | undefined>>(),
+    /** The attempts to finish deletions, by chat. */
+    finishing: new Queues(),
     sign: (label: string, fields: object, ...others: DeviceKey[]): Promise<Statement> =>
       signStatement(label, trust.deployment, fields, [key, ...others]),
   };

@@ -40,6 +40,8 @@ export interface Target {
   messages: number[];
   objects: string[];
   hide_only?: boolean;
+  /** The messages' files stay. The plan and the request have it, but the statement does not. */
+  keep_files?: true | undefined;
 }
 
 const pairShape: s.Shape<[number, number]> = (value, path) => {
@@ -123,7 +125,8 @@ export async function deleteTarget(
 ): Promise<Deletion> {
   const { old, signal, wait = "hidden" } = options;
   const { tracker, report } = await withDeletion(cx, chat, target, options, async (statement) => {
-    const json = { statement, now: wait !== "hidden" || target.what === "rekey" };
+    const now = wait !== "hidden" || target.what === "rekey";
+    const json = { statement, now, keep_files: target.keep_files };
     const call = { path: pathOf(chat, "/deletions"), json, access: write(chat, old), signal };
     // Proofs are checked against this device's own statement, never against the home's copy.
     const tracker = new Tracker(cx, statement.payload);
@@ -158,6 +161,17 @@ export async function retryDeletions(cx: Context, chat: string, options: KeyOpti
   const rest = await readPlan(cx, chat, target, options).catch(ignoring("not_found"));
   requireOpen(rest?.needs_ms);
   return true;
+}
+
+export async function keepsRemoved(cx: Context, chat: string): Promise<boolean> {
+  const call = { path: pathOf(chat), access: read(chat) };
+  return (await cx.home.call(call, s.object({ keeps_removed: s.flag }))).keeps_removed;
+}
+
+export async function setKeepsRemoved(cx: Context, chat: string, isOn: boolean): Promise<void> {
+  const [path, json] = [pathOf(chat, "/removed"), { keeps_removed: isOn }];
+  await cx.home.call({ method: "PUT", path, json, access: write(chat) }, s.anything);
+  cx.inbox.expect(chat, (row) => !!row?.keeps_removed === isOn);
 }
 
 const scopeOf = (what: string | undefined): DeletionScope =>

@@ -5,7 +5,7 @@ import { QuorateError } from "../api/errors.ts";
 import type { Bytes } from "../core/bytes.ts";
 import { FILES, objectsOf } from "../core/content.ts";
 import * as s from "../core/shape.ts";
-import { hasCode, mapLimited, onAbort } from "../core/tasks.ts";
+import { abortable, hasCode, ignoring, mapLimited, onAbort, remember } from "../core/tasks.ts";
 import { clean } from "../core/text.ts";
 import { readBytes } from "../net/nodes.ts";
 import { type Context, pathOf, read, write } from "./context.ts";
@@ -15,6 +15,10 @@ const CHUNK_BYTES_MIN = 64 << 10;
 const CHUNK_BYTES_MAX = 4 << 20;
 const RANGE_BYTES = 4 << 20;
 const BLOB_BYTES_DEFAULT = 64 << 20;
+/** How often a message's files are uploaded. A slow connection could let them expire each time. */
+const SEND_ATTEMPTS_MAX = 3;
+/** Incomplete uploads that a session can still abandon. */
+const INCOMPLETE_MAX = 256;
 const OCTETS = "application/octet-stream";
 const MEDIA_TYPE = /^(?=.{3,127}$)[a-z0-9][\w!#$&^.+-]*\/[a-z0-9][\w!#$&^.+-]*$/;
 /** The first bytes of the image formats that cannot contain a script. */
@@ -51,23 +55,45 @@ interface Uploadable extends Pick<Blob, "size" | "type"> {
   slice(from: number, end: number): Pick<Blob, "size" | "arrayBuffer">;
 }
 
-/** Uploads the chunks that the home lacks, and returns the fields that refer to the file. */
+interface UploadOptions {
+  key: string;
+  /** The key by which {@link abandon} finds the upload; by default `key`. */
+  sendKey?: string;
+  signal?: AbortSignal | undefined;
+  onBytes?(bytes: number): void;
+}
+
+/**
+ * Uploads the chunks that the home lacks, and returns the fields that refer to the file.
+ *
+ * The file is private until a message names it, and expires if none does.
+ */
 export async function upload(
   cx: Context,
   chat: string,
   file: Uploadable,
-  options: { key: string; signal?: AbortSignal | undefined; onBytes?(bytes: number): void },
+  options: UploadOptions,
 ): Promise<Content> {
-  const { key, signal, onBytes } = options;
+  const { key, sendKey = key, signal, onBytes } = options;
+  signal?.throwIfAborted();
   const name = clean(file.name ?? "").replace(/[/\\]/g, "_") || "file";
   const type = file.type.split(";")[0] ?? "";
   const media_type = MEDIA_TYPE.test(type) ? type : undefined;
   const common = { access: write(chat), signal };
-  const json = { idempotency_key: key, length: file.size, name, media_type };
-  const begun = await cx.home.call(
-    { ...common, path: pathOf(chat, "/uploads"), json },
+  const json = { idempotency_key: key, length: file.size, name, media_type, for_message: true };
+  // An abort does not stop this request, because only its answer has the id to abandon.
+  const beginning = cx.home.call(
+    { ...common, path: pathOf(chat, "/uploads"), json, signal: cx.closed },
     uploadShape,
   );
+  const slot = `${chat} ${sendKey}`;
+  const earlier = cx.uploads.get(slot);
+  const incomplete = beginning.then(
+    ({ id }) => id,
+    () => earlier,
+  );
+  remember(cx.uploads, slot, incomplete, INCOMPLETE_MAX);
+  const begun = await abortable(beginning, signal);
   const { id, chunk_bytes: size } = begun;
   if (
     begun.length !== file.size ||
@@ -92,6 +118,7 @@ export async function upload(
     { ...common, method: "POST", path: pathOf(chat, `/uploads/${id}/complete`) },
     objectShape,
   );
+  cx.uploads.delete(slot);
   // The id in the path keeps two files with the same name apart.
   const path = `${id.slice(0, 8)}/${name}`;
   return media_type && media_type in IMAGES
@@ -103,6 +130,29 @@ export async function upload(
         mime_type: media_type,
         [FILES]: { file: id },
       };
+}
+
+/** Cancels the incomplete upload of a send, which would count against the device's limit for a day. */
+export async function abandon(cx: Context, chat: string, sendKey: string): Promise<void> {
+  const slot = `${chat} ${sendKey}`;
+  const id = await cx.uploads.get(slot);
+  if (id) {
+    const call = { method: "DELETE", path: pathOf(chat, `/uploads/${id}`), access: write(chat) };
+    // A complete one is private, and expires.
+    await cx.home.call(call, s.anything).catch(ignoring("upload_complete", "not_found"));
+  }
+  cx.uploads.delete(slot);
+}
+
+/** Runs `send`, which uploads files and stores their messages, again if a file has expired between. */
+export async function untilFilesArrive<T>(send: () => Promise<T>): Promise<T> {
+  for (let attempts = 1; ; attempts++) {
+    try {
+      return await send();
+    } catch (error) {
+      if (!hasCode(error, "upload_deleted") || attempts >= SEND_ATTEMPTS_MAX) throw error;
+    }
+  }
 }
 
 /** Where a file is, and the dates that the caller has given for it. */
@@ -117,42 +167,65 @@ export function describeObject(cx: Context, { chat, id, old }: FileRef, signal?:
   return cx.home.call(call, objectShape);
 }
 
+/** A message, as far as it decides which files are its own. */
+interface Owner {
+  id: number;
+  account: string;
+}
+
 /**
- * Returns those of the files `ids` that `account` uploaded, in order.
+ * Lists those of the files `ids` that a message's sender uploaded, and that no other message has.
  *
  * A spammer can name anybody's file, and thousands that do not exist. So this uses the list of
- * objects, which needs no key and shows the gaps.
+ * objects, which needs no key and shows the gaps. The home deletes a file with `isAttached` by itself.
  */
-export async function uploadedBy(
+export async function filesOf(
   cx: Context,
   chat: string,
-  account: string,
+  message: Owner,
   ids: string[],
   signal?: AbortSignal,
 ) {
   const own = [];
   let reached = "";
-  for (const id of ids.sort()) {
+  for (const id of ids.toSorted()) {
     if (id < reached) continue;
     // Ids are random, so no other one begins with the same 12 bytes.
     const query = { after: id.slice(0, 24).padEnd(32, "0"), limit: 1 };
     const call = { path: pathOf(chat, "/objects"), query, access: read(chat), signal };
     const { objects, next } = await cx.home.call(call, listShape);
     const [found] = objects;
-    if (found?.id === id && found.account === account) {
-      // A file from before the caller's membership cannot be deleted, and must not block the rest.
-      const isOutOfReach =
-        !found.opened &&
-        (await describeObject(cx, { chat, id }, signal).then(
-          () => false,
-          (error) => hasCode(error, "epoch_before_membership"),
-        ));
-      if (!isOutOfReach) own.push(id);
+    if (found?.id === id && found.account === message.account) {
+      const isAttached = found.message === message.id;
+      if (isAttached || !s.isCount(found.message))
+        own.push({ id, isAttached, isOpened: !!found.opened });
     }
     if (!next) break;
     reached = next;
   }
   return own;
+}
+
+/** Returns the ids of those of {@link filesOf} that the caller's statement can name. */
+export async function deletableFiles(
+  cx: Context,
+  chat: string,
+  message: Owner,
+  ids: string[],
+  signal?: AbortSignal,
+): Promise<string[]> {
+  const deletable = [];
+  for (const { id, isOpened } of await filesOf(cx, chat, message, ids, signal)) {
+    // A file from before the caller's membership cannot be deleted, and must not block the rest.
+    const isOutOfReach =
+      !isOpened &&
+      (await describeObject(cx, { chat, id }, signal).then(
+        () => false,
+        (error) => hasCode(error, "epoch_before_membership"),
+      ));
+    if (!isOutOfReach) deletable.push(id);
+  }
+  return deletable;
 }
 
 /** Describes a file that is about to be read. */

@@ -57,6 +57,7 @@ export class Inbox {
   readonly #row: s.Shape<Row>;
   readonly #closed: AbortSignal;
   readonly #listeners = new Set<(event: InboxEvent) => void>();
+  readonly #observers: ((event: InboxEvent) => void)[] = [];
   readonly #settled = new Notifier();
   /** Writes of this device that the rows may not show yet. */
   #awaited: (() => boolean)[] = [];
@@ -85,6 +86,11 @@ export class Inbox {
       this.#listeners.delete(listener);
       if (this.#listeners.size === 0) this.#stop();
     };
+  }
+
+  /** Like {@link listen} for the whole session, but it keeps no stream open. */
+  observe(observer: (event: InboxEvent) => void): void {
+    this.#observers.push(observer);
   }
 
   /** Notes a write. Until `shows` holds, {@link current} does not trust an open stream. */
@@ -241,5 +247,6 @@ export class Inbox {
 
   #emit(event: InboxEvent): void {
     for (const listener of this.#listeners) listener(event);
+    for (const observer of this.#observers) observer(event);
   }
 }

@@ -5,10 +5,11 @@ import { newKey } from "../core/bytes.ts";
 import { objectsOf, plainText, replyOf } from "../core/content.ts";
 import { exactJson } from "../core/json.ts";
 import * as s from "../core/shape.ts";
-import { ignoring } from "../core/tasks.ts";
+import { abortable, hasKind, ignoring } from "../core/tasks.ts";
 import { type Context, pathOf, read, write } from "./context.ts";
 import { type Target, deleteTarget, readPlan, withDeletion } from "./deletions.ts";
-import { attachmentsOf, uploadedBy } from "./files.ts";
+import { attachmentsOf, deletableFiles, filesOf } from "./files.ts";
+import { finishQuietly } from "./unfinished.ts";
 
 /** Most files in one deletion statement. */
 const OBJECTS_MAX = 32;
@@ -147,26 +148,49 @@ async function deleteFiles(cx: Context, chat: string, ids: string[], options: Ke
   return all;
 }
 
-async function deleteMessage(cx: Context, chat: string, stored: Stored, options: DeleteOptions) {
-  const { forMe, old, signal } = options;
-  const target: Target = { what: forMe ? "me" : "anyone", messages: [stored.id], objects: [] };
-  let named = options.keepFiles ? [] : [...idsOf(stored.content)];
-  if (options.hideOnly && !forMe) {
-    const hide = (messages: number[], objects: string[], how: DeleteOptions) =>
-      deleteTarget(cx, chat, { what: "own", messages, objects, hide_only: true }, how);
-    // Describing a file needs its key, so the home refuses each that is gone or another's.
-    for (const id of named)
-      await hide([], [id], { signal }).catch(ignoring("not_found", "statement_role_missing"));
-    return hide([stored.id], [], options);
+/** Hides files that the home does not remove with their message, because they are not attached to it. */
+async function hideFiles(cx: Context, chat: string, stored: Stored, signal?: AbortSignal) {
+  const named = [...idsOf(stored.content)];
+  const loose = await filesOf(cx, chat, stored, named, signal).then(
+    (files) => files.flatMap(({ id, isAttached }) => (isAttached ? [] : id)),
+    (error: unknown) => {
+      // A bot, or an account that has left, cannot list files. The home refuses those of others.
+      if (hasKind(error, "forbidden", "not_found")) return named;
+      throw error;
+    },
+  );
+  for (const id of loose) {
+    const target: Target = { what: "own", messages: [], objects: [id], hide_only: true };
+    await deleteTarget(cx, chat, target, { signal }).catch(
+      ignoring("not_found", "statement_role_missing"),
+    );
   }
-  // The plan names no epoch while somebody else still sees the message.
+}
+
+async function deleteMessage(cx: Context, chat: string, stored: Stored, options: DeleteOptions) {
+  const { forMe, keepFiles, old, signal } = options;
+  const target: Target = {
+    what: forMe ? "me" : "anyone",
+    messages: [stored.id],
+    objects: [],
+    keep_files: keepFiles || undefined,
+  };
+  if (options.hideOnly && !forMe) {
+    if (!keepFiles) await hideFiles(cx, chat, stored, signal);
+    return deleteTarget(cx, chat, { ...target, what: "own", hide_only: true }, options);
+  }
+  let named = keepFiles ? [] : [...idsOf(stored.content)];
+  // The plan names no epoch while somebody else may still see the message.
   if (forMe && named[0] && !(await readPlan(cx, chat, target, options)).epochs[0]) named = [];
-  const files = await uploadedBy(cx, chat, stored.account, named, signal);
+  const files = await deletableFiles(cx, chat, stored, named, signal);
   if (!forMe) target.objects = files.splice(0, OBJECTS_MAX);
   // The message goes last, so that a repeated call still finds its files.
   const earlier = await deleteFiles(cx, chat, files, { old, signal });
   const deletion = await deleteTarget(cx, chat, target, options);
   for (const each of earlier) await each.refresh(options);
+  // In a dialogue, the statement names no epoch, and only this account is told that a key waits.
+  if (forMe && deletion.keptByOthers)
+    await abortable(finishQuietly(cx, chat), signal).catch(() => {});
   return deletion;
 }
 
@@ -201,7 +225,7 @@ export function messageOf(
     await verify?.();
     const kept = idsOf(exact);
     const named = [...idsOf(content)].filter((id) => !kept.has(id));
-    const dropped = await uploadedBy(cx, chat, stored.account, named, options.signal);
+    const dropped = await deletableFiles(cx, chat, stored, named, options.signal);
     const replaced = await replace(cx, chat, stored, exact, options);
     await deleteFiles(cx, chat, dropped, options);
     return messageOf(cx, chat, replaced);

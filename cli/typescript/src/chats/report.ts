@@ -7,12 +7,20 @@ import { FILES, claimedMs, objectsOf, readContent, summary } from "../core/conte
 import * as s from "../core/shape.ts";
 import { hasCode, hasKind } from "../core/tasks.ts";
 import { type Context, pathOf, read } from "./context.ts";
-import { type FileRef, describeObject, readRange, upload } from "./files.ts";
+import {
+  type FileRef,
+  abandon,
+  describeObject,
+  readRange,
+  untilFilesArrive,
+  upload,
+} from "./files.ts";
 import type { Homes } from "./homes.ts";
 import type { createChat } from "./members.ts";
 import type { append, textFields } from "./messages.ts";
 import type { setTimer } from "./statements.ts";
 
+/** Most files that the home lets one message have. */
 const FILES_MAX = 64;
 /** Most bytes of files that are copied. The sender chose them, but the reporter's quota pays. */
 const FILES_BYTES_MAX = 32 << 20;
@@ -108,10 +116,20 @@ export async function report(
 ): Promise<Report> {
   s.givenId(moderators, "moderators");
   if (reported.chat !== chat) throw s.invalid("the message is not of this chat");
-  const { id, account } = reported;
   const cx = await homes.of(chat);
   const dialogue = await dialogueWithTimer(writers, homes, cx, moderators);
+  return untilFilesArrive(() => sendCopy(writers, cx, dialogue, reported, { reason, key, old }));
+}
 
+/** Copies a message and its files into the dialogue with the moderators. */
+async function sendCopy(
+  writers: Writers,
+  cx: Context,
+  dialogue: string,
+  reported: Message,
+  { reason, key, old }: Pick<ReportOptions, "reason" | "old"> & { key: string },
+): Promise<Report> {
+  const { chat, id, account } = reported;
   let [content, named] = [reported.content, objectsOf(reported.content)];
   const byField = new Map(named);
   const shown = ["photo", "file"].flatMap((field) => byField.get(field) ?? []);
@@ -129,7 +147,7 @@ export async function report(
   const files = [...new Set([...shown, ...named.map(([, file]) => file).sort()])];
   const copies = new Map<string, string>();
   let bytes = 0;
-  for (const file of files.slice(0, FILES_MAX)) {
+  for (const file of files.slice(0, FILES_MAX - objectsOf(attachment).length)) {
     const [source, once] = [{ chat, id: file, old }, keyFor(`${key} ${chat} ${file}`)];
     const bytesMax = shown.includes(file) ? FILES_BYTES_MAX : UNSHOWN_BYTES_MAX;
     try {
@@ -142,6 +160,7 @@ export async function report(
     } catch (error) {
       // A sender must not prevent a report with a file above the reporter's quota.
       if (hasKind(error, "signed_out") || hasCode(error, "closed")) throw error;
+      await abandon(cx, dialogue, once).catch(() => {});
     }
   }
   const leftOut = files.filter((file) => !copies.has(file));

@@ -25,6 +25,11 @@ const fields = s.object({
   ttl_s: s.optional(s.count),
   public: s.optional(s.flag),
   genesis: genesisText,
+  keeps_removed: s.optional(s.flag),
+  pending_deletion: s.optional(
+    s.object({ account: s.id, own: s.flag, ends_chat: s.flag, until_ms: s.count }),
+  ),
+  unfinished_deletion: s.optional(s.flag),
 });
 const ROW_CHARS_MAX = 8 << 10;
 
@@ -50,7 +55,8 @@ export const rowShape =
   };
 
 export function stateOf(row: Row): ChatState {
-  const mark = row.mark ?? 0;
+  const [mark, pending] = [row.mark ?? 0, row.pending_deletion];
+  // `annotations` counts every id after the mark that is no unread message, also deleted ones.
   const unread = row.last - Math.max(mark, row.first - 1) - (row.annotations ?? 0);
   return {
     id: row.chat,
@@ -64,7 +70,8 @@ export function stateOf(row: Row): ChatState {
     request: row.mark === undefined,
     banned: row.banned,
     takedown: row.takedown,
-    unread: row.takedown === undefined ? Math.max(0, unread) : 0,
+    unread:
+      (row.takedown === undefined ? Math.max(0, unread) : 0) + (pending && !pending.own ? 1 : 0),
     mark,
     partnerMark: row.partner_mark,
     first: row.first,
@@ -72,6 +79,14 @@ export function stateOf(row: Row): ChatState {
     lastMs: row.last_ms,
     timerS: row.ttl_s,
     public: row.public ?? false,
+    keepsRemoved: row.keeps_removed ?? false,
+    pendingDeletion: pending && {
+      account: pending.account,
+      mine: pending.own,
+      scope: pending.ends_chat ? "chat" : "clear",
+      untilMs: pending.until_ms,
+    },
+    unfinishedDeletion: row.unfinished_deletion ?? false,
     chainTip: row.position.split(".").slice(2).join("."),
   };
 }

@@ -2,7 +2,6 @@ import type { SearchOptions, SearchResult } from "../api/chats.ts";
 import { QuorateError } from "../api/errors.ts";
 import * as s from "../core/shape.ts";
 import { TIMER_MS_MAX, hasCode, hasKind, mapLimited, onAbort } from "../core/tasks.ts";
-import { excerpt, searchedText } from "../core/words.ts";
 import { PATIENCE_MS, silent, slow } from "../net/homes.ts";
 import { type Context, pathOf } from "./context.ts";
 import type { Homes } from "./homes.ts";
@@ -25,6 +24,7 @@ const stepShape = s.object({
   next: s.optional(s.matching(/^\d{1,10}:\d{1,20}$/)),
   reached_ms: s.optional(s.count),
   older_ms: s.optional(s.count),
+  edits: s.optional(s.count),
   keys_fetched: s.count,
   stopped: s.optional(coded),
 });
@@ -33,6 +33,8 @@ const stepShape = s.object({
 interface Cursor {
   chat: string;
   after: string | undefined;
+  /** From the last step. With it, the home reports the messages that were edited since. */
+  edits: number | undefined;
   hits: number;
   steps: number;
   /** All that was stored after this time is searched; 0 once the search has ended. */
@@ -165,9 +167,9 @@ async function find(cx: Context, rows: Row[], query: Query) {
     const { chat } = cursor;
     while (cursor.reachedMs > (horizon_ms ?? 0) && cursor.hits < limit && keys < keysMax) {
       signal.throwIfAborted();
-      const { after } = cursor;
+      const { after, edits } = cursor;
       const access = { act: "search", chats: [chat], old: oldOf(query, chat) } as const;
-      const json = { words, horizon_ms, after, limit: Math.min(100, limit - cursor.hits) };
+      const json = { words, horizon_ms, after, edits, limit: Math.min(100, limit - cursor.hits) };
       const step = await cx.home.call(
         { path: pathOf(chat, "/search"), json, access, signal },
         stepShape,
@@ -177,10 +179,13 @@ async function find(cx: Context, rows: Row[], query: Query) {
       keys += step.keys_fetched;
       cursor.hits += step.hits.length;
       cursor.after = step.next;
+      cursor.edits = step.edits;
       cursor.reachedMs = step.next ? Math.max(1, step.reached_ms ?? Infinity) : 0;
       const end =
         step.stopped?.code ?? (++cursor.steps >= STEPS_MAX ? "too_many_steps" : undefined);
-      const gap = end ?? step.skipped[0]?.code;
+      // Another search ends the gap that an edit has left, so every other reason comes first.
+      const codes = [end, ...step.skipped.map(({ code }) => code), skipped.get(chat)];
+      const gap = codes.find((code) => code && code !== "revision_mismatch") ?? codes.find(Boolean);
       if (gap) skipped.set(chat, gap);
       if (end) cursor.reachedMs = 0;
       if (step.next === after) return;
@@ -190,6 +195,7 @@ async function find(cx: Context, rows: Row[], query: Query) {
   const cursors = rows.map(({ chat, last_ms }): Cursor => ({
     chat,
     after: undefined,
+    edits: undefined,
     hits: 0,
     steps: 0,
     reachedMs: last_ms + 1,
@@ -210,7 +216,9 @@ async function find(cx: Context, rows: Row[], query: Query) {
 }
 
 /** Reads the message of each hit. */
-function show(cx: Context, hits: Hit[], query: Query) {
+async function show(cx: Context, hits: Hit[], query: Query) {
+  // Only a search needs these rules, so a bundler may load them later.
+  const { excerpt, searchedText } = await import("../core/words.ts");
   return mapLimited(hits, 2 * CHATS_AT_ONCE, async (hit) => {
     const { chat, id } = hit;
     const options = { old: oldOf(query, chat), signal: query.signal };

@@ -5,7 +5,6 @@ import { QuorateError } from "../api/errors.ts";
 import { updateNeeded } from "../core/payload.ts";
 import { abortable, hasKind, ignoring, mapLimited, remember } from "../core/tasks.ts";
 import { clean, shortId } from "../core/text.ts";
-import { excerpt, matcher } from "../core/words.ts";
 import type { Context } from "./context.ts";
 import type { Homes } from "./homes.ts";
 import { type Stored, messageOf, readStored } from "./messages.ts";
@@ -82,6 +81,7 @@ export class Titles {
     const searched = [...known, ...readable.splice(0, SEARCH_READS_MAX)];
     const page = await this.page(homes, searched, false, signal);
     const entries = page.entries.filter(({ error }) => !error).sort((a, b) => b.lastMs - a.lastMs);
+    const { excerpt, matcher } = await import("../core/words.ts");
     const [hits, matches]: [TitleResult["hits"], (text: string) => boolean] = [[], matcher(words)];
     for (const { id, title, partner } of entries) {
       const username = partner && (await this.#person(partner)).username;

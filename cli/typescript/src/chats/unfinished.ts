@@ -7,15 +7,19 @@ import { codec, unhex } from "../core/bytes.ts";
 import { CLOCK_AHEAD_MS_MAX, PENDING_MS } from "../core/proof.ts";
 import * as s from "../core/shape.ts";
 import { DELETION, signedBytes, statementHash, statementShape, verify } from "../core/statement.ts";
-import { ignoring } from "../core/tasks.ts";
+import { ignoring, remember } from "../core/tasks.ts";
 import { isBlocking, signedByPresentKeys } from "../core/trust.ts";
 import { type Context, pathOf, read } from "./context.ts";
 import { type Target, deleteTarget, readPlan } from "./deletions.ts";
+import { editsOf } from "./rows.ts";
 
 /** How long after its date a deletion counts. */
 const LIFE_MS = 60 * 24 * 3_600_000;
 const LISTED_MAX = 8;
 const REMEMBERED_MAX = 4096;
+/** Attempts that one home's rows can cause in an hour. A hostile one could change them without end. */
+const ATTEMPTS_PER_HOUR_MAX = 256;
+const HOUR_MS = 3_600_000;
 const REKEY: Target = { what: "rekey", messages: [], objects: [] };
 
 const confirmationShape = s.object({
@@ -133,4 +137,40 @@ export async function finishDeletions(cx: Context, chat: string): Promise<boolea
   const plan = await readPlan(cx, chat, REKEY, {}).catch(ignoring("not_found"));
   if (!plan?.epochs.length || !(await note(cx, causes))) return false;
   return (await deleteTarget(cx, chat, REKEY).catch(ignoring("not_found"))) !== undefined;
+}
+
+/**
+ * Like {@link finishDeletions}, but never fails: the chat's row then still shows the deletion.
+ *
+ * It waits for an earlier attempt, which may have used the deletion up and not yet submitted it.
+ */
+export async function finishQuietly(cx: Context, chat: string): Promise<void> {
+  const attempt = async () => !cx.closed.aborted && finishDeletions(cx, chat);
+  await cx.finishing.run(chat, attempt).catch(() => {});
+}
+
+/**
+ * Finishes the deletions that the rows of accepted chats show, one chat at a time.
+ *
+ * A row that stays is tried again only after another deletion or edit in its chat. A bot's row shows
+ * none, and custodians would refuse its statement.
+ */
+export function keepFinishing(cx: Context): void {
+  /** How many edits and deletions each chat had at its last attempt. */
+  const tried = new Map<string, number>();
+  let hour = { beganMs: 0, attempts: 0 };
+  let queue = Promise.resolve();
+  cx.inbox.observe((event) => {
+    if (event.type !== "row") return;
+    const { chat } = event;
+    const row = cx.inbox.rows.get(chat);
+    if (!row?.unfinished_deletion) return void tried.delete(chat);
+    const edits = editsOf(row.position);
+    // Anybody can add an account to a chat, and must not make its devices sign there.
+    if (row.mark === undefined || row.needsUpdate || tried.get(chat) === edits) return;
+    if (Date.now() - hour.beganMs >= HOUR_MS) hour = { beganMs: Date.now(), attempts: 0 };
+    if (hour.attempts++ >= ATTEMPTS_PER_HOUR_MAX) return;
+    remember(tried, chat, edits, REMEMBERED_MAX);
+    queue = queue.then(() => finishQuietly(cx, chat));
+  });
 }

@@ -3,7 +3,8 @@
 
 import { plainText } from "./content.ts";
 
-const TEXT_CHARS_MAX = 16 << 10;
+/** Most characters that are normalised together. */
+const CLUSTER_CHARS_MAX = 32;
 const EXCERPT_CHARS_MAX = 120;
 /** Characters of an excerpt before its first marked word. */
 const LEAD_CHARS_MAX = 40;
@@ -70,21 +71,40 @@ function foldCluster(source: string): string {
     .normalize("NFC");
 }
 
+function joinsPrevious(char: string): boolean {
+  const parts = char.normalize("NFKD");
+  return JOINS_PREVIOUS.test(parts) || parts.search(IGNORED) === 0;
+}
+
+function clusterOf(source: string): Cluster {
+  const first = String.fromCodePoint(source.codePointAt(0)!);
+  const parts = first.normalize("NFKD");
+  const isSign = !NO_SIGN.test(first) && parts !== first.normalize("NFD") && WORD_CHAR.test(parts);
+  return { source, folded: foldCluster(source), isSign };
+}
+
+function cached<T>(compute: (text: string) => T): (text: string) => T {
+  const known = new Map<string, T>();
+  return (text) => known.get(text) ?? known.set(text, compute(text)).get(text)!;
+}
+
 function clustersOf(text: string): Cluster[] {
-  const groups: string[][] = [];
-  for (const char of text.slice(0, TEXT_CHARS_MAX)) {
-    const [last, parts] = [groups.at(-1), char.normalize("NFKD")];
-    const joins = JOINS_PREVIOUS.test(parts) || parts.search(IGNORED) === 0;
-    if (last && last.length < 32 && joins) last.push(char);
-    else groups.push([char]);
+  // A text can have a million characters, but few different ones. So each is normalised once.
+  const [joins, clusterOnce] = [cached(joinsPrevious), cached(clusterOf)];
+  const clusters: Cluster[] = [];
+  let [source, count] = ["", 0];
+  for (const char of text) {
+    const isJoined = count < CLUSTER_CHARS_MAX && joins(char);
+    if (source && !isJoined) {
+      clusters.push(clusterOnce(source));
+      source = "";
+      count = 0;
+    }
+    source += char;
+    count++;
   }
-  return groups.map((chars) => {
-    const [source, first] = [chars.join(""), chars[0]!];
-    const parts = first.normalize("NFKD");
-    const isSign =
-      !NO_SIGN.test(first) && parts !== first.normalize("NFD") && WORD_CHAR.test(parts);
-    return { source, folded: foldCluster(source), isSign };
-  });
+  if (source) clusters.push(clusterOf(source));
+  return clusters;
 }
 
 /**
@@ -140,23 +160,35 @@ export function matcher(typed: string): (text: string) => boolean {
 /** Cuts the part around the first match out of a text, and marks the typed words in it. */
 export function excerpt(text: string, typed: string): { text: string; match: boolean }[] {
   const [clusters, words] = [clustersOf(text), wordsOf(typed)];
-  const marked = new Set<number>();
+  const marked = new Uint8Array(clusters.length);
   for (const parts of readingsOf(clusters)) {
     const reading = parts.join("");
-    const clusterAt = parts.flatMap((part, index) => Array<number>(part.length).fill(index));
-    for (const word of words)
-      for (const at of positions(word, reading))
-        for (const index of clusterAt.slice(at, at + word.length)) marked.add(index);
+    for (const word of words) {
+      // Positions rise, so one pass over the clusters serves them all.
+      let [index, offset] = [0, 0];
+      for (const at of positions(word, reading)) {
+        for (; offset < at + word.length; index++) {
+          const { length } = parts[index]!;
+          offset += length;
+          if (length > 0 && offset > at) marked[index] = 1;
+        }
+      }
+    }
   }
-  const chars = clusters.flatMap(({ source }, index) =>
-    [...source].map((text) => ({ text, match: marked.has(index) })),
-  );
+  // Each cluster has a character, so these clusters have the excerpt and one character more.
+  const first = Math.max(0, marked.indexOf(1));
+  const from = Math.max(0, first - LEAD_CHARS_MAX);
+  const chars = clusters
+    .slice(from, first + EXCERPT_CHARS_MAX + 1)
+    .flatMap(({ source }, index) =>
+      [...source].map((text) => ({ text, match: marked[from + index] === 1 })),
+    );
   const start = Math.max(0, chars.findIndex(({ match }) => match) - LEAD_CHARS_MAX);
   const end = start + EXCERPT_CHARS_MAX;
   const ellipsis = (isCut: boolean) => (isCut ? [{ text: "…", match: false }] : []);
   const spans: typeof chars = [];
   for (const char of [
-    ...ellipsis(start > 0),
+    ...ellipsis(from + start > 0),
     ...chars.slice(start, end),
     ...ellipsis(end < chars.length),
   ]) {

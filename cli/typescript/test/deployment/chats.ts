@@ -133,7 +133,10 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     );
     const second = await group.send({ text: "second epoch" });
     await group.add("@bo");
-    assert.deepEqual(texts((await bo.me.chat(group.id).history()).messages), ["second epoch"]);
+    assert.deepEqual((await bo.me.chat(group.id).history()).messages, []);
+    await assert.rejects(bo.me.chat(group.id).message(second.id), {
+      code: "epoch_before_membership",
+    });
     assert.equal((await bo.me.chat(group.id).info()).title, "coffee");
     await bo.me.chat(group.id).leave();
     assert.ok(!(await bo.me.chats()).some(({ id }) => id === group.id));
@@ -286,6 +289,18 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     const first = await pia.me.dialogue(partner);
     await first.send({ text: "one" });
     assert.equal((await first.clear())?.level, "pending");
+    const [[own], [other]] = [await pia.me.chats(), await quin.me.chats()];
+    assert.deepEqual(
+      [own, other].map((row) => [
+        row?.unread,
+        row?.pendingDeletion?.mine,
+        row?.pendingDeletion?.scope,
+      ]),
+      [
+        [0, true, "clear"],
+        [1, false, "clear"],
+      ],
+    );
     assert.equal((await pia.me.dialogue(partner)).id, first.id);
     assert.equal((await pia.run(...create)).id, first.id);
 
@@ -298,11 +313,67 @@ export function chats(get: () => { world: World; ana: Device; bo: Device }): voi
     assert.equal((await second.message(2))?.text, "three");
   });
 
+  it("deletes files with their message, and lets admins read texts only if they ask", async () => {
+    const { world } = get();
+    const [rae, sol] = [await world.signUp("rae"), await world.signUp("sol")];
+    const group = await rae.me.createGroup("rules", { members: ["@sol"] });
+    const his = sol.me.chat(group.id);
+    const send = (text: string) => his.send({ text }, { files: [new File([text], "a.txt")] });
+    const [first, kept, gone] = [await send("first"), await send("kept"), await send("gone")];
+    const borrowing = await his.append({ "quorate:files": { file: first.files[0]!.id } });
+    await his.send({ text: "last" });
+    await borrowing.delete();
+    await kept.delete({ keepFiles: true });
+    assert.equal((await gone.delete({ wait: "unreadable" })).level, "unreadable");
+    for (const { files, text } of [first, kept])
+      assert.equal(await (await files[0]!.blob()).text(), text);
+    await assert.rejects(gone.files[0]!.blob(), { kind: "not_found" });
+    assert.equal((await group.info()).unread, 2);
+
+    assert.equal(await his.keepsRemoved(), false);
+    await assert.rejects(his.setKeepsRemoved(true), { kind: "forbidden" });
+    await group.setKeepsRemoved(true);
+    assert.deepEqual([await his.keepsRemoved(), (await his.info()).keepsRemoved], [true, true]);
+    assert.ok((await first.delete()).adminsUntilMs);
+  });
+
+  it("finishes hidden deletions unasked, and abandons a stopped upload", async () => {
+    const { world } = get();
+    const [tam, uli] = [await world.signUp("tam"), await world.signUp("uli")];
+    const chat = await tam.me.dialogue("@uli");
+    const rekeysOf = ({ wire }: Device) =>
+      wire.sent.filter(({ body }) => (body as any)?.statement?.payload.includes('"what":"rekey"'));
+    const mine = await chat.send({ text: "only for me" });
+    assert.equal((await mine.delete({ forMe: true })).keptByOthers, true);
+    assert.ok(rekeysOf(tam).length > 0);
+    await eventually(async () => !(await chat.info()).unfinishedDeletion);
+
+    // Tam's session follows no rows, so it is Uli's that sees the deletion.
+    await uli.me.chat(chat.id).accept();
+    const sent = await chat.send({ text: "hidden" }, { files: [new File(["x"], "a.txt")] });
+    await sent.delete({ hideOnly: true });
+    await assert.rejects(sent.files[0]!.blob(), { kind: "not_found" });
+    await eventually(async () => !(await uli.me.chat(chat.id).info()).unfinishedDeletion);
+    assert.ok(rekeysOf(uli).length > 0);
+
+    // A device can have 16 incomplete uploads.
+    const files = [new File(["x"], "a.txt")];
+    for (let uploads = 0; uploads < 17; uploads++) {
+      const [key, stop] = [newKey(), new AbortController()];
+      const onProgress = () => stop.abort();
+      await assert.rejects(chat.send({}, { files, key, signal: stop.signal, onProgress }), {
+        name: "AbortError",
+      });
+      await chat.abandonSend(key);
+    }
+  });
+
   it("blocks an account", async () => {
     const { ana, bo } = get();
     const chat = await ana.me.dialogue("@bo");
     await bo.me.setBlocked(ana.me.account, true);
     await assert.rejects(chat.send({ text: "let me in" }), { code: "blocked" });
+    await assert.rejects(chat.clear(), { code: "blocked" });
     await bo.me.setBlocked(ana.me.account, false);
     await chat.send({ text: "thanks" });
   });

@@ -179,7 +179,8 @@ test("the renewed grants of an hour have the same dates", async (t) => {
 });
 
 test("a file that is gone does not keep its message from being hidden", async () => {
-  const { me, asked } = await sessionAt(({ body }) => {
+  const { me, asked } = await sessionAt(({ path, body }) => {
+    if (path.endsWith("/objects")) return { objects: [{ id: FILE, account: ACCOUNT }] };
     if (!body) return stored({ content: { "quorate:files": { file: FILE } } });
     if (!body.statement) {
       const restores = body.messages.length > 0 ? [[5, 2]] : undefined;

@@ -48,7 +48,7 @@ test("a file store keeps keys private, and takes over the lock of a dead process
   assert.deepEqual(readdirSync(dir), ["notes.txt"]);
 });
 
-test("a browser loads 62 kB of the SDK, and exports and reports only when they are used", async (t) => {
+test("a browser loads 62 kB of the SDK, and exports, reports and excerpts only when they are used", async (t) => {
   const { outputFiles, metafile } = await build({
     absWorkingDir: join(import.meta.dirname, "../.."),
     entryPoints: ["src/index.ts"],
@@ -69,7 +69,9 @@ test("a browser loads 62 kB of the SDK, and exports and reports only when they a
   for (const [name, { inputs }] of Object.entries(metafile.outputs)) {
     const { contents } = outputFiles.find(({ path }) => path.endsWith(name))!;
     if (loaded.has(name)) length += gzipSync(contents).length;
-    else for (const input in inputs) assert.match(input, /^src\/(export\/|chats\/report\.ts)/);
+    else
+      for (const input in inputs)
+        assert.match(input, /^src\/(export\/|chats\/report\.ts|core\/words\.ts)/);
   }
   t.diagnostic(`${length} bytes with gzip`);
   assert.ok(length <= 62_000);

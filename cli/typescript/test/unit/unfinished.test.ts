@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import type { Context } from "../../src/chats/context.ts";
 import { confirmationBytes, finishDeletions } from "../../src/chats/unfinished.ts";
 import { hex } from "../../src/core/bytes.ts";
@@ -9,7 +10,20 @@ import { chatAttestationBytes } from "../../src/core/proof.ts";
 import type { Shape } from "../../src/core/shape.ts";
 import { DELETION, signStatement, statementHash } from "../../src/core/statement.ts";
 import { Clock } from "../../src/net/clock.ts";
-import { ACCOUNT, CHAT, DEPLOYMENT, NAMES, OTHER, logKey, trust } from "./fake-home.ts";
+import {
+  ACCOUNT,
+  CHAT,
+  DEPLOYMENT,
+  NAMES,
+  OTHER,
+  chatAt,
+  inbox,
+  logKey,
+  problem,
+  row,
+  sessionAt,
+  trust,
+} from "./fake-home.ts";
 
 const DAY_MS = 24 * 3_600_000;
 const [OWN_KEY, OTHER_KEY] = [await logKey("me"), await logKey("bo")];
@@ -120,6 +134,26 @@ test("a deletion that was dropped is not new after the clock is set back", async
   assert.equal(await finishes(await deletion()), true);
   t.mock.timers.setTime(nowMs);
   assert.equal(await finishes(old), false);
+});
+
+test("a row is tried once for each deletion, and never that of a request", async () => {
+  let position = "1.1.0.00000000";
+  const request = row({ ...chatAt("ae", "channel"), mark: undefined, unfinished_deletion: true });
+  let last_ms = 0;
+  const { me, asked } = await sessionAt(({ path }) =>
+    path === "/v1/sync"
+      ? inbox(request, row({ position, last_ms: ++last_ms, unfinished_deletion: true }))
+      : problem(403, "forbidden"),
+  );
+  const triedAfterSync = async () => {
+    assert.ok((await me.chats()).every(({ unfinishedDeletion }) => unfinishedDeletion));
+    await setTimeout(200);
+    return asked.flatMap(({ path }) => (path === "/v1/sync" ? [] : path.split("/")[3]));
+  };
+  assert.deepEqual([await triedAfterSync(), await triedAfterSync()], [[CHAT], [CHAT]]);
+  position = "1.2.0.00000000";
+  assert.deepEqual(await triedAfterSync(), [CHAT, CHAT]);
+  me.close();
 });
 
 test("the signed bytes of the custodians' reports are as documented", () => {

@@ -35,6 +35,38 @@ test("only a letter or a digit hides the word after it", () => {
   }
 });
 
+test("a word is found at the end of a text of a mebibyte", () => {
+  for (const filler of ["x ", "я", "№", "e\u0301"]) {
+    const text = `${filler.repeat(2 ** 20 / Buffer.byteLength(filler))} Late`;
+    assert.ok(matcher("late")(text));
+    const [lead, ...rest] = excerpt(text, "late");
+    assert.deepEqual(
+      [lead?.text, rest],
+      [`…${text.slice(-44, -4)}`, [{ text: "Late", match: true }]],
+    );
+  }
+});
+
+test("a search passes the number of edits on, and is incomplete after an edit", async () => {
+  const steps = [
+    { next: "0:5", edits: 3, skipped: [] },
+    { edits: 4, skipped: [{ code: "revision_mismatch" }] },
+  ];
+  const { me, asked } = await sessionAt(({ path }) =>
+    path === "/v1/sync" ? inbox(row()) : { hits: [], keys_fetched: 0, ...steps.shift() },
+  );
+  const { complete, skipped } = await me.search("tea");
+  assert.deepEqual([complete, skipped[0]?.code], [false, "revision_mismatch"]);
+  assert.deepEqual(
+    asked.flatMap(({ body }) => (body ? [[body.after, body.edits]] : [])),
+    [
+      [undefined, undefined],
+      ["0:5", 3],
+    ],
+  );
+  me.close();
+});
+
 test("a search for titles reads 100 at a time, no request's, and sends no word", async () => {
   const group = (n: number) => chatAt("ae", "group", n.toString(16).padStart(64, "0"));
   const rows = Array.from({ length: 130 }, (_, n) => row({ ...group(n), last_ms: 1000 - n }));
