@@ -19,7 +19,7 @@ const CODES = [
   ...captured(read("engine/protocol/src/code.rs"), / = "(\w*)",/g),
   ...captured(read("engine/signin/src/refusal.rs"), / = "(\w+)",/g),
   ...captured(SDK.join(), /QuorateError\(\s*"\w+",\s*"(\w+)"/g),
-  ...captured(SDK.join(), /invalid\([^;]*?,\s*"(\w+)",?\s*\)/g),
+  ...captured(SDK.join(), /invalid\((?:`[^`]*`|[^;]*?),\s*"(\w+)",?\s*\)/g),
   ...BY_CODE.keys(),
   "of_next_year",
   "constructor",

@@ -287,6 +287,8 @@ describe("stored data in the chat app", () => {
     const banner = anna.page.getByRole("alert").filter({ hasText: "has deleted this chat" });
     await banner.waitFor();
     await anna.message("Later").waitFor({ state: "detached" });
+    await anna.row("@bo").getByText("Being deleted. Open to cancel").waitFor();
+    await anna.row("@bo").getByLabel("1 unread message").waitFor();
     await checkScreen("pending-deletion");
     await anna.press("Bring them back", banner);
     await anna.message("Later").waitFor();

@@ -351,6 +351,19 @@ describe("old history in the chat app", () => {
     );
   });
 
+  check("an old message that was only hidden is destroyed after one question", async () => {
+    await (await trip.message(1, { old: monthOf(OLDEST_MS) }))!.delete({ hideOnly: true });
+    await anna.row("Trip").getByText("Finish deletion").waitFor();
+    await anna.openChat("Trip");
+    await anna.sees("button", "Finish deletion");
+    await checkScreen("unfinished-deletion");
+    await anna.press("Finish deletion");
+    await anna.sees("button", `Open ${MONTH}`);
+    assert.deepEqual(signedDates(), []);
+    await anna.press(`Open ${MONTH}`);
+    await anna.page.getByText("A deletion here is not finished").waitFor({ state: "detached" });
+  });
+
   check("who leaves a group can hide their messages, and a block declines a request", async () => {
     const chat = await bo.createGroup("Club", { members: ["@anna"] });
     await anna.openChat("Club");

@@ -23,7 +23,7 @@ import { User } from "./user.ts";
 
 const ANNA = "Anna Keller";
 const BO = "Bo Lindqvist";
-const NEW_MEMBERS = "New members can read messages that were sent up to a week before";
+const NEW_MEMBERS = "New members can read only messages that are sent after they join";
 
 let site: Site, browser: Browser;
 let anna: User, bo: User, phone: User;
@@ -195,17 +195,33 @@ describe("the chat app", () => {
     await bo.sees("heading", "Saturday hike");
     await bo.send("I will bring the thermos");
     await anna.message("thermos").waitFor();
-    const reach = "messages that were sent up to a week before that";
-    await anna.line(`${BO} @bo joined, and can read ${reach}.`).waitFor();
+    await anna.line(`${BO} @bo joined, and can read the messages from here on.`).waitFor();
   });
 
-  step("a member is told beforehand that admins can read a removed text", async () => {
+  step("a member is told beforehand if admins can read a removed text", async () => {
+    const notice = bo.page.locator(".rule-bar", {
+      hasText: "Admins can read deleted and edited texts",
+    });
+    async function turn(isOn: boolean) {
+      await anna.press("Chat details");
+      await anna.get("switch", /^Let admins read deleted/).setChecked(isOn);
+      await notice.waitFor({ state: isOn ? "visible" : "detached" });
+      await anna.close();
+    }
+    await bo.act("thermos", "Delete");
+    await bo.sees("dialog", "Delete message");
+    assert.equal(await bo.page.getByText("48 hours").count(), 0);
+    await bo.close();
+
+    await turn(true);
+    await checkScreen(bo, "admin-list");
     await bo.act("thermos", "Edit");
     await bo.page.getByText("Admins can still read the former text for up to 48 hours").waitFor();
     await bo.press("Cancel edit");
     await bo.act("thermos", "Delete");
     await bo.page.getByText("Admins can still read its text for up to 48 hours").waitFor();
     await bo.close();
+    await turn(false);
   });
 
   step("a timer is shown before anybody writes, and stays as a line in the history", async () => {

@@ -54,7 +54,8 @@ const TEXTS = {
     "This app is not set up correctly. Tell the people who run it.",
 
   // Members.
-  blocked: "This person has blocked you. Ask them by another way to unblock you.",
+  blocked:
+    "This person has blocked you, so you cannot write to them, and can delete only your own messages. Ask them by another way to unblock you.",
   banned: "An admin has banned you from this chat. Ask an admin to lift that.",
   "not_member chat_unknown": "You are not in this chat. Ask an admin to add you.",
   not_a_member: "This person is no longer in the chat. Check the list of members.",
@@ -65,7 +66,7 @@ const TEXTS = {
     "The chat has changed too recently for this. Try again in a day, or cancel your pending deletions.",
   full: "The chat has too many members or invite links. Remove some first.",
   "invite invite_link not_public":
-    "This invite link is incomplete, used up or expired. Ask for a new one.",
+    "This invite link is incomplete, used up, expired, or from before you were removed. Ask for a new one.",
   no_partner: "This is your own account. Choose somebody else.",
 
   // Messages, files and deletions.
@@ -75,9 +76,12 @@ const TEXTS = {
   revision_mismatch: "The message has changed meanwhile. Read it, and try again.",
   "content_too_large body_too_large": "This is too long. Split it into smaller parts.",
   file_too_large: "This file is too large to show here. Download it instead.",
+  upload_deleted: "The file has expired or was deleted before its message arrived. Send it again.",
+  uploads_in_progress: "Too many uploads are not finished yet. Try again later.",
   view_once: "This file is deleted once it is seen. Open it with the command line.",
   "quota_exhausted disk_full": "There is no room for this now. Try again later, or send less.",
-  epoch_before_membership: "This is from before you joined. Ask a member who can read it.",
+  epoch_before_membership:
+    "This needs messages from before you joined. Ask a member who can read them.",
   grant_date: "This is older than the dates that you have opened. Open its month first.",
   not_pending: "This deletion can no longer be cancelled. Load the page again.",
   "already_pending too_many_pending":

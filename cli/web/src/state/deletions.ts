@@ -32,8 +32,12 @@ function destroy(start: (options: DeletionWaitOptions) => Promise<Deletion | und
 }
 
 export async function deleteMessage(message: Message, options: DeleteOptions): Promise<void> {
-  if (options.forMe || options.hideOnly) await message.delete(options);
-  else await destroy((how) => message.delete({ ...options, ...how }));
+  if (options.forMe || options.hideOnly) {
+    // The call goes on after the message is hidden, to have its key replaced.
+    await new Promise((onProgress, reject) => {
+      message.delete({ ...options, onProgress }).catch(reject);
+    });
+  } else await destroy((how) => message.delete({ ...options, ...how }));
   apply({ type: "deleted", chat: message.chat, ranges: [[message.id, message.id]], files: [] });
 }
 

@@ -6,6 +6,7 @@ import { retryDelayMs, sleep } from "../lib/errors.ts";
 import { measurePhoto } from "../lib/files.ts";
 import { withoutMetadata } from "../lib/metadata/index.ts";
 import { apply } from "./changes.ts";
+import { takeDraftKey } from "./drafts.ts";
 import { chats } from "./inbox.ts";
 import { me } from "./session.ts";
 
@@ -44,7 +45,7 @@ export function send(
   isOriginal: boolean,
 ): void {
   const items = (files.length ? files : [undefined]).map((file, index) => ({
-    key: newKey(),
+    key: (!file && replyTo === undefined && takeDraftKey(chat, text)) || newKey(),
     chat,
     text: index ? "" : text,
     replyTo: index ? undefined : replyTo,
@@ -67,9 +68,15 @@ export function sendOriginal(item: Outgoing): void {
   retry(item);
 }
 
-export function discard({ key, stop }: Outgoing): void {
-  stop.abort();
+function remove(key: string): void {
   outbox.value = outbox.value.filter((item) => item.key !== key);
+}
+
+/** Stops sending a message. Its upload ends, too, because a device can have only a few. */
+export function discard({ key, chat, file, stop }: Outgoing): void {
+  stop.abort();
+  remove(key);
+  if (file) me().chat(chat).abandonSend(key).catch(console.warn);
 }
 
 async function drain(chat: string): Promise<void> {
@@ -106,7 +113,7 @@ async function attempt(item: Outgoing): Promise<void> {
     );
   sending.set(chat, message.id);
   batch(() => {
-    discard(item);
+    remove(key);
     apply({ type: "message", chat, message });
   });
 }

@@ -23,7 +23,9 @@ export function useIsBlocked(account: string | undefined): boolean {
 export function BlockedBar({ account }: { account: string }) {
   return (
     <div class="banner">
-      <p class="grow">You have blocked this person. They cannot write to you.</p>
+      <p class="grow">
+        You have blocked this person. They cannot write to you, or delete your messages here.
+      </p>
       <ActionButton action={() => unblock(account)}>Unblock</ActionButton>
     </div>
   );

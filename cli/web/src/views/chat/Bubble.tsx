@@ -7,6 +7,7 @@ import { dateOf, forwardedAccount, gist, readingOf, senderIdOf } from "../../lib
 import { clean, fileName } from "../../lib/text.ts";
 import { deleteMessage } from "../../state/deletions.ts";
 import type { History } from "../../state/history.ts";
+import { chats } from "../../state/inbox.ts";
 import { discard, retry, sendOriginal, type Outgoing } from "../../state/outbox.ts";
 import { nameOf } from "../../state/people.ts";
 import { Avatar, colour } from "../../ui/Avatar.tsx";
@@ -286,6 +287,8 @@ function askToDelete(message: Message, history: History, forEveryone: boolean): 
         <p>
           {forEveryone &&
             "If you delete it for everyone, the custodians destroy its key and sign that they did. "}
+          {chats.value?.get(message.chat)?.partner &&
+            "If you delete it for yourself, the other person is not told, and it is destroyed once you both have. "}
           This cannot be undone.{" "}
           {message.mine && <AdminsCanRead chat={message.chat} what="its text" unlessAdmin />}
         </p>

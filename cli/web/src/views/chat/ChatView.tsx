@@ -27,6 +27,7 @@ import { Messages } from "./Messages.tsx";
 import { handleOf } from "./Names.tsx";
 import { OpenDatesBar } from "./OldDates.tsx";
 import { RulesBar } from "./Rules.tsx";
+import { UnfinishedDeletion } from "./Unfinished.tsx";
 import { PendingDeletions } from "./WholeChat.tsx";
 
 /** The earlier of two dialogues stops counting when its deletion begins, which no row shows. */
@@ -37,10 +38,11 @@ export function ChatView({ chat }: { chat: ChatState }) {
   const { id } = chat;
   const { title } = useSummary(chat);
   const history = useMemo(() => new History(me().chat(id)), []);
-  const firstUnread = useMemo(
-    () => (chat.unread ? Math.max(chat.mark + 1, chat.first) : undefined),
-    [],
-  );
+  const firstUnread = useMemo(() => {
+    // Another account's pending deletion counts as unread, but is no message.
+    const unread = chat.unread - (chat.pendingDeletion?.mine === false ? 1 : 0);
+    return unread > 0 ? Math.max(chat.mark + 1, chat.first) : undefined;
+  }, []);
   const [reference, setReference] = useState<Reference>();
   const [deletionEvents, setDeletionEvents] = useState(0);
   const isBlocked = useIsBlocked(chat.partner);
@@ -140,6 +142,7 @@ export function ChatView({ chat }: { chat: ChatState }) {
         </div>
       )}
       <PendingDeletions chat={chat} events={deletionEvents} />
+      <UnfinishedDeletion chat={chat} />
       {locked ? (
         <Locked chat={id} error={locked} />
       ) : (

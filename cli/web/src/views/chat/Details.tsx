@@ -25,7 +25,7 @@ import { withAccount } from "../inbox/NewChat.tsx";
 import { RecentDeletions } from "../keys/Deletions.tsx";
 import { requireKnownTitle } from "./KnownTitle.tsx";
 import { Handle, Who } from "./Names.tsx";
-import { AdminsCanRead, readersText, TimerSection } from "./Rules.tsx";
+import { AdminsCanRead, readersText, RemovedSection, TimerSection } from "./Rules.tsx";
 import { WholeChatButtons } from "./WholeChat.tsx";
 
 export const isAdmin = ({ role }: ChatState): boolean => role === "creator" || role === "admin";
@@ -46,7 +46,7 @@ export function block(account: string, request?: string): void {
   const effect = request
     ? "You leave this chat."
     : "This chat stays, so that you can still delete what you sent.";
-  const text = `They cannot write to you or add you to a chat. ${effect}`;
+  const text = `They cannot write to you, add you to a chat, or delete your messages here. ${effect}`;
   confirmAction(`Block ${isolate(nameOf(account))}?`, text, "Block", async () => {
     await setBlocked(account, true);
     if (request) await leave(request);
@@ -68,7 +68,10 @@ function askToLeave({ id, partner, role }: ChatState): void {
       if (partner) {
         // The partner can cancel the clearing, which must not bring this account's messages back.
         await chat.hideOwn();
-        await chat.clear({ onProgress: saveDeletion });
+        await chat.clear({ onProgress: saveDeletion }).catch((error: unknown) => {
+          if (!isKind(error, "forbidden") || error.code !== "blocked") throw error;
+          toast("This person has blocked you, so only your own messages were deleted");
+        });
         return leave(id);
       }
       await chat.leave();
@@ -92,7 +95,8 @@ function askToLeave({ id, partner, role }: ChatState): void {
       {partner && (
         <p>
           Or delete all messages and files for both of you first. For a day, the other person may be
-          able to bring back theirs, but not yours.
+          able to bring back theirs, but not yours. If they have blocked you, only yours are
+          deleted.
         </p>
       )}
       <div class="buttons">
@@ -129,7 +133,8 @@ function Details({ state, close }: { state: ChatState; close: () => void }) {
   const chat = me().chat(id);
   const { title } = useSummary(state);
   const isBlocked = useIsBlocked(partner);
-  const manages = isAdmin(state) && (kind === "group" || kind === "channel");
+  const isShared = kind === "group" || kind === "channel";
+  const manages = isAdmin(state) && isShared;
   return (
     <Dialog title="Chat details" onClose={close}>
       <div class="row">
@@ -147,6 +152,7 @@ function Details({ state, close }: { state: ChatState; close: () => void }) {
         )}
       </div>
       <TimerSection chat={state} maySet={isAdmin(state)} />
+      {isShared && <RemovedSection chat={state} maySet={manages} />}
       <Members chat={chat} state={state} manages={manages} />
       {manages && <Invites chat={chat} state={state} />}
       <Region home={state.home} text="The messages and files of this chat are stored here." />

@@ -97,10 +97,10 @@ export async function withDates(
     const Question = ({ close }: { close: () => void }) => (
       <Dialog title="This needs older keys" onClose={close}>
         <p>
-          To destroy this text or its files, the server asks to read {label} of this chat.
+          To destroy this content, the server asks to read {label} of this chat.
           {!isShort && " Only the command line opens so much at once."}
           {hide &&
-            " If you only hide the message, the next deletion from the same days destroys it."}
+            " If you only hide the message, its key stays until a member finishes the deletion."}
         </p>
         <div class="buttons">
           {hide && <ActionButton action={() => hide().then(close)}>Only hide</ActionButton>}

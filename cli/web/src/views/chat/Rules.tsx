@@ -1,26 +1,25 @@
-// Says beforehand what happens to what the user writes, and lets an admin set the timer.
+// Says beforehand what happens to what the user writes, and lets an admin change that.
 
 import type { ChatState } from "@quorate/sdk";
+import { useState } from "preact/hooks";
 import { assured, count } from "../../lib/format.ts";
-import { chats } from "../../state/inbox.ts";
+import { chats, loadChats } from "../../state/inbox.ts";
 import { me } from "../../state/session.ts";
 import { Form } from "../../ui/forms.tsx";
+import { Problem, useAction } from "../../ui/hooks.tsx";
 import { Icon } from "../../ui/Icon.tsx";
 import { toast } from "../../ui/Toasts.tsx";
 
 const UNITS_S = { day: 86_400, hour: 3_600, minute: 60, second: 1 };
 const TIMERS_S = [10, 60, 3_600, 86_400, 7 * 86_400, 30 * 86_400, 365 * 86_400];
 
-/** The app gives nobody the history, so a new member's first key is at most a week old. */
-export const LAST_WEEK = "messages that were sent up to a week";
-export const NEW_MEMBERS = `New members can read ${LAST_WEEK} before they join, and all later ones.`;
-const IMPORTED =
-  "This chat was imported, so new members can read only messages that are sent after they join.";
+/** The app gives nobody the history. */
+export const NEW_MEMBERS = "New members can read only messages that are sent after they join.";
+const KEEPS_REMOVED = "Admins can read deleted and edited texts for 48 hours.";
 const PUBLIC = "This chat is public: anybody can join it and read it, earlier messages, too.";
 
 /** Says who can read a chat besides its present members. */
-export const readersText = (chat: ChatState): string =>
-  chat.public ? PUBLIC : chat.imported ? IMPORTED : NEW_MEMBERS;
+export const readersText = (chat: ChatState): string => (chat.public ? PUBLIC : NEW_MEMBERS);
 
 function span(seconds: number): string {
   const [unit, size] = Object.entries(UNITS_S).find(([, size]) => seconds % size === 0)!;
@@ -37,6 +36,11 @@ export function RulesBar({ chat }: { chat: ChatState }) {
       {chat.public && (
         <p class="rule-bar">
           <Icon name="warning" /> {PUBLIC}
+        </p>
+      )}
+      {chat.keepsRemoved && (
+        <p class="rule-bar">
+          <Icon name="warning" /> {KEEPS_REMOVED}
         </p>
       )}
       {timerS !== undefined && (
@@ -88,10 +92,46 @@ export function TimerSection({ chat, maySet }: { chat: ChatState; maySet: boolea
   );
 }
 
-/** Tells of the admin list, which only groups and channels have. An admin's deletion skips it. */
+/** Shows whether a group or channel has the admin list. */
+export function RemovedSection({ chat, maySet }: { chat: ChatState; maySet: boolean }) {
+  const { busy, error, run } = useAction();
+  const [chosen, setChosen] = useState(false);
+  async function set(isOn: boolean) {
+    setChosen(isOn);
+    await me().chat(chat.id).setKeepsRemoved(isOn);
+    await loadChats(chat.home);
+  }
+  return (
+    <section>
+      <h3>Deleted texts</h3>
+      {maySet ? (
+        <label class="row">
+          <input
+            type="checkbox"
+            role="switch"
+            checked={busy ? chosen : chat.keepsRemoved}
+            onClick={(event) => busy && event.preventDefault()}
+            onChange={({ currentTarget: { checked } }) => run(() => set(checked))}
+          />
+          <span>
+            Let admins read deleted and edited texts for 48 hours
+            <small>All members see a notice while this is on.</small>
+          </span>
+        </label>
+      ) : (
+        <p>
+          {chat.keepsRemoved ? KEEPS_REMOVED : "Admins cannot read deleted and edited texts."} They
+          can change that.
+        </p>
+      )}
+      <Problem error={error} />
+    </section>
+  );
+}
+
+/** Tells of the admin list, if the chat has turned it on. An admin's deletion skips it. */
 export function AdminsCanRead(props: { chat: string; what: string; unlessAdmin?: boolean }) {
-  const { kind, role } = chats.value?.get(props.chat) ?? {};
-  if ((kind !== "group" && kind !== "channel") || (props.unlessAdmin && role !== "member"))
-    return null;
+  const { keepsRemoved, role } = chats.value?.get(props.chat) ?? {};
+  if (!keepsRemoved || (props.unlessAdmin && role !== "member")) return null;
   return <>Admins can still read {props.what} for up to 48 hours.</>;
 }

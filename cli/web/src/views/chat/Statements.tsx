@@ -10,7 +10,7 @@ import { me } from "../../state/session.ts";
 import { Statements } from "../../state/statements.ts";
 import { Icon } from "../../ui/Icon.tsx";
 import { Handle } from "./Names.tsx";
-import { LAST_WEEK, timerText } from "./Rules.tsx";
+import { timerText } from "./Rules.tsx";
 
 const NAMES_MAX = 3;
 
@@ -50,10 +50,7 @@ export function useStatementLines(chat: ChatState, page: HistoryPage | undefined
     );
   }
   for (const run of runsOf(shown))
-    add(
-      run[0]!.after,
-      <Line key={`statement ${run[0]!.number}`} run={run} imported={chat.imported} />,
-    );
+    add(run[0]!.after, <Line key={`statement ${run[0]!.number}`} run={run} />);
   if (statements.hasFailed.value) {
     add(
       Infinity,
@@ -79,27 +76,23 @@ function runsOf(statements: ChatStatement[]): ChatStatement[][] {
 }
 
 /** A line. It is drawn again only if its statements have changed. */
-const Line = ({ run, imported }: { run: ChatStatement[]; imported: boolean }) =>
+const Line = ({ run }: { run: ChatStatement[] }) =>
   useMemo(() => {
     const first = run[0]!;
     const { atMs } = run.at(-1)!;
     return (
       <p class={`statement ${first.change === "timer" ? "timer" : ""}`} role="note">
         <Icon name={first.change === "timer" ? "clock" : "info"} />{" "}
-        <Names accounts={[...new Set(run.map(({ by }) => by))]} you="You" /> {deed(first, imported)}{" "}
+        <Names accounts={[...new Set(run.map(({ by }) => by))]} you="You" /> {deed(first)}{" "}
         <small>{sameDay(atMs, Date.now()) ? time(atMs) : dateTime(atMs)}</small>
       </p>
     );
   }, [run[0], run.length]);
 
 /** Says what the signer did. */
-function deed(
-  { change, accounts, history, timerS }: ChatStatement,
-  imported: boolean,
-): ComponentChildren {
+function deed({ change, accounts, history, timerS }: ChatStatement): ComponentChildren {
   const them = <Names accounts={accounts} you="you" />;
-  const limited = imported ? "only later messages" : `${LAST_WEEK} before that`;
-  const reach = history ? "the earlier messages" : limited;
+  const reach = history ? "the earlier messages" : "the messages from here on";
   const right = `${accounts.includes(me().account) ? "You" : "They"} can read ${reach}.`;
   switch (change) {
     case "timer":

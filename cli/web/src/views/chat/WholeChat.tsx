@@ -14,7 +14,7 @@ import { withAnnouncement } from "../account/Logins.tsx";
 import { openProof } from "../keys/Deletions.tsx";
 import { Who } from "./Names.tsx";
 
-const mayClear = ({ partner, role }: ChatState) =>
+export const mayClear = ({ partner, role }: ChatState) =>
   !!partner || role === "creator" || role === "admin";
 
 function ask({ id, partner, kind }: ChatState, scope: "clear" | "chat"): void {
@@ -27,7 +27,10 @@ function ask({ id, partner, kind }: ChatState, scope: "clear" | "chat"): void {
     kind === "own"
       ? "This cannot be undone."
       : `They are hidden at once. If the chat has other members, they are told, and ${partner ? "either of you" : "any admin"} can cancel it for 24 hours. Otherwise nobody can.`;
-  const text = `${effect} ${undo} The custodians then destroy the keys, and sign that they did.`;
+  const limit = partner
+    ? " If the other person has blocked you, you can delete only your own messages."
+    : "";
+  const text = `${effect} ${undo} The custodians then destroy the keys, and sign that they did.${limit}`;
   confirmAction(`${verb} this chat?`, text, `${verb} for everyone`, () =>
     withAnnouncement(id, async () => {
       const deletion = await deleteWholeChat(id, scope);
@@ -85,7 +88,7 @@ export function PendingDeletions({ chat, events }: { chat: ChatState; events: nu
   const pending = useLoad(() => {
     refreshPending(chat.id);
     return me().chat(chat.id).pendingDeletions().then(grouped);
-  }, [events]);
+  }, [events, chat.pendingDeletion?.untilMs]);
   const shown = pending.value?.slice(0, BANNERS_MAX) ?? [];
   return (
     <>

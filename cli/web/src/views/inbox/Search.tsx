@@ -95,6 +95,8 @@ export function SearchResults({
 
   const items = [...titleHits, ...(hits ?? [])];
   const open = route.value.chat;
+  const edited = result?.skipped.filter(({ code }) => code === "revision_mismatch").length ?? 0;
+  const failed = (result?.skipped.length ?? 0) - edited;
   return (
     <>
       <div class="search-status">
@@ -103,8 +105,8 @@ export function SearchResults({
           {result && !result.complete && " There may be more."}
           {titleHits.length > 0 && ` Found ${count(titleHits.length, "chat")} by title.`}
           {!!byTitle?.unsearched && ` Left out ${count(byTitle.unsearched, "title")}.`}
-          {!!result?.skipped.length &&
-            ` ${count(result.skipped.length, "chat")} could not be searched.`}
+          {failed > 0 && ` ${count(failed, "chat")} could not be searched.`}
+          {edited > 0 && ` Messages in ${count(edited, "chat")} were edited during the search.`}
           {!!result?.missingHomes.length &&
             ` Chats in ${regionsOf(result.missingHomes)} could not be searched.`}
           {!!result?.unusedHomes.length &&
@@ -134,6 +136,11 @@ export function SearchResults({
             </button>{" "}
             This opens more chats to the server.
           </p>
+        )}
+        {edited > 0 && (
+          <button class="button quiet" onClick={() => setQuery({ ...query })}>
+            Search again
+          </button>
         )}
         {!timeoutMs && result?.skipped.some(({ code }) => code === "home_slow") && (
           <button

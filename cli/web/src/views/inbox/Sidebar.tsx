@@ -13,6 +13,8 @@ import { Avatar } from "../../ui/Avatar.tsx";
 import { Icon, IconButton } from "../../ui/Icon.tsx";
 import { VirtualList } from "../../ui/VirtualList.tsx";
 import { Sender } from "../chat/Content.tsx";
+import { useStalled } from "../chat/Unfinished.tsx";
+import { mayClear } from "../chat/WholeChat.tsx";
 import { openSettings } from "../account/Settings.tsx";
 import { openNewChat } from "./NewChat.tsx";
 import { SearchResults, type Query } from "./Search.tsx";
@@ -100,6 +102,7 @@ function Row({ chat }: { chat: ChatState }) {
   const { title, preview, error } = useSummary(chat);
   const current = route.value.chat === chat.id;
   const draft = !current && draftOf(chat.id);
+  const isStalled = useStalled(chat);
   return (
     <a class="chat-row" href={chatHref(chat.id)} aria-current={current && "page"}>
       <Avatar id={chat.partner ?? chat.id} name={title} />
@@ -118,6 +121,12 @@ function Row({ chat }: { chat: ChatState }) {
           ) : (
             "Added you"
           )
+        ) : chat.pendingDeletion ? (
+          <>
+            <Icon name="trash" /> Being{" "}
+            {chat.pendingDeletion.scope === "chat" ? "deleted" : "cleared"}.{" "}
+            {mayClear(chat) ? "Open to cancel" : "An admin can cancel"}
+          </>
         ) : draft ? (
           <>
             <em>Draft:</em> <bdi>{clean(draft)}</bdi>
@@ -132,12 +141,12 @@ function Row({ chat }: { chat: ChatState }) {
       </span>
       {chat.request ? (
         <span class="tag">Request</span>
+      ) : chat.unread > 0 ? (
+        <span class="unread" role="img" aria-label={count(chat.unread, "unread message")}>
+          {chat.unread > 999 ? "999+" : chat.unread}
+        </span>
       ) : (
-        chat.unread > 0 && (
-          <span class="unread" role="img" aria-label={count(chat.unread, "unread message")}>
-            {chat.unread > 999 ? "999+" : chat.unread}
-          </span>
-        )
+        isStalled && <span class="tag">Finish deletion</span>
       )}
     </a>
   );

@@ -52,7 +52,7 @@ function describe(deletion: Deletion): [string, string] {
     ];
   }
   if (keptByOthers)
-    return ["Hidden from you", "Other members can still read it, so its key stays."];
+    return ["Hidden from you", "Other members may still read it. If so, its key stays."];
   return [
     "Hidden from everyone",
     "Nobody is shown it any more. Next, the custodians destroy its key, which usually takes under a minute.",
