@@ -5,8 +5,7 @@
 use super::completion::{FilePaths, Numbering, add_dates, imported_id, keep_original, link_files};
 use super::files::download::{MediaWriter, Renamed};
 use super::files::{FILES, Skipped};
-use super::import::{ARCHIVE, CHAT, COMPLETE, MAPPING_VERSION};
-use super::records::{Joiner, PART};
+use super::records::{ARCHIVE, CHAT, COMPLETE, Joiner, MAPPING_VERSION, PART};
 use super::senders::{self, read_profile};
 use super::survey::CHATS;
 use super::value::{JsonWriter, VALUE};

@@ -13,7 +13,7 @@ use super::files::{self, FILES, Skipped};
 use super::identify::survey_file;
 use super::journal::{self, ChatProgress, ImportJournal, Receipt};
 use super::own_export::ExportedMessages;
-use super::records::{self, Messages, records};
+use super::records::{self, ARCHIVE, CHAT, COMPLETE, MAPPING_VERSION, Messages, records};
 use super::survey::{Ending, Item, NAMED_MAX, SourceChat, Survey, Unread};
 use super::value::Notes;
 use super::with_old;
@@ -56,13 +56,6 @@ const SMALL_CHAT_BYTES_MAX: u64 = 64 << 10;
 const BATCHES_AHEAD: usize = 2;
 /// Longer fields of a chat go into records.
 const PROFILE_BYTES_MAX: usize = 2 << 10;
-/// Marks the profile of an archive.
-pub const ARCHIVE: &str = "quorate:archive";
-/// Marks the profile of an imported chat, and the chat's record in the archive.
-pub const CHAT: &str = "quorate:chat";
-/// Marks the archive's last record.
-pub const COMPLETE: &str = "quorate:complete";
-pub const MAPPING_VERSION: u64 = 1;
 
 #[derive(Clone, Debug)]
 pub struct ImportPlan {

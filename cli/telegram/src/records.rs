@@ -21,6 +21,13 @@ use std::path::Path;
 
 /// One piece of a record that is too long for one message.
 pub const PART: &str = "quorate:part";
+/// Marks the profile of an archive.
+pub const ARCHIVE: &str = "quorate:archive";
+/// Marks the profile of an imported chat, and the chat's record in the archive.
+pub const CHAT: &str = "quorate:chat";
+/// Marks the archive's last record.
+pub const COMPLETE: &str = "quorate:complete";
+pub const MAPPING_VERSION: u64 = 1;
 /// Longest unsplit record. It leaves room below the home's limit for the request around it.
 pub const RECORD_BYTES_MAX: usize = CONTENT_BYTES_MAX - (64 << 10);
 /// Longest piece in bytes of JSON text; escaping it may double it.

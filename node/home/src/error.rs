@@ -1,5 +1,6 @@
 //! How operations fail.
 
+use quorate_authz::grant::GrantRefusal;
 use quorate_core::policy::Policy;
 use quorate_core::types::{ChatId, CustodianId, NodeId, Outcome};
 use quorate_home::command::Reply;
@@ -117,6 +118,10 @@ pub fn invalid(detail: impl ToString) -> OperationError {
 /// Also used for things that exist, but that the caller must not learn about.
 pub fn not_found(what: impl Into<String>) -> OperationError {
     OperationError::Home(HomeError::NotFound { what: what.into() })
+}
+
+pub fn denied(why: GrantRefusal) -> OperationError {
+    OperationError::Home(HomeError::Denied { why, detail: why.to_string(), date_ms: None })
 }
 
 pub fn no_chat(chat: &ChatId) -> OperationError {

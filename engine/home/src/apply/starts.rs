@@ -4,6 +4,7 @@
 //! message a statement arrived. As with epochs, nobody gives more than they have.
 
 use crate::apply::context::Context;
+use crate::quota::SMALL_ROW_BYTES;
 use crate::read;
 use crate::rows::{ChatRow, KvResult, Start, has_level_4, table};
 use crate::view::View;
@@ -65,6 +66,7 @@ fn bar_invites(cx: &mut Context<'_>, s: &ChatStatement, account: &AccountId) -> 
     if keys.is_empty() {
         return Ok(());
     }
+    cx.pay(&s.account, SMALL_ROW_BYTES + size_of_val(&keys[..]) as u64)?;
     table::BARRED_INVITES.put(cx.kv, (s.chat, account, s.number), &keys)
 }
 

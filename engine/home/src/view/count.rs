@@ -29,7 +29,7 @@ impl View<'_> {
     /// Counts those messages in `ids` that the reader lacks only because they precede its start.
     pub fn count_earlier(&self, ids: Range<MessageId>) -> KvResult<u64> {
         let ids = ids.start.max(1)..ids.end.min(self.start.message);
-        if ids.is_empty() || self.start == super::NOWHERE {
+        if ids.is_empty() || self.is_outside() {
             return Ok(0);
         }
         Self { start: Start::default(), ..*self }.count(ids)

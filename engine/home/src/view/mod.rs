@@ -66,6 +66,11 @@ impl<'a> View<'a> {
         self.start
     }
 
+    /// Whether the reader is neither a member nor a subscriber.
+    pub fn is_outside(&self) -> bool {
+        self.start == NOWHERE
+    }
+
     /// Whether `id` was given out before the reader's start.
     pub fn is_earlier(&self, id: MessageId) -> bool {
         (1..self.start.message).contains(&id)

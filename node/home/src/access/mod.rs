@@ -7,7 +7,7 @@ pub mod directory;
 pub mod sessions;
 
 use crate::context::Context;
-use crate::error::{OperationError, Result};
+use crate::error::{OperationError, Result, denied};
 use crate::shard::Shard;
 use directory::{Directory, Subject};
 use quorate_authz::grant::{
@@ -67,10 +67,6 @@ pub struct AuthorizedCaller {
     pub dates: OpenDates,
     /// Its `from_epoch` follows all epochs that are dated before its `since_ms`.
     member: Option<(ChatId, MemberStanding)>,
-}
-
-pub fn denied(why: GrantRefusal) -> OperationError {
-    OperationError::Home(HomeError::Denied { why, detail: why.to_string(), date_ms: None })
 }
 
 impl AuthorizedCaller {

@@ -1,9 +1,9 @@
 //! Reads objects on the shard's leader.
 
-use crate::access::{AuthorizedCaller, denied};
+use crate::access::AuthorizedCaller;
 use crate::context::Context;
 use crate::data_keys::DataKeys;
-use crate::error::{OperationError, Result, not_found};
+use crate::error::{OperationError, Result, denied, not_found};
 use crate::objects::description::{self, Description};
 use crate::objects::replicas::{self, ChunkCheck};
 use crate::objects::{Objects, damaged, no_object};
@@ -15,7 +15,7 @@ use quorate_core::types::{BlobId, ChatId};
 use quorate_home::objects::placement::ChunkPlace;
 use quorate_home::objects::{ChunkRef, FileState, ObjectRef, ObjectRow, Placement};
 use quorate_home::read;
-use quorate_home::view::View;
+
 use quorate_protocol::api::objects::{Object, ObjectList};
 use quorate_protocol::peer::Reason;
 use std::collections::BTreeMap;
@@ -23,8 +23,7 @@ use std::sync::Arc;
 
 /// Returns an object that the caller gets.
 pub fn find(shard: &Shard, who: &AuthorizedCaller, of: &ObjectRef) -> Result<ObjectRow> {
-    shard.view(|kv| {
-        let view = View::of(kv, &of.chat, &who.account())?;
+    shard.view_as((&of.chat, &who.account()), |_, view| {
         Ok(match view.object(of.blob)? {
             Some(row) => Ok(row),
             None if view.is_earlier_object(of.blob)? => {
@@ -83,7 +82,7 @@ pub async fn list(
     limit: usize,
 ) -> Result<ObjectList> {
     let read::ObjectPage { rows, next } =
-        shard.view(|kv| View::of(kv, chat, &who.account())?.objects(after.as_ref(), limit))?;
+        shard.view_as((chat, &who.account()), |_, view| view.objects(after.as_ref(), limit))?;
     let epochs = rows.iter().map(|(_, row)| (row.header.key_id, row.header.epoch)).collect();
     let mut leases = BTreeMap::new();
     for (key_id, lease) in data_keys.keys(*chat, epochs, who).await {

@@ -24,6 +24,7 @@ fn bytes() -> Vec<u8> {
 
 fn named(key: &str, length: usize) -> BeginUpload {
     BeginUpload {
+        for_message: false,
         idempotency_key: key.into(),
         length: length as u64,
         chunk_bytes: Some(CHUNK_BYTES_MIN),

@@ -3,12 +3,12 @@
 //! Small reads run on the async runtime, because a thread hop would cost more than they do.
 //! Records are loaded only in a [`Turn`], and are not kept while their keys are fetched.
 
-use crate::access::{AuthorizedCaller, HeldGrant, denied};
+use crate::access::{AuthorizedCaller, HeldGrant};
 use crate::context::Context;
 use crate::context::large_reads::{SMALL_READ_BYTES_MAX, Turn};
 use crate::context::leases::LeasedKey;
 use crate::data_keys::DataKeys;
-use crate::error::{OperationError, Result, no_chat, not_done, not_found};
+use crate::error::{OperationError, Result, denied, no_chat, not_done, not_found};
 use crate::shard::blocking;
 use quorate_authz::grant::GrantRefusal;
 use quorate_core::crypto::message::{MessageKey, RECORD_OVERHEAD};
@@ -156,12 +156,12 @@ pub async fn last_page(
         let shard = cx.shard(&chat);
         shard.chat(&chat)?;
         let Wanted { limit, annotations } = wanted;
-        let (LastRecords { mut headers, mut small, mut end }, earlier) = shard.view(|kv| {
-            let view = View::of(kv, &chat, &account)?;
-            let last = view.last_records(first..before, limit, annotations)?;
-            let earlier = if last.end > first { 0 } else { view.count_earlier(first..before)? };
-            Ok((last, earlier))
-        })?;
+        let (LastRecords { mut headers, mut small, mut end }, earlier) =
+            shard.view_as((&chat, &account), |_, view| {
+                let last = view.last_records(first..before, limit, annotations)?;
+                let earlier = if last.end > first { 0 } else { view.count_earlier(first..before)? };
+                Ok((last, earlier))
+            })?;
         let messages = headers.iter().map(|(id, header)| (*id, header.epoch));
         let gaps = find_gaps(&cx, &allowed, &chat, messages, Direction::Backwards)?;
         if let Some(beyond) = gaps.beyond {
@@ -269,8 +269,7 @@ pub async fn message(
     }
     // The loop repeats only if the message is edited while its key is fetched.
     loop {
-        let header = cx.shard(&chat).view(|kv| {
-            let view = View::of(kv, &chat, &account)?;
+        let header = cx.shard(&chat).view_as((&chat, &account), |_, view| {
             Ok(view.header(id)?.ok_or_else(|| match view.is_earlier(id) {
                 true => denied(GrantRefusal::EpochBeforeMembership),
                 false => not_found(format!("message {id} of chat {chat}")),
@@ -282,7 +281,7 @@ pub async fn message(
         let own = cx.clone();
         let work = move || {
             let cx = &own;
-            let row = cx.shard(&chat).view(|kv| View::of(kv, &chat, &account)?.message(id))?;
+            let row = cx.shard(&chat).view_as((&chat, &account), |_, view| view.message(id))?;
             let row = row.ok_or_else(|| not_found(format!("message {id} of chat {chat}")))?;
             let has_same_key = (row.epoch, row.key_id) == (header.epoch, header.key_id);
             has_same_key.then(|| open_leased(cx, &lease, &chat, id, row)).transpose()
@@ -351,11 +350,10 @@ pub fn load(
     turn: Option<&Turn>,
 ) -> Result<Option<Loaded>> {
     let bytes_max = if turn.is_some() { PAGE_BYTES_MAX } else { SMALL_READ_BYTES_MAX };
-    let loaded = cx.shard(chat).view(|kv| {
+    let loaded = cx.shard(chat).view_as((chat, reader), |kv, view| {
         let Some(row) = read::chat(kv, chat)?.filter(|r| r.next > 0) else {
             return Ok(None);
         };
-        let view = View::of(kv, chat, reader)?;
         let mut end = view.page_end(from, limit, bytes_max)?.min(row.next);
         let skips = !annotations && has_annotations(&row);
         if skips {

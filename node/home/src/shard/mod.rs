@@ -4,6 +4,7 @@ mod clock;
 mod marks;
 mod proposals;
 mod raft;
+mod readers;
 
 pub use clock::{CLOCK_OFF_MS_MAX, Clock};
 pub use proposals::Proposed;

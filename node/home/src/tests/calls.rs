@@ -48,7 +48,13 @@ impl Home {
         (idempotency_key, content): (String, Content),
     ) -> HomeResult<Written> {
         let former = ANNA.sign_deletion(&ANNA.deletion(chat, DeletionScope::Former, &[id]));
-        let body = Edit { idempotency_key, content: content.into(), former, now: false };
+        let body = Edit {
+            keep_files: false,
+            idempotency_key,
+            content: content.into(),
+            former,
+            now: false,
+        };
         self.perform(caller, EditMessage { chat, id, revision, body }).await
     }
     pub async fn message(

@@ -42,8 +42,13 @@ pub async fn aged() -> (World, ChatId, Vec<WallMs>) {
         if epoch == 2 {
             let former = Deletion { old: ALL, ..ANNA.deletion(chat, DeletionScope::Former, &[1]) };
             let (former, content) = (ANNA.sign_deletion(&former), content("word edited"));
-            let body =
-                Edit { idempotency_key: "e".into(), content: content.into(), former, now: false };
+            let body = Edit {
+                keep_files: false,
+                idempotency_key: "e".into(),
+                content: content.into(),
+                former,
+                now: false,
+            };
             let edit = EditMessage { chat, id: 1, revision: 0, body };
             w.home().perform(asks(ANNA, chat, ALL), edit).await.unwrap();
         }
@@ -98,6 +103,7 @@ async fn an_old_message_or_object_is_refused_with_its_date_and_no_custodian_is_a
     home.backdate_keys(31 * DAY_MS);
     home.append(caller(), chat, append(&["x"])).await.unwrap();
     let upload = BeginUpload {
+        for_message: false,
         idempotency_key: "u".into(),
         length: 1,
         chunk_bytes: None,

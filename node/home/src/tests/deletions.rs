@@ -42,7 +42,7 @@ pub async fn planned(w: &World, chat: ChatId, what: DeletionScope, messages: &[u
 }
 
 pub async fn submit(w: &World, d: &Deletion, now: bool) -> Result<api::Deletion, HomeError> {
-    let request = PostDeletion { statement: ANNA.sign_deletion(d), now };
+    let request = PostDeletion { keep_files: false, statement: ANNA.sign_deletion(d), now };
     Ok(w.homes[1].delete(caller(), d.chat, request).await?.value)
 }
 
@@ -227,8 +227,11 @@ async fn a_statement_must_be_the_callers_and_only_its_signer_sees_it() {
         (caller(), ANNA.sign_deletion(&of_messages(chat, &[9])), "NotFound"),
         (ANNA.shows(read_only), ANNA.sign_deletion(&hers), "ActionNotGranted"),
     ] {
-        let e =
-            w.home().delete(caller, chat, PostDeletion { statement, now: true }).await.unwrap_err();
+        let e = w
+            .home()
+            .delete(caller, chat, PostDeletion { keep_files: false, statement, now: true })
+            .await
+            .unwrap_err();
         assert!(format!("{e:?}").contains(why), "{e:?}");
     }
     assert_eq!(w.all(chat).await.len(), 2);
@@ -262,7 +265,7 @@ async fn an_edit_that_races_its_messages_deletion_stays_out_of_the_raft_log() {
         until("they queue", WAIT_MS, move || std::sync::Arc::strong_count(lock) == 2 + n)
     };
     // Both run in this task, so the deletion is in the lock's queue before the edit begins.
-    let request = PostDeletion { statement: ANNA.sign_deletion(&d), now: false };
+    let request = PostDeletion { keep_files: false, statement: ANNA.sign_deletion(&d), now: false };
     let edit = async {
         waiting(1).await;
         w.homes[0].edit(caller(), chat, 1, 0, ("late".into(), content("late"))).await

@@ -122,7 +122,8 @@ async fn refused_statements_take_no_lock_and_reach_neither_log_nor_custodians() 
     let wrong = Deletion { epochs: vec![(7, 1)], ..BORIS.deletion(chat, DeletionScope::Own, &[1]) };
     let refuse = async || {
         assert_eq!(code(say(&w, BORIS, chat, outdated.clone()).await), "fork");
-        let body = PostDeletion { statement: BORIS.sign_deletion(&wrong), now: false };
+        let body =
+            PostDeletion { keep_files: false, statement: BORIS.sign_deletion(&wrong), now: false };
         code(w.home().perform(BORIS.calls(&[chat]), SubmitDeletion { chat, body }).await);
     };
     refuse().await;

@@ -371,6 +371,7 @@ async fn a_photo_of_the_dates_is_opened_by_the_recipient_alone() {
     let begin = async |key: &str| {
         let objects = w.home();
         let request = BeginUpload {
+            for_message: false,
             idempotency_key: key.into(),
             length: photo.len() as u64,
             chunk_bytes: None,

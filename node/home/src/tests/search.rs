@@ -154,6 +154,7 @@ async fn hits_equal_a_simple_filter_in_four_languages_with_any_cache() {
             let (edited, hidden, deleted) = (pick(), pick(), pick());
             let former = planned(&w, chat, DeletionScope::Former, &[edited.id]).await;
             let body = Edit {
+                keep_files: false,
                 idempotency_key: rand::random::<u128>().to_string(),
                 content: content(&random_text(&mut rng)).into(),
                 former: ANNA.sign_deletion(&former),
