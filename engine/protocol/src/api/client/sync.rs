@@ -205,6 +205,7 @@ impl FromStr for SyncCursor {
 /// An event of the sync stream. The field `event` is also its name in the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "event", rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "most events are rows, and programs match on them")]
 pub enum SyncEvent {
     /// The first event of a stream.
     Opened {
