@@ -50,6 +50,9 @@ const LINK: &str = "quorate-join";
 #[derive(Debug, clap::Subcommand)]
 pub enum MembersCommand {
     /// List a chat's members
+    ///
+    /// The epoch is the custodians' limit. The home shows a member without history only what was sent after they
+    /// joined, even in that epoch.
     Members {
         /// The chat
         chat: ChatArg,
@@ -233,7 +236,7 @@ pub async fn run(command: MembersCommand, context: &Context) -> CommandResult {
                 let reads = m.from_epoch.map_or("none (bot)".into(), |epoch| epoch.to_string());
                 [m.account, m.role, reads, name.unwrap_or_default()]
             });
-            let header = ["account", "role", "reads from epoch", "name"];
+            let header = ["account", "role", "custodians allow from epoch", "name"];
             return context.done(&all, || table(header, rows) + &more(all.next.as_deref()));
         }
         M::Add { member, admin, reads } => {
@@ -481,7 +484,7 @@ impl<'a> MemberEditor<'a> {
             let limit = if i.history { "with history" } else { "without history" };
             [i.key, i.issuer, format!("{}, {limit}", i.from_epoch), i.uses.to_string(), expires]
         });
-        let header = ["key", "created by", "reads from epoch", "uses left", "expires"];
+        let header = ["key", "created by", "custodians allow from epoch", "uses left", "expires"];
         self.context.done(&all, || table(header, rows))
     }
 
@@ -658,7 +661,8 @@ impl<'a> MemberEditor<'a> {
         text: &str,
         value: Value,
     ) -> CommandResult {
-        let confirmed = self.confirm(chat, change, invite).await?;
+        let confirmed = self.confirm(chat, change, invite).await;
+        let confirmed = confirmed.map_err(|failure| advise(failure, chat, change))?;
         self.show(chat, change, confirmed, text, value).await
     }
 
@@ -695,6 +699,38 @@ impl<'a> MemberEditor<'a> {
         let value = json!({"link": link, "key": key});
         self.change(chat, &ChatChange::Invite { key, invite }, None, &text, value).await
     }
+}
+
+/// Replaces the home's general advice for a refused statement with the step that fits `change`.
+fn advise(mut failure: Failure, chat: ChatId, change: &ChatChange) -> Failure {
+    let ErrorCode::Statement(code) = &failure.code else { return failure };
+    failure.next = match (code, change) {
+        // The code is the same if the signer is the one who is not in the chat.
+        (StatementCode::NotAMember, ChatChange::Remove { account })
+            if failure.what.contains(&account.to_string()) =>
+        {
+            format!(
+                "to keep a former member from returning by a link, run `quorate chat ban {chat} {account}`"
+            )
+        }
+        (StatementCode::AlreadyMember, ChatChange::Add { account, history: true, .. }) => format!(
+            "to give them the history, run `quorate chat remove {chat} {account}`, and add them again with --history"
+        ),
+        (StatementCode::AlreadyMember, ChatChange::Add { .. }) => {
+            "to change their role, use `quorate chat role`".into()
+        }
+        (StatementCode::AlreadyMember, ChatChange::Join { .. }) => {
+            format!("read the chat with `quorate message history {chat}`")
+        }
+        (StatementCode::Invite, ChatChange::Join { .. }) => {
+            "ask an admin of the chat for a new link".into()
+        }
+        (StatementCode::Invite, ChatChange::RevokeInvite { .. }) => {
+            format!("check the key with `quorate chat invites {chat}`")
+        }
+        _ => return failure,
+    };
+    failure
 }
 
 /// Returns a line about the earlier messages that a change lets new members read.

@@ -15,10 +15,11 @@ use crate::commands::transfer::object;
 use quorate_authz::chain::ChainId;
 use quorate_client::exit::{CommandResult, Exit, Failure};
 use quorate_client::objects;
-use quorate_client::{Replacement, idempotency_key};
+use quorate_client::{Client, Replacement, idempotency_key};
 use quorate_core::types::ChatId;
 use quorate_core::types::content::{REPLY_TO, profile, set_text};
 use quorate_protocol::api::{Content, DeletionLevel, NewMessage, Written};
+use quorate_protocol::code::ErrorCode;
 use quorate_telegram::senders::trusted_fields;
 use quorate_terminal::output::time;
 use serde_json::Value;
@@ -150,7 +151,10 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
             let client = dates.client(chat, context).await?;
             let message = match client.message(&chat.to_string(), id).await {
                 Ok(message) => message,
-                Err(e) => return Err(explain_missing(e.into(), &client, chat, id).await),
+                Err(e) => {
+                    let failure = Box::pin(explain_earlier(e.into(), &client, chat, id)).await;
+                    return Err(explain_missing(failure, &client, chat, id).await);
+                }
             };
             let names = context.names_of(vec![message.account]).await;
             context.done(&message, || {
@@ -163,6 +167,21 @@ pub async fn run(command: MessageCommand, context: &Context) -> CommandResult {
             })
         }
     }
+}
+
+/// Tells a member that a refused message is older than their membership.
+async fn explain_earlier(mut failure: Failure, client: &Client, chat: ChatId, id: u64) -> Failure {
+    // A bot gets the same code for every message, but it cannot read the profile either.
+    if failure.code == ErrorCode::EpochBeforeMembership
+        && !client
+            .message(&chat.to_string(), 0)
+            .await
+            .is_err_and(|e| Failure::from(e).code == ErrorCode::EpochBeforeMembership)
+    {
+        failure.what = format!("message {id} was sent before this account joined chat {chat}");
+        failure.next = "ask an admin to remove you, and to add you again with --history".into();
+    }
+    failure
 }
 
 async fn send(

@@ -341,7 +341,7 @@ pub enum MembershipRefusal {
     NotAMember(AccountId),
     #[error("only {0} can make this change")]
     Role(&'static str),
-    #[error("account {0} is in the chat already; change its role instead")]
+    #[error("account {0} is in the chat already")]
     AlreadyMember(AccountId),
     #[error("account {0} has that role already")]
     SameRole(AccountId),

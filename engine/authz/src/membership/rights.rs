@@ -142,7 +142,9 @@ impl ChatRefusal {
             Self::NotAuthor => "send a message of your own instead",
             Self::BeingDeleted => "ask an admin to run `quorate deletion cancel CHAT`",
             Self::Banned => "ask another admin of the chat to lift the ban",
-            Self::Blocked => "only they can end the block; you can still read, delete and leave",
+            Self::Blocked => {
+                "only they can end the block; you can still read, delete your own messages, and leave"
+            }
             Self::TakenDown => {
                 "ask the home's operator; you can still delete messages by their ids, clear or delete the chat, and leave it"
             }

@@ -124,7 +124,7 @@ pub(crate) async fn run(args: DeleteMessagesArgs, context: &Context) -> CommandR
     let names_files = targets.iter().any(|target| !target.objects.is_empty());
     submit(targets).await.map_err(|mut e| {
         // A spammer can name old files of their own, to make an admin open those dates.
-        if e.exit == Exit::Denied && names_files {
+        if e.exit == Exit::Denied && e.code != ErrorCode::Blocked && names_files {
             e.next += "; if only the files cause this, add --keep-files";
         }
         e

@@ -3,13 +3,11 @@
 //! This accompanies other commands, so it takes a limited time and never fails them.
 
 use crate::commands::Context;
-use quorate_authz::deletion::DeletionScope;
 use quorate_client::Client;
 use quorate_client::exit::{CommandResult, Failure};
 use quorate_core::types::ChatId;
 use quorate_platform::join_few;
 use quorate_protocol::api::sync::InboxRow;
-use quorate_protocol::api::{DeletionTarget, PlanDeletion};
 use quorate_terminal::output::remark;
 use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
@@ -76,9 +74,10 @@ pub(super) async fn finish_now(client: &Client, chat: ChatId, context: &Context)
     if finish(chat, context).await || context.global.json {
         return;
     }
-    // There is a plan only while a key waits for a statement that this account may sign.
-    let plan = PlanDeletion { chat, body: DeletionTarget::new(DeletionScope::Rekey, &[]) };
-    if let Ok(Ok(_)) = timeout(TIME_MAX, client.call(&plan)).await {
+    // Only the inbox tells whether the content still waits for a statement of this account.
+    if let Ok(Ok(inbox)) = timeout(TIME_MAX, Box::pin(client.inbox())).await
+        && inbox.row(&chat).is_some_and(|row| row.unfinished_deletion)
+    {
         remark(format!("In this chat, {}.", step(chat)));
     }
 }
