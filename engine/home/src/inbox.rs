@@ -4,7 +4,7 @@
 //! which a new message does not change.
 
 use crate::annotations::{count_before, run_before};
-use crate::deletion::pending::pending_clears;
+use crate::deletion::pending::{cancelled_clear, pending_clears};
 use crate::deletion::unfinished;
 use crate::events::{Cursor, position};
 use crate::marks::mark;
@@ -53,7 +53,7 @@ impl Change {
         let is_in = |tables: &[TableId]| tables.iter().any(|table| table.number == number);
         if is_in(&[table::ACCOUNT.id, table::MARK.id]) {
             Some((ChatId(second), Self::Account(AccountId(first))))
-        } else if is_in(&[table::BAN.id, table::HIDDEN.id]) {
+        } else if is_in(&[table::BAN.id, table::HIDDEN.id, table::CANCELLED_SIGNER.id]) {
             Some((ChatId(first), Self::Account(AccountId(second))))
         } else if is_in(&[table::SUCCESSION.id]) {
             Some((ChatId(first), Self::Roles))
@@ -193,6 +193,8 @@ pub struct AccountPart {
     is_banned: bool,
     /// Whether the account has hidden messages, or begins after the first one.
     gets_fewer: bool,
+    /// Whether the row says that another account cancelled this account's deletion.
+    has_cancellation: bool,
     /// The first epoch that a member may read.
     from_epoch: EpochNo,
     /// That of the [`ChatPart`] that it was read with.
@@ -266,7 +268,16 @@ impl ChatPart {
             Some(id) => count_before(kv, chat, id + 1)?,
             None => 0,
         };
+        let mut cancellation = cancelled_clear(kv, chat, account)?;
+        if let (Some((_, at_ms)), Some(id)) = (cancellation, own_mark) {
+            // Whoever has written or read a later message has seen that the content is back.
+            let (marked, _) = view.last_headers(1..id + 1, 1)?;
+            if marked.iter().any(|(_, header)| header.sent_ms > at_ms) {
+                cancellation = None;
+            }
+        }
         let own = AccountPart {
+            has_cancellation: cancellation.is_some(),
             mark: own_mark,
             marked_annotations,
             partner_mark: partner_mark.unwrap_or(0),
@@ -294,15 +305,20 @@ impl ChatPart {
         let absent = after_mark.end.saturating_sub(after_mark.start) - view.count(after_mark)?;
         row.annotations = (absent > 0).then_some(absent);
         row.unfinished_deletion = self.has_unfinished && unfinished::is_offered(kv, chat, account)?;
+        if let Some((by, at_ms)) = cancellation {
+            row.deletion_cancelled_by = Some(by);
+            row.last_ms = row.last_ms.max(at_ms);
+        }
         Ok((own, Some(row)))
     }
 
     /// Whether only `read_row` is correct: the account gets fewer messages, may have left, has
-    /// deleted messages among its unread ones, or may have a deletion to finish.
+    /// deleted messages among its unread ones, may have a deletion to finish, or had one cancelled.
     ///
     /// A node can read a removal before it is reported. The removed member must get no later row.
     pub fn needs_store(&self, own: &AccountPart) -> bool {
         own.gets_fewer
+            || own.has_cancellation
             || self.first_epoch(own) > 0
             || own.departed_ms != self.departed_ms
             || self.last_absent > own.mark.unwrap_or(0).max(self.span.first)
@@ -361,6 +377,7 @@ impl ChatPart {
             public: self.row.summary.public_from.is_some(),
             keeps_removed: self.keeps_removed,
             pending_deletion,
+            deletion_cancelled_by: None,
             unfinished_deletion: false,
         })
     }

@@ -367,6 +367,7 @@ mod tests {
             annotations: None,
             keeps_removed: false,
             pending_deletion: None,
+            deletion_cancelled_by: None,
             unfinished_deletion: false,
         }
     }

@@ -98,8 +98,10 @@ async fn list(args: &InboxArgs, context: &Context) -> CommandResult {
     requests.truncate(if args.requests { args.limit } else { args.limit.min(REQUESTS_SHOWN_MAX) });
     let ids = Vec::from_iter(chats.iter().chain(&requests).map(|row| row.chat));
     load_titles(&mut book, &ids).await;
-    let deleters = chats.iter().chain(&requests).filter_map(|row| row.pending_deletion);
-    Box::pin(book.load_usernames(Vec::from_iter(deleters.map(|pending| pending.account)))).await;
+    let signers = chats.iter().chain(&requests).flat_map(|row| {
+        [row.pending_deletion.map(|pending| pending.account), row.deletion_cancelled_by]
+    });
+    Box::pin(book.load_usernames(Vec::from_iter(signers.flatten()))).await;
     let value = json!({
         "chats": with_titles(&chats, &book),
         "requests": with_titles(&requests, &book),
@@ -163,6 +165,7 @@ fn notes(row: &InboxRow, book: &NameBook) -> String {
     let flags = [
         (row.keeps_removed, "admins can read deleted texts for 48 hours"),
         (row.pending_deletion.is_some(), "deletion pending"),
+        (row.deletion_cancelled_by.is_some(), "deletion cancelled"),
         (row.unfinished_deletion, "deletion unfinished"),
     ];
     let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, note)| note.to_owned());
@@ -170,7 +173,7 @@ fn notes(row: &InboxRow, book: &NameBook) -> String {
     Vec::from_iter(notes.filter(|note| !note.is_empty())).join(", ")
 }
 
-/// Describes the deletions of a chat that the user can cancel or finish.
+/// Describes the deletions of a chat that the user can cancel or finish, or that another cancelled.
 fn deletion_lines(row: &InboxRow, book: &NameBook) -> impl Iterator<Item = String> {
     let pending = row.pending_deletion.map(|InboxDeletion { account, own, ends_chat, until_ms }| {
         let who = if own { "you".to_owned() } else { book.person(&account) };
@@ -180,8 +183,12 @@ fn deletion_lines(row: &InboxRow, book: &NameBook) -> impl Iterator<Item = Strin
             "{who} deleted {what}; until {until}, an admin or a person in a dialogue can cancel that with `quorate deletion cancel {chat}`"
         )
     });
+    let cancelled = row
+        .deletion_cancelled_by
+        .map(|by| format!("{} cancelled your deletion, so it destroyed nothing", book.person(&by)));
     let step = row.unfinished_deletion.then(|| unfinished::step(row.chat));
-    pending.into_iter().chain(step).map(|line| format!("{}: {line}", book.label(&row.chat)))
+    let lines = pending.into_iter().chain(cancelled).chain(step);
+    lines.map(|line| format!("{}: {line}", book.label(&row.chat)))
 }
 
 fn state(row: &InboxRow) -> String {

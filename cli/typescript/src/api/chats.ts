@@ -94,7 +94,7 @@ export interface ChatState {
   banned: boolean;
   /** The reason, if the operator has taken the chat down. */
   takedown: string | undefined;
-  /** The messages after the mark that still exist, and 1 for another account's `pendingDeletion`. */
+  /** The messages after the mark that still exist, and 1 each for another account's `pendingDeletion` and for `deletionCancelledBy`. */
   unread: number;
   /** The account has read up to this id. */
   mark: number;
@@ -113,6 +113,8 @@ export interface ChatState {
   /** Set while a `clear` or `delete` of the chat can be cancelled. `pendingDeletions` has its id. */
   pendingDeletion:
     { account: string; mine: boolean; scope: "clear" | "chat"; untilMs: number } | undefined;
+  /** Who else cancelled this account's `clear` or `delete`. It ends after three days, or when the account writes or reads a later message. */
+  deletionCancelledBy: string | undefined;
   /**
    * The key of hidden content waits for a member's signature.
    *

@@ -29,6 +29,7 @@ const fields = s.object({
   pending_deletion: s.optional(
     s.object({ account: s.id, own: s.flag, ends_chat: s.flag, until_ms: s.count }),
   ),
+  deletion_cancelled_by: s.optional(s.id),
   unfinished_deletion: s.optional(s.flag),
 });
 const ROW_CHARS_MAX = 8 << 10;
@@ -71,7 +72,9 @@ export function stateOf(row: Row): ChatState {
     banned: row.banned,
     takedown: row.takedown,
     unread:
-      (row.takedown === undefined ? Math.max(0, unread) : 0) + (pending && !pending.own ? 1 : 0),
+      (row.takedown === undefined ? Math.max(0, unread) : 0) +
+      (pending && !pending.own ? 1 : 0) +
+      (row.deletion_cancelled_by ? 1 : 0),
     mark,
     partnerMark: row.partner_mark,
     first: row.first,
@@ -86,6 +89,7 @@ export function stateOf(row: Row): ChatState {
       scope: pending.ends_chat ? "chat" : "clear",
       untilMs: pending.until_ms,
     },
+    deletionCancelledBy: row.deletion_cancelled_by,
     unfinishedDeletion: row.unfinished_deletion ?? false,
     chainTip: row.position.split(".").slice(2).join("."),
   };

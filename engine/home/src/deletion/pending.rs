@@ -24,6 +24,10 @@ use quorate_protocol::backup::DELETIONS_PER_PAGE;
 pub(crate) const WHOLE_CHAT_MAX: usize = 16;
 /// Pending deletions of one chat beyond which only those scopes are accepted.
 pub(crate) const PENDING_MAX: usize = 1024;
+/// How long an inbox tells the signer of a `clear` or `chat` that another account cancelled it.
+pub(crate) const CANCELLATION_SHOWN_MS: WallMs = 3 * PENDING_MS;
+/// Pending and cancelled deletions that an inbox row reads. One chat must not delay all streams.
+const INBOX_READS_MAX: usize = 256;
 /// The counter of other people's content in [`table::DELETED_COUNT`].
 pub(crate) const FOREIGN: [u8; 32] = [0; 32];
 /// The counter of content older than a day that admins of a guarded chat deleted or edited.
@@ -76,6 +80,31 @@ pub(crate) fn pending_clears(kv: &dyn KvRead, chat: &ChatId) -> KvResult<Vec<Inb
         let until_ms = row.until_ms(&read::meta(kv)?);
         Ok(until_ms.map(|until_ms| InboxDeletion { account, own: false, ends_chat, until_ms }))
     })
+}
+
+/// Returns who cancelled the signer's last `clear` or `chat` and when, if another did so recently.
+pub(crate) fn cancelled_clear(
+    kv: &dyn KvRead,
+    chat: &ChatId,
+    signer: &AccountId,
+) -> KvResult<Option<(AccountId, WallMs)>> {
+    if !table::CANCELLED_SIGNER.contains(kv, (*chat, *signer))? {
+        return Ok(None);
+    }
+    let rows = table::PENDING_DELETION.under(chat).values(kv, INBOX_READS_MAX)?;
+    let own = rows.into_iter().filter(|row| row.account == *signer && row.whole.is_some());
+    let Some(PendingRow { whole: Some(whole), cancellation: Some((at_ms, statement)), .. }) =
+        own.max_by_key(|row| row.due_ms)
+    else {
+        return Ok(None);
+    };
+    let is_over = at_ms.saturating_add(CANCELLATION_SHOWN_MS) <= read::meta(kv)?.time_ms;
+    // Another `clear` may have destroyed the content after all.
+    if is_over || read::cleared(kv, chat)?.is_some_and(|all| all.last_epoch >= whole.last_epoch) {
+        return Ok(None);
+    }
+    let by = pending::Cancellation::read(&statement).ok().map(|s| s.account);
+    Ok(by.filter(|by| by != signer).map(|by| (by, at_ms)))
 }
 
 /// Whether a pending deletion names `epoch`.

@@ -39,8 +39,11 @@ export function ChatView({ chat }: { chat: ChatState }) {
   const { title } = useSummary(chat);
   const history = useMemo(() => new History(me().chat(id)), []);
   const firstUnread = useMemo(() => {
-    // Another account's pending deletion counts as unread, but is no message.
-    const unread = chat.unread - (chat.pendingDeletion?.mine === false ? 1 : 0);
+    // Another account's pending deletion or cancellation counts as unread, but is no message.
+    const unread =
+      chat.unread -
+      (chat.pendingDeletion?.mine === false ? 1 : 0) -
+      (chat.deletionCancelledBy ? 1 : 0);
     return unread > 0 ? Math.max(chat.mark + 1, chat.first) : undefined;
   }, []);
   const [reference, setReference] = useState<Reference>();

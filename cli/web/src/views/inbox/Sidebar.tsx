@@ -127,6 +127,10 @@ function Row({ chat }: { chat: ChatState }) {
             {chat.pendingDeletion.scope === "chat" ? "deleted" : "cleared"}.{" "}
             {mayClear(chat) ? "Open to cancel" : "An admin can cancel"}
           </>
+        ) : chat.deletionCancelledBy ? (
+          <>
+            <Icon name="warning" /> Your deletion was cancelled
+          </>
         ) : draft ? (
           <>
             <em>Draft:</em> <bdi>{clean(draft)}</bdi>

@@ -1,10 +1,12 @@
 //! Read marks, views and inbox rows, while messages, members and chats go.
 
+use super::pending::{cancel, group};
 use super::scene::Scene;
 use super::statements::{change_members, rows_of};
 
 use crate::command::{Command, NewMark, Reply};
 
+use crate::deletion::pending::CANCELLATION_SHOWN_MS;
 use crate::events::{Cursor, EDITS_KEPT, edits_after, latest};
 use crate::inbox::{Change, ChatPart, Selection};
 use crate::marks::{self, MARKS_PER_COMMAND_MAX};
@@ -136,6 +138,31 @@ fn each_side_of_a_dialogue_sees_the_other_and_its_mark() {
     let partner = |s: &Scene| row(s, 2).map(|row| (row.partner, row.partner_left));
     assert_eq!([partner(&before), partner(&s)], [Some((first, false)), Some((first, true))]);
     assert!(changes(&before.shard.kv, &s.shard.kv).contains(&Change::Chat));
+}
+
+#[test]
+fn a_signer_is_told_for_a_while_that_another_account_cancelled() {
+    let told = |s: &Scene, n| row(s, n).map(|it| (it.deletion_cancelled_by, it.unread())).unwrap();
+    for what in [Clear, DeletionScope::Chat] {
+        let mut s = group(0);
+        s.write(1, "a");
+        let id = s.submit(&s.statement(1, what, &[]), true).unwrap();
+        let mut by_signer = s.clone();
+        cancel(&mut by_signer, 1, id).unwrap();
+        assert_eq!(told(&by_signer, 1), (None, 0));
+
+        let before = s.shard.kv.clone();
+        cancel(&mut s, 2, id).unwrap();
+        assert_eq!([told(&s, 1), told(&s, 3)], [(Some(account(2)), 1), (None, 1)]);
+        assert!(changes(&before, &s.shard.kv).contains(&Change::Account(account(1))));
+
+        let mut idle = s.clone();
+        idle.now += CANCELLATION_SHOWN_MS;
+        idle.apply(Command::Sweep);
+        s.now += 1;
+        s.write(1, "b");
+        assert_eq!([told(&idle, 1), told(&s, 1)], [(None, 0); 2]);
+    }
 }
 
 /// Classifies the keys whose rows differ, as a node does with the report of a batch.

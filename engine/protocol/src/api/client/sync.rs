@@ -60,7 +60,7 @@ pub struct InboxRow {
     /// The last message that the account can read; 0 if there is none.
     pub last: u64,
     /// When that message was sent, or else when the chat was created. Unix milliseconds.
-    /// The start of a `pending_deletion` counts like a message.
+    /// The start of a `pending_deletion` counts like a message, as does `deletion_cancelled_by`.
     pub last_ms: u64,
     /// The date of that message's key, Unix milliseconds.
     pub last_key_ms: Option<u64>,
@@ -83,6 +83,11 @@ pub struct InboxRow {
     /// Set while an admin can still cancel the deletion of the chat, or of all its messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_deletion: Option<InboxDeletion>,
+    /// The other account that cancelled this account's last `clear` or `chat`. It counts as one
+    /// unread message for three days, or until this account writes or reads a later message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<schema::Hex32>)]
+    pub deletion_cancelled_by: Option<AccountId>,
     /// Whether the key of hidden content waits for a statement `rekey` that the account may sign.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unfinished_deletion: bool,
@@ -119,11 +124,12 @@ impl InboxRow {
         truncate(blake3::hash(&json))
     }
 
-    /// Counts the messages after the mark, and another account's pending deletion.
+    /// Counts the messages after the mark, and another account's pending deletion or cancellation.
     ///
     /// A chat that is taken down has no unread message.
     pub fn unread(&self) -> u64 {
-        let deletion = u64::from(self.pending_deletion.is_some_and(|pending| !pending.own));
+        let deletion = u64::from(self.pending_deletion.is_some_and(|pending| !pending.own))
+            + u64::from(self.deletion_cancelled_by.is_some());
         if self.takedown.is_some() {
             return deletion;
         }
@@ -321,6 +327,7 @@ mod tests {
             annotations: None,
             keeps_removed: false,
             pending_deletion: None,
+            deletion_cancelled_by: None,
             unfinished_deletion: false,
         }
     }
