@@ -472,10 +472,11 @@ async fn answer_repeats(
     Ok(WritePlan { row, permitted, fresh })
 }
 
-/// Fails if the records are annotations of something that is not a shown message.
+/// Fails if the records are annotations of something that is no message of their author's view.
 async fn require_target(shard: &Shard, chat: &ChatId, append: &NewRecords) -> Result<()> {
     let Some(target) = append.kind.target() else { return Ok(()) };
-    let is_shown = || shard.view(|kv| View::of_all(kv, chat).shows_target(append.kind));
+    let is_shown =
+        || shard.view(|kv| View::of(kv, chat, &append.who.account())?.shows_target(append.kind));
     if is_shown()? {
         return Ok(());
     }
@@ -615,7 +616,8 @@ pub async fn edit(
             ));
         }
         // The whole row, because the new revision must be bound to the time that `apply` keeps.
-        let old = shard.view(|kv| shown_record(kv, &chat, id))?.filter(|row| row.kind == kind);
+        let old = shard.view(|kv| View::of(kv, &chat, &who.account())?.message(id))?;
+        let old = old.filter(|row| row.kind == kind);
         let old = old.map(|row| (row.account, row.sent_ms));
         let action = rights::record_action(id, old.map(|(author, _)| author), &who.account());
         require_right(shard, &chat, who.account(), action).await?;

@@ -1,14 +1,18 @@
 //! Records that are not messages, through a home's operations.
 
+use super::accounts::ANNA;
 use super::calls::as_received;
 use super::deletions::{of_messages, submit};
 use super::fixtures::content;
 use super::world::{World, append, caller};
+use quorate_authz::deletion::DeletionScope;
 use quorate_core::types::ChatId;
 use quorate_home::read;
+use quorate_home::rows::table;
 use quorate_http::home_api::{HomeError, Perform};
 use quorate_protocol::api::{
-    ANNOTATION_BYTES_MAX, Annotation, Append, ListMessages, Page, PageQuery,
+    ANNOTATION_BYTES_MAX, Annotation, Append, DeletionTarget, ListMessages, Page, PageQuery,
+    PlanDeletion,
 };
 
 async fn annotate(
@@ -60,4 +64,23 @@ async fn only_a_reader_that_asks_gets_annotations_and_they_go_with_their_target(
     assert_eq!(listed(&w, chat, true).await, all[2..]);
     let shard = w.home().parts.cx.shard(&chat);
     assert!(shard.view(|kv| read::header(kv, &chat, 2)).unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_that_is_deleted_for_oneself_takes_no_annotation_and_no_edit() {
+    let w = World::new().await;
+    let chat = w.chat("a").await;
+    w.home().append(caller(), chat, append(&["x"])).await.unwrap();
+    let shard =
+        w.groups.iter().find(|g| read::chat(&g.kv.lock().unwrap().0, &chat).unwrap().is_some());
+    table::HIDDEN
+        .put(&mut shard.unwrap().kv.lock().unwrap().0, (chat, ANNA.account(), 1), &1)
+        .unwrap();
+    let body = DeletionTarget::new(DeletionScope::Former, &[1]);
+    let refusals = [
+        annotate(&w, chat, Some(1), "like").await.unwrap_err(),
+        w.home().perform(caller(), PlanDeletion { chat, body }).await.unwrap_err(),
+        w.home().edit(caller(), chat, 1, 0, ("e".into(), content("z"))).await.unwrap_err(),
+    ];
+    assert!(refusals.iter().all(|e| matches!(e, HomeError::NotFound { .. })), "{refusals:?}");
 }

@@ -14,7 +14,9 @@ use quorate_home::inbox::ChatPart;
 use quorate_http::home_api::{Caller, HomeApi, HomeError, Perform};
 use quorate_protocol::api::objects::BeginUpload;
 use quorate_protocol::api::registry::Statement;
-use quorate_protocol::api::timers::{ListRemovedTexts, RemovedQuery};
+use quorate_protocol::api::timers::{
+    ListRemovedTexts, RemovedQuery, RemovedSetting, SetRemovedSetting,
+};
 use quorate_protocol::api::{Closed, CreateChat, Edit, EditMessage, ListMessages, Page, PageQuery};
 
 const DAY_MS: u64 = 86_400_000;
@@ -34,6 +36,8 @@ pub fn around(date_ms: WallMs) -> Option<Dates> {
 pub async fn aged() -> (World, ChatId, Vec<WallMs>) {
     let w = World::new().await;
     let (chat, mut dates) = (w.chat("a").await, Vec::new());
+    let body = RemovedSetting { keeps_removed: true };
+    w.home().perform(asks(ANNA, chat, None), SetRemovedSetting { chat, body }).await.unwrap();
     for (epoch, days) in [(0, 400), (1, 200), (2, 100), (3, 0)] {
         w.home().backdate_keys(days * DAY_MS);
         let [first, second] = ["a", "b"].map(|name| format!("word {name}{epoch}"));
@@ -149,7 +153,7 @@ async fn a_member_without_history_gets_the_title_and_no_old_epoch_that_its_state
     let (w, chat, dates) = aged().await;
     let account = BORIS.account();
     let without = ChatChange::Add { account, role: Role::Member, from_epoch: 0, history: false };
-    for (who, change, first) in [(BORIS, without, 7), (Person(3), add(Person(3), 0), 1)] {
+    for (who, change, first) in [(BORIS, without, 9), (Person(3), add(Person(3), 0), 1)] {
         say(&w, ANNA, chat, next(&w, ANNA, chat, change)).await.unwrap();
         w.drop_leases();
         let page = w.home().page(asks(who, chat, ALL), chat, 0, 50).await.unwrap().value;
@@ -158,7 +162,8 @@ async fn a_member_without_history_gets_the_title_and_no_old_epoch_that_its_state
         let shard = w.home().parts.cx.shard(&chat);
         let row = shard.view(|kv| ChatPart::read(kv, &chat)?.unwrap().read_row(kv, &who.account()));
         let row = row.unwrap().1.unwrap();
-        assert_eq!((row.first, row.last_key_ms), (first, Some(dates[3])));
+        let expected = if who.0 == BORIS.0 { (0, None) } else { (first, Some(dates[3])) };
+        assert_eq!((row.first, row.last_key_ms), expected);
     }
     let leased = w.home().message(asks(BORIS, chat, ALL), chat, 2).await;
     assert_eq!(why(leased), GrantRefusal::EpochBeforeMembership);
@@ -170,13 +175,12 @@ async fn a_member_without_history_reads_nothing_that_was_imported_before_it_came
     let ChatPayload::Genesis(plain) = ANNA.genesis("a").read("genesis").unwrap() else {
         panic!("not a genesis")
     };
-    // The control is a chat that no import has made.
-    for (archive, firsts) in [(None, [1, 1]), (Some(ChatId([9; 32])), [2, 4])] {
+    for archive in [None, Some(ChatId([9; 32]))] {
         let genesis = ANNA.signs(&ChatPayload::Genesis(ChatGenesis { archive, ..plain.clone() }));
         let (chat, genesis) = (chat_id(&genesis), Statement::from(&genesis));
         let request = CreateChat { genesis, ..ANNA.founds("a") };
         w.home().create_chat(asks(ANNA, chat, None), request).await.unwrap();
-        for (who, first) in [BORIS, Person(3)].into_iter().zip(firsts) {
+        for (who, first) in [BORIS, Person(3)].into_iter().zip([2, 4]) {
             let (account, text) = (who.account(), format!("imported before {}", who.0));
             let imported = w.home().append(asks(ANNA, chat, None), chat, append(&[&text])).await;
             let imported = imported.unwrap().value.messages[0].id;
@@ -190,10 +194,7 @@ async fn a_member_without_history_reads_nothing_that_was_imported_before_it_came
             let page = w.home().page(asks(who, chat, ALL), chat, 1, 50).await.unwrap().value;
             assert!(page.messages.iter().map(|m| m.id).eq(first..imported + 2), "{page:?}");
             let direct = w.home().message(asks(who, chat, ALL), chat, imported).await;
-            match archive {
-                Some(_) => assert_eq!(why(direct), GrantRefusal::EpochBeforeMembership),
-                None => assert!(direct.is_ok()),
-            }
+            assert_eq!(why(direct), GrantRefusal::EpochBeforeMembership);
         }
     }
 }

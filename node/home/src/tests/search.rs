@@ -202,7 +202,10 @@ async fn a_search_fetches_few_keys_that_serve_no_read_and_leaves_budget_for_read
         assert!(page.reached_ms.is_some());
     }
     let later = SearchRequest { since_ms: Some(wall() + 60_000), ..words("word") };
-    assert_eq!(search(&w, chat, later).await, SearchPage::default());
+    assert_eq!(
+        search(&w, chat, later).await,
+        SearchPage { edits: Some(0), ..SearchPage::default() }
+    );
 
     let first = search(&w, chat, SearchRequest { limit: Some(1), ..words("word") }).await;
     assert_eq!((ids(&first), first.keys_fetched), (vec![18], 16));

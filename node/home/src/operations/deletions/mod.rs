@@ -25,6 +25,7 @@ use quorate_home::deletion::read::{deletion_for, deletions, rekey, replaced_epoc
 use quorate_home::deletion::rows::DeletionRow;
 use quorate_home::deletion::status::KeyReport;
 use quorate_home::rows::{has_level_4, table};
+use quorate_home::view::View;
 use quorate_home::{Command, read};
 use quorate_http::home_api::HomeError;
 use quorate_protocol::api::registry::Statement;
@@ -65,6 +66,12 @@ impl LeaderOperation for PlanDeletion {
         if hide_only {
             let plan = DeletionPlan { restores, messages, objects, ..Default::default() };
             return Ok((leader.index, plan));
+        }
+        // Whether the partner has hidden it too must not decide the answer.
+        if let (DeletionScope::Former, &[id]) = (what, &messages[..])
+            && shard.view(|kv| View::of(kv, &chat, &account)?.header(id))?.is_none()
+        {
+            return Err(nothing_to_delete(&chat, what));
         }
         let ranges = messages.into_iter().map(|id| (id, id)).chain(range).collect();
         let now_ms = leader.cx.clock.wall().max(shard.view(read::meta)?.time_ms);
