@@ -198,7 +198,8 @@ fn with_one_file_in_many_messages(anna: User<'_>, boris: User<'_>) {
     anna.assert_files(&files[3..]);
 
     anna.exits(0, "message delete CHAT 4 --for-me");
-    anna.assert_files(&files[3..]);
+    anna.assert_files(&files[4..]);
+    boris.assert_files(&files[3..]);
     boris.exits(0, "message delete CHAT 4-5 --for-me");
     anna.assert_files(&files[4..]);
     // Boris cannot read the message any more, so he cannot know whether it names this object.
